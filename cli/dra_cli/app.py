@@ -40,7 +40,7 @@ _COMMANDS = {
     ),
     "doctor": (
         "doctor",
-        "Find out what is wrong with the devices of a cluster, and how to repair it.",
+        "Find out what is wrong with the devices of a cluster, and how to fix it.",
     ),
     "drain": (
         "drain",

@@ -111,7 +111,8 @@ def explain(
                 cluster.read_about(client, snapshot, [*pods, *found], terminal.notice)
                 snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *found]))
             results = [_explain(item, snapshot) for item in found]
-            _print(results or [_list(pods, scope, snapshot)], found or [{}], output)
+            named_pods = [workloads.template_of(i) for i in found if i["kind"] != "ResourceClaim"]
+            _print(results or [_list(pods, scope, snapshot)], [*pods, *named_pods], output)
     except DraError as error:
         terminal.notice(connection_error(error))
         return 1
@@ -186,10 +187,10 @@ def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Findin
     return replace(found, text=f"{found.text} in namespace {scope}") if scope else found
 
 
-def _print(results: Sequence[Finding], items: Sequence[JSON], output: str) -> None:
+def _print(results: Sequence[Finding], pods: Sequence[JSON], output: str) -> None:
     if output != "text":
         whole = Finding(Code.PODS, counted(len(results), "object"), details=tuple(results))
         terminal.data(explanations.to_json(whole if results[1:] else results[0]), output)
         return
-    for result, item in zip(results, items, strict=True):
-        terminal.lines([*explanations.lines(result), *explanations.how_to_apply(result, item)])
+    for result in results:
+        terminal.lines([*explanations.lines(result), *explanations.how_to_apply(result, pods)])

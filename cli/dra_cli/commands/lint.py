@@ -85,7 +85,7 @@ def lint(
 
     Exit status: 0 without errors, 1 with errors, 2 if there are no objects, or if a file or
     document cannot be read. The other documents are still checked. In a folder, a file that cannot
-    be parsed and does not mention DRA only gets a notice.
+    be parsed and does not mention DRA only gets a notice, as does a faulty workload without claims.
     """
     names = [*paths, *files]
     if not names:
@@ -111,12 +111,17 @@ def lint(
             [document.data for document in documents],
             lambda data: find(data, read.sources, target, time.process_time),
         )
+        unrelated = set(filter(read.is_unrelated, {finding.index for finding in found}))
+        found = [finding for finding in found if finding.index not in unrelated]
         with_sets = [n for n, item in enumerate(documents) if device_sets.text_of(item)]
         for index in with_sets:
             found += device_sets.findings(index, documents[index])
         findings = [placed(finding, documents) for finding in found]
         having = {finding.index for finding in found}.union(with_sets)
         checked = sum(n in having or is_checked(item.data) for n, item in enumerate(documents))
+    if unrelated:
+        skipped = listed(sorted({documents[index].place.file for index in unrelated}), 1)
+        terminal.notice(f"{skipped}: workloads without claims are skipped; name a file to check it")
     for index, name in unresolved:
         terminal.notice(
             f"{documents[index].source}: values with the variable {name} are not checked"

@@ -9,10 +9,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final
 
+from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import repair
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
-from dra_core.wire import JSON, reduced
+from dra_core.wire import JSON
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_service.kube.snapshots import CORE, RESOURCES
 
@@ -66,8 +67,7 @@ def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Itera
         for event in found:
             if isinstance(event, ApiError):
                 raise event
-            # Pods only tell which devices are unhealthy.
-            needless = event.object.get("kind") == "Pod" and not reduced.unhealthy(event.object)
+            needless = event.object.get("kind") == "Pod" and not is_noted(event.object)
             cluster.change("DELETED" if needless else event.kind, event.object)
         yield
 

@@ -14,6 +14,7 @@ from dra_cli.inputs import yaml_values
 from dra_cli.inputs.documents import STANDARD_INPUT, Document, ErrorHandler, load
 from dra_core.errors import InvalidValue
 from dra_core.input_limits import MAX_SIZE
+from dra_core.lint.pods import is_workload_without_claims
 from dra_core.lint.tree import Source
 
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
@@ -34,6 +35,15 @@ class Repository:
     sources: list[Source] = field(default_factory=list)
     #: The files that were left out, by the reason.
     left_out: dict[str, list[str]] = field(default_factory=dict)
+    #: The real paths of the files and folders on the command line.
+    named: set[str] = field(default_factory=set)
+
+    def is_unrelated(self, index: int) -> bool:
+        """Returns whether a document is a workload without claims that only a folder brought in."""
+        document = self.documents[index]
+        if not self.sources[index].in_tree or os.path.realpath(document.place.file) in self.named:
+            return False
+        return is_workload_without_claims(document.data)
 
     @property
     def is_empty(self) -> bool:
@@ -60,8 +70,8 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
             return False
         return True
 
-    named = {os.path.realpath(name) for name in names}
-    report_in_tree = partial(_report_in_tree, found, named, report)
+    found.named = {os.path.realpath(name) for name in names}
+    report_in_tree = partial(_report_in_tree, found, report)
     files: dict[tuple[str, bool], list[Document]] = {}
     for name in dict.fromkeys(names):
         in_tree = name != "-" and os.path.isdir(name)  # noqa: PTH112 - Path.is_dir() can raise
@@ -90,9 +100,9 @@ def _absolute(path: Path) -> Path:
 
 
 def _report_in_tree(
-    found: Repository, named: set[str], report: ErrorHandler, path: Path, error: InvalidValue
+    found: Repository, report: ErrorHandler, path: Path, error: InvalidValue
 ) -> None:
-    if os.path.realpath(path) in named or _may_concern_dra(path):
+    if os.path.realpath(path) in found.named or _may_concern_dra(path):
         report(error)
     elif str(path) not in found.left_out.setdefault(_UNPARSED, []):
         found.left_out[_UNPARSED].append(str(path))

@@ -9,7 +9,8 @@ from typing import Any
 import yaml
 
 from dra_core.allocation.reasons import Code, Finding, cause_of
-from dra_core.wire.pods import generated_claims
+from dra_core.cluster.circumstances import codes
+from dra_core.wire.pods import claim_names
 
 
 def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
@@ -27,26 +28,35 @@ def details(found: Sequence[Finding], depth: int, said: str = "") -> Iterator[st
             yield from lines(item, depth)
 
 
-def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
-    """Yields a hint on how to apply the changes to a claim that ``dra explain`` suggests.
+def how_to_apply(finding: Finding, pods: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Yields hints on how to apply the changes that ``dra explain`` suggests for these pods.
 
     The requests of a claim are immutable, so the hint names the claim or template to recreate.
     """
-    entries = (subject.get("spec") or {}).get("resourceClaims") or []
-    templates = {entry["name"]: entry.get("resourceClaimTemplateName") for entry in entries}
-    objects = {entry.get("resourceClaimName"): "" for entry in entries}
-    for made in generated_claims(subject):
-        objects[made.get("resourceClaimName")] = templates.get(made["name"]) or ""
-    for claim in dict.fromkeys(_changed_claims(finding)):
-        if (template := objects.get(claim)) is not None:
-            name = f"ResourceClaimTemplate {template}" if template else f"ResourceClaim {claim}"
-            yield f"changes were only simulated; to apply one, recreate {name} and the pod"
-    yield from (
-        f"to let the update go on: {command}" for command in dict.fromkeys(_commands(finding))
-    )
+    sources = dict(pair for pod in pods for pair in _claim_sources(pod))
+    changed = dict.fromkeys(filter(None, map(sources.get, _changed_claims(finding))))
+    if changed and finding.code is Code.PODS:
+        yield "Helm and kubectl apply cannot edit requests: with them, use a new name for a change"
+    for name in changed:
+        yield f"changes were only simulated; to apply one, recreate {name} and the pod"
+    for command in dict.fromkeys(_commands(finding)):
+        yield f"to let the update go on: {command}"
+    if Code.STRATEGY_CHANGE in codes([finding]):
+        yield "set the same in your chart or manifest, or the next apply may undo it or conflict"
     for detail in finding.details:
         if detail.code is Code.EXTENDED_RESOURCE_DROPPED and "template" in detail.facts:
             yield from _claim_instead(detail.facts)
+
+
+def _claim_sources(pod: Mapping[str, Any]) -> Iterator[tuple[object, str]]:
+    """Yields the name of each claim in findings, and the object that has its requests."""
+    names = claim_names(pod)
+    for entry in pod["spec"].get("resourceClaims") or []:
+        name = names.get(entry["name"])
+        if template := entry.get("resourceClaimTemplateName"):
+            yield name or f"from template {template}", f"ResourceClaimTemplate {template}"
+        else:
+            yield name, f"ResourceClaim {name}"
 
 
 def _commands(finding: Finding) -> Iterator[str]:

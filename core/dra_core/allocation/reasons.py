@@ -232,9 +232,15 @@ class Code(enum.StrEnum):
     POD_RUNNING = "pod-running"
     #: The kubelet reports a device of the pod as Unhealthy.
     DEVICE_UNHEALTHY = "device-unhealthy"
+    #: The pod has a device that none of its containers gets.
+    #: Fix: name the claim in `resources.claims` of a container.
+    DEVICE_UNUSED = "device-unused"
+    #: A repair keeps new pods off a node while it resets a card.
+    #: Fix: wait.
+    NODE_PAUSED = "node-paused"
     #: A next step that was not tried.
     ADVICE = "advice"
-    #: The driver of an allocated device does not run on the node.
+    #: The driver does not run on the pod's node, or on one that could take the pod.
     #: Fix: start the driver, or use a class of another driver.
     DRIVER_MISSING = "driver-missing"
     #: The driver could not prepare the devices on the node.

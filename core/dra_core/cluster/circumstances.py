@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from dra_core.allocation.placement.neighbours import labels_of, repelled_by
 from dra_core.allocation.placement.nodes import offered, requests
 from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import rejections
-from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.cluster import driver_pods, rejections, repair_phases
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.control.repair_pods import REPAIR_LABEL
 from dra_core.errors import listed
 from dra_core.wire import JSON
+from dra_core.wire.pods import node_of
 
 KUEUE: Final = "kueue.x-k8s.io"
 #: Reasons of Events of the Cluster Autoscaler and of Karpenter.
@@ -25,13 +28,55 @@ def codes(findings: Iterable[Finding]) -> Iterator[Code]:
         yield from codes(finding.details)
 
 
-def rejected_devices(findings: Iterable[Finding], cluster: ClusterSnapshot) -> Iterator[Finding]:
+def rejected_devices(findings: Sequence[Finding], cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Names the drivers that the classes in ``findings`` may select, and that have no devices."""
+    for driver, text in rejections.by_driver(cluster).items():
+        if _may_select(findings, driver, cluster):
+            yield Finding(Code.DEVICES_REJECTED, f"driver {driver} {text}", {"driver": driver})
+
+
+def stopped_drivers(
+    findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
+) -> Iterator[Finding]:
+    """Names the nodes that could take the pod, and lack devices since their driver fails."""
+    failing = [
+        pod
+        for pod in places.fleet.pods
+        if node_of(pod) in places.nodes and driver_pods.is_driver(pod) and driver_pods.failure(pod)
+    ]
+    if not failing:
+        return
+    known = cluster.drivers()
+    offering = rejections.offering_nodes(cluster)
+    missed = []
+    for pod in failing:
+        drivers = driver_pods.named_drivers(pod, known) or known
+        absent = [driver for driver in drivers if (driver, node_of(pod)) not in offering]
+        if not drivers or any(_may_select(findings, driver, cluster) for driver in absent):
+            missed.append(pod)
+    if missed:
+        nodes = sorted(set(map(node_of, missed)))
+        text = (
+            f"the DRA driver does not run on {listed(nodes)}, and publishes no devices there: pod "
+            f"{'/'.join(key_of(missed[0]))}: {driver_pods.failure(missed[0])}"
+        )
+        yield Finding(Code.DRIVER_MISSING, text, {"nodes": nodes})
+
+
+def pauses(places: Places) -> Iterator[Finding]:
+    """Names the repairs that keep the pod off a node."""
+    for pod in filter(repair_phases.pause_role, places.fleet.repelling):
+        node = node_of(pod)
+        if places.refused.get(node) == repelled_by(pod):
+            repair = labels_of(pod).get(REPAIR_LABEL)
+            text = f"node {node} takes no new pods while DeviceRepair {repair} resets a card; wait"
+            yield Finding(Code.NODE_PAUSED, text, {"node": node, "repair": repair})
+
+
+def _may_select(findings: Sequence[Finding], driver: str, cluster: ClusterSnapshot) -> bool:
     classes = filter(None, map(cluster.classes.get, set(_class_names(findings))))
     selectors = [" ".join(s.expression or "" for s in item.spec.selectors) for item in classes]
-    for driver, text in rejections.by_driver(cluster).items():
-        if any(driver in words or "device.driver" not in words for words in selectors):
-            yield Finding(Code.DEVICES_REJECTED, f"driver {driver} {text}", {"driver": driver})
+    return any(driver in words or "device.driver" not in words for words in selectors)
 
 
 def _class_names(findings: Iterable[Finding]) -> Iterator[str]:

@@ -16,8 +16,8 @@ from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools import cards
-from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of
+from dra_core.wire import JSON, reduced
+from dra_core.wire.pods import condition_of, has_ended
 
 #: Attributes in which drivers name the model, the best first.
 _MODELS: Final = ("productName", "model", "modelName", "product", "accelerator", "pciDevice")
@@ -88,6 +88,11 @@ def _attribute(published: PublishedDevice, name: str) -> str:
     return value if isinstance(value, str) else ""
 
 
+def is_noted(pod: JSON) -> bool:
+    """Returns whether the list of devices says more about the pod than its claims tell."""
+    return bool(reduced.unhealthy(pod)) or (has_ended(pod) and reduced.needs_devices(pod))
+
+
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     unhealthy, phases = health.notes(cluster), repair_phases.by_maintenance(cluster)
     is_sure = cluster.knows("ResourceClaim") and cluster.has_all_claims
@@ -98,7 +103,8 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
             found = describe(published, pool, cluster.devices)
             if claims := found.claims:
                 pods = dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster))
-                notes = (*_attachment(published, claims[0], cluster), *found.notes)
+                ended = (f"pod {p} has ended" for c in claims for p in cluster.ended_users(c))
+                notes = (*_attachment(published, claims[0], cluster), *found.notes, *ended)
                 found = replace(found, pods=tuple(pods), notes=notes)
             if found.state is State.FREE and (plugin or not is_sure):
                 found = replace(found, state=State.UNKNOWN, notes=plugin)

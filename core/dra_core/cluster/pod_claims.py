@@ -14,6 +14,7 @@ from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import admission, quotas, volumes
+from dra_core.cluster.claim_references import renamed_hint
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.volumes import PodVolumes
 from dra_core.model.claims import PODS_MAX, Claim
@@ -168,8 +169,13 @@ def _missing(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> 
     if not cluster.whole and not cluster.knows(kind):
         return unknown(kind, f"nothing can be told about {name}")
     where = f"in namespace {namespace}" if cluster.whole else "in the files"
-    near = difflib.get_close_matches(name, cluster.names(kind, namespace), 1)
+    known = cluster.names(kind, namespace)
+    near = difflib.get_close_matches(name, known, 1)
     hint = f"did you mean {near[0]}?" if near else "create it"
+    if not near:  # the claims of pods have such names, too
+        stored = cluster.objects.get(kind, {})
+        written = [n for n in known if not stored[namespace, n]["metadata"].get("ownerReferences")]
+        hint = renamed_hint(name, written) or hint
     text = f"{kind} {name} does not exist {where}; {hint}"
     if kind == "ResourceClaim":
         return Finding(Code.CLAIM_MISSING, text, {"claim": name})
@@ -186,7 +192,7 @@ def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot)
     if kind not in cluster.unlisted and not cluster.find(kind, namespace_of(pod), template):
         return _missing(kind, namespace_of(pod), template, cluster)
     if failure := _creation_failure(pod, cluster):
-        text = f"no claim could be created from template {template}: {failure}"
+        text = f"no claim could be created from template {template}: {quotas.in_short(failure)}"
         return Finding(Code.CLAIM_NOT_CREATED, text, facts)
     text = (
         f"no claim has been created from template {template} for {entry} yet; if this persists, is "

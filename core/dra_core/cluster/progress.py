@@ -7,6 +7,7 @@ conditions) and prepared on the node.
 from __future__ import annotations
 
 import difflib
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -158,6 +159,7 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
             yield apart
             return
         yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
+        yield from circumstances.pauses(anywhere)
         yield from circumstances.device_plugins(pod, anywhere)
         yield from _unknown_resources(pod, anywhere, cluster)
         return
@@ -199,6 +201,8 @@ def _devices(
             yield item
     if not fits:
         yield from circumstances.rejected_devices(found, cluster)
+        yield from circumstances.stopped_drivers(found, places, cluster)
+        yield from circumstances.pauses(places)
 
 
 def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:
@@ -237,8 +241,7 @@ def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) 
         return Finding(Code.SCHEDULER, said)
     volumes = volume_claims(pod)
     if "volume" in str(condition_of(pod, "PodScheduled").get("message")).lower():
-        which = f"its volume {listed(volumes)}" if volumes else "a volume"
-        summary = f"{which} keeps it off the nodes that have its devices"
+        summary = _volume_problem(said, volumes)
         return Finding(Code.VOLUME, said, {"volumes": volumes}, summary=summary)
     if other_scheduler(pod):
         return Finding(Code.SCHEDULER, said)
@@ -248,6 +251,17 @@ def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) 
     if not cluster.knows("DeviceTaintRule"):
         doubt = "DeviceTaintRules are not known here, and one may taint these devices"
     return Finding(Code.SCHEDULER, f"but {said.rstrip('. ')}; {doubt}")
+
+
+def _volume_problem(said: str, volumes: Sequence[str]) -> str:
+    """``said`` is the message of the scheduler."""
+    if named := re.search(r'persistentvolumeclaim "(\S+)" (not found|is being deleted)', said):
+        problem = "does not exist; create it" if named[2] == "not found" else named[2]
+        return f"PersistentVolumeClaim {named[1]} {problem}"
+    which = f"its volume {listed(volumes)}" if volumes else "a volume"
+    if "unbound immediate" in said:
+        return f"{which} is not bound"
+    return f"{which} keeps it off the nodes that have its devices"
 
 
 def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Finding:
@@ -330,7 +344,9 @@ def explain_claim(
     whole = f"claim {namespace}/{name}"
     if found.results is not None:
         details: Sequence[Finding] = [*filter(None, [_binding(found)]), devices_of(found)]
-        by = f" and in use by pod {', '.join(users)}" if users else ", but no pod uses it"
+        ended = cluster.ended_users(f"{namespace}/{name}")
+        marked = [f"{user} (ended)" if user in ended else user for user in users]
+        by = f" and in use by pod {', '.join(marked)}" if users else ", but no pod uses it"
         if left_over := cluster.devices.left_over(f"{namespace}/{name}"):
             by, details = (
                 ", but no pod uses it",

@@ -6,6 +6,7 @@ devices uses up quota, too. Quotas with scopes are not evaluated.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
@@ -28,6 +29,11 @@ from dra_core.wire.pods import containers_of, extended_claim_status, has_ended
 
 _ONE: Final = 10**9
 _CLAIMS: Final = "count/resourceclaims.resource.k8s.io"
+_DEVICES: Final = ".deviceclass.resource.k8s.io/devices"
+_EXCEEDED: Final = re.compile(
+    r"exceeded quota: (?P<quota>\S+), requested: (?P<resource>[^\s=]+)=(?P<requested>[\w.]+)\S* "
+    r"used: (?P=resource)=(?P<used>[\w.]+)\S* limited: (?P=resource)=(?P<hard>[\w.]+)"
+)
 #: With a quota for one of these, each container must state an amount.
 _REQUIRED: Final = tuple(f"{p}{r}" for p in ("", "requests.", "limits.") for r in ("cpu", "memory"))
 
@@ -57,7 +63,7 @@ def claims_usage(claims: Iterable[Claim], cluster: ClusterSnapshot) -> Amounts:
 
 
 def _names(device_class: str, cluster: ClusterSnapshot) -> Iterator[str]:
-    yield f"{device_class}.deviceclass.resource.k8s.io/devices"
+    yield f"{device_class}{_DEVICES}"
     found = cluster.classes.get(device_class)
     if found and found.spec.extended_resource_name:
         yield f"requests.{found.spec.extended_resource_name}"
@@ -137,6 +143,20 @@ def _full(name: str, resource: str, most: Quantity, used: Amounts, need: Amounts
     text = f"ResourceQuota {name} allows {most} of {resource}; {state}"
     amounts = {"hard": str(most), "used": str(taken), "requested": str(wanted)}
     return Finding(Code.QUOTA, text, {"quota": name, "resource": resource, **amounts})
+
+
+def in_short(message: str) -> str:
+    """Rewrites the API server's message about an exceeded quota. Other messages stay."""
+    match = _EXCEEDED.search(message)
+    if not match:
+        return message
+    what = f"of {match['resource']}"
+    if what.endswith(_DEVICES):
+        what = f"{'device' if match['hard'] == '1' else 'devices'} {what.removesuffix(_DEVICES)}"
+    return (
+        f"ResourceQuota {match['quota']} allows {match['hard']} {what}; {match['used']} "
+        f"{'is' if match['used'] == '1' else 'are'} used, and the pod needs {match['requested']}"
+    )
 
 
 def missing_amounts(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:

@@ -19,7 +19,7 @@ from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 from dra_core.wire.codec import TIME
-from dra_core.wire.pods import has_ended, is_deleting, node_of
+from dra_core.wire.pods import has_ended, is_deleting, node_of, status_of
 
 #: Namespace and name.
 Key = tuple[str, str]
@@ -243,27 +243,33 @@ class ClusterSnapshot:
         ]
         return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
 
-    def _claim(self, claim: str) -> tuple[JSON, list[JSON], bool]:
-        """Returns a claim's metadata and users, and whether these are pods that are all gone.
+    def ended_users(self, claim: str) -> list[str]:
+        """Returns the pods for which a claim is reserved, and that have ended or are gone.
 
         Unless all pods are known, only those of a deleted claim are taken as gone.
         """
         namespace, _, name = claim.partition("/")
-        found = self.find("ResourceClaim", namespace, name) or {}
-        metadata, users = (
-            found.get("metadata") or {},
-            (found.get("status") or {}).get("reservedFor"),
+        stored = self.find("ResourceClaim", namespace, name) or {"metadata": {}}
+        is_sure = self.has_all_pods or (
+            is_deleting(stored) and not self.whole and self.knows("Pod")
         )
-        deleted = "deletionTimestamp" in metadata
-        sure = self.has_all_pods or (deleted and not self.whole and self.knows("Pod"))
 
         def is_gone(user: JSON) -> bool:
             pod = self.find("Pod", namespace, user["name"])
-            if user.get("resource") != "pods" or pod is None:
-                return sure and user.get("resource") == "pods"
+            if pod is None:
+                return is_sure
             return has_ended(pod) or pod["metadata"].get("uid", user.get("uid")) != user.get("uid")
 
-        return metadata, users or [], all(map(is_gone, users)) if users else deleted
+        users = status_of(stored).get("reservedFor") or []
+        return [user["name"] for user in users if user.get("resource") == "pods" and is_gone(user)]
+
+    def _claim(self, claim: str) -> tuple[JSON, list[JSON], bool]:
+        """Returns a claim's metadata and users, and whether these are pods that are all gone."""
+        namespace, _, name = claim.partition("/")
+        stored = self.find("ResourceClaim", namespace, name) or {"metadata": {}}
+        users = status_of(stored).get("reservedFor") or []
+        are_gone = len(self.ended_users(claim)) == len(users) if users else is_deleting(stored)
+        return stored["metadata"], users, are_gone
 
     def _user(self, claim: str) -> str:
         """Returns ``pod <name>`` if exactly one pod uses the claim, otherwise ``claim <name>``."""

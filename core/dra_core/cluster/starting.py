@@ -9,7 +9,7 @@ from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
 from dra_core.allocation.reasons import Code, Finding, cause_of
-from dra_core.cluster import health, node_problems
+from dra_core.cluster import claim_references, health, node_problems
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.cluster.pod_claims import PodClaims
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -17,6 +17,7 @@ from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
+    claim_names,
     container_failure,
     container_states,
     node_of,
@@ -54,8 +55,25 @@ def explain_on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> F
         text = f"{name} runs on {node}"
         if faults:
             text += ", but a device is unhealthy"
-        return Finding(Code.POD_RUNNING, text, {"node": node}, (*devices, *old))
+        return Finding(Code.POD_RUNNING, text, {"node": node}, (*devices, *_unused(wanted), *old))
     return _starting(name, wanted, (*devices, *old), cluster)
+
+
+def _unused(claims: PodClaims) -> Iterator[Finding]:
+    results = {claim.metadata.name: claim.results for claim in claims.allocated}
+    for entry, name in claim_names(claims.pod).items():
+        unused = []
+        for result in results.get(name) or ():
+            request = result.request.partition("/")[0]
+            is_given = claim_references.is_given(claims.pod["spec"], entry, request)
+            if not is_given and not claim_references.NETWORK.search(result.driver):
+                unused.append(str(result.device_id))
+        if unused:
+            text = (
+                f"no container gets {listed(unused)}; add resources.claims: [{{name: {entry}}}] to "
+                "a container"
+            )
+            yield Finding(Code.DEVICE_UNUSED, text, {"claim": name, "devices": unused})
 
 
 def _starting(

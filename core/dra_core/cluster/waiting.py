@@ -14,6 +14,7 @@ from dra_core.cluster import (
     advice,
     circumstances,
     hangs,
+    quotas,
     stateful_sets,
     terminating,
     volumes,
@@ -127,7 +128,7 @@ def _failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[F
         if events and pods < workloads.wanted(workload, cluster):
             said = [events[-1].get("message")]
     for message in said:
-        text = f"its controller cannot create pods: {message}"
+        text = f"its controller cannot create pods: {quotas.in_short(str(message))}"
         yield Finding(Code.PODS_NOT_CREATED, text, {"message": message})
 
 

@@ -173,7 +173,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
         _ERROR,
         "correct the driver or roll it back; see its log",
     ),
-    Code.FIELDS_DROPPED: (_WARNING, "turn the gate on if pods need the feature, or miss devices"),
+    Code.FIELDS_DROPPED: (_INFO, "turn the gate on if pods need the feature, or miss devices"),
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),

@@ -81,7 +81,7 @@ def silent_drivers(view: View) -> Iterator[Finding]:
             node
             for pod in found.pods
             for node in [pod["spec"]["nodeName"]]
-            if driver_pods.is_running(pod)
+            if not driver_pods.failure(pod)
             and view.lasts(
                 [pod["status"].get("startTime"), pod["metadata"].get("creationTimestamp")]
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from dra_core.allocation import reasons
-from dra_core.cluster import hangs, workloads
+from dra_core.cluster import hangs, quotas, workloads
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
@@ -37,7 +37,7 @@ def _lacking_pods(workload: JSON, view: View) -> Iterator[Finding]:
     if are_scheduled and (hang := hangs.hanging(workload, view.cluster)):
         yield _hang_finding(workload, hang)
     elif failure.get("status") == "True":
-        text = f"its controller cannot create pods: {failure.get('message')}"
+        text = f"its controller cannot create pods: {quotas.in_short(str(failure.get('message')))}"
         yield Finding(Code.PODS_NOT_CREATED, _subject(workload), text)
 
 

@@ -87,6 +87,20 @@ def uses_claims(obj: Mapping[str, Any]) -> bool:
     return any(pods.decode(part)[1].get("resourceClaims") for _, part in parts(obj))
 
 
+def is_workload_without_claims(obj: Mapping[str, Any]) -> bool:
+    """A misspelt or misplaced field for claims counts as a claim."""
+    is_workload = pods.shape_of(str(obj.get("apiVersion")), str(obj.get("kind"))) or misnamed(obj)
+    return bool(is_workload) and not _has_claim_field(obj)
+
+
+def _has_claim_field(value: object) -> bool:
+    if isinstance(value, list):
+        return any(map(_has_claim_field, value))
+    if not isinstance(value, Mapping):
+        return False
+    return any(_ABOUT_CLAIMS.fullmatch(str(k)) or _has_claim_field(v) for k, v in value.items())
+
+
 def _specs(path: str, value: object, wanted: _Test) -> Iterator[tuple[str, Mapping[str, Any]]]:
     if isinstance(value, list):
         for number, item in enumerate(value):

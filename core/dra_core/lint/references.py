@@ -9,11 +9,12 @@ ResourceSlices, and a DeviceClass whose selector tests nothing but the driver na
 from __future__ import annotations
 
 import difflib
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from dra_core.cluster.claim_references import NETWORK, is_given, renamed_hint
+from dra_core.errors import listed
 from dra_core.lint import typos
 from dra_core.lint.codes import Code
 from dra_core.lint.objects import DRIVER_ONLY, Remark, devices_of, requests_of
@@ -24,10 +25,6 @@ from dra_core.wire.pods import containers_of
 
 _CLAIM, _TEMPLATE = "resourceClaimName", "resourceClaimTemplateName"
 _KINDS: Final = {_CLAIM: "ResourceClaim", _TEMPLATE: "ResourceClaimTemplate"}
-#: In the name of a class or driver whose devices are moved into the pod's network namespace.
-_NETWORK: Final = re.compile(
-    r"net(?!es)|sriov|rdma|roce|infiniband|vlan|(?<![a-z])(nics?|vfs?|efa|cni|ib|eth)(?![a-z])"
-)
 _Named = Claim | ClaimTemplate
 
 
@@ -81,25 +78,43 @@ class References:
         for number, entry in enumerate(entries):
             name = entry.get("name")
             if name in claims:
-                is_needed = any(self._is_for_containers(claim, source) for claim in claims[name])
+                variants = [self._for_containers(claim, source) for claim in claims[name]]
+                needed = set.intersection(*variants)
+                is_needed = any(variants)
             else:  # only names tell what it is
+                needed = set()
                 names = " ".join(entry.values())
-                is_needed = "gpu" in names and not _NETWORK.search(names)
+                is_needed = "gpu" in names and not NETWORK.search(names)
             if is_needed and name not in used:
                 text = (
                     "the pod takes the devices of this claim, but no container gets them; add "
                     f"resources.claims: [{{name: {name}}}] to a container"
                 )
                 yield Remark(Code.UNUSED_CLAIM, f"resourceClaims[{number}]", text)
+            # Other pods may use the other requests of a shared claim.
+            elif entry.get(_TEMPLATE) and (
+                left := [r for r in needed if not is_given(spec, name, r)]
+            ):
+                text = (
+                    f"no container gets the request {listed(sorted(left))}; add resources.claims: "
+                    f"[{{name: {name}, request: {min(left)}}}] to a container"
+                )
+                yield Remark(Code.UNUSED_CLAIM, f"resourceClaims[{number}]", text)
 
-    def _is_for_containers(self, claim: _Named, source: Source) -> bool:
-        for _, request in requests_of("", devices_of(claim)[2]):
-            device_class = self._tree.device_class(request.device_class_name, source)
-            selectors = (*request.selectors, *(device_class.spec.selectors if device_class else ()))
-            words = [request.device_class_name, *(item.expression or "" for item in selectors)]
-            if not any(map(_NETWORK.search, words)):
-                return True
-        return False
+    def _for_containers(self, claim: _Named, source: Source) -> set[str]:
+        """Returns the names of the requests whose devices a container has to name."""
+        names = set()
+        for request in devices_of(claim)[2].requests:
+            for exact in filter(None, (request.exactly, *request.first_available)):
+                device_class = self._tree.device_class(exact.device_class_name, source)
+                selectors = (
+                    *exact.selectors,
+                    *(device_class.spec.selectors if device_class else ()),
+                )
+                words = [exact.device_class_name, *(item.expression or "" for item in selectors)]
+                if not any(map(NETWORK.search, words)):
+                    names.add(request.name)
+        return names
 
     def _find(
         self, field: str, name: str, namespace: str, source: Source
@@ -131,7 +146,14 @@ class References:
             return f"{name!r} is in namespace {space!r}, but the pod is in {namespace!r}"
         known = self._names.get((source.group, field, namespace), set())
         if known and (not source.in_tree or typos.meant(name, known)):
-            return f"{name!r} is not in the given files{_hint(name, known)}"
+            hint = _hint(name, known)
+            if (
+                not hint
+                and len(known) <= typos.COMPARED_MAX
+                and (other := renamed_hint(name, known))
+            ):
+                hint = f"; {other}"
+            return f"{name!r} is not in the given files{hint}"
         return ""
 
     def _counted_twice(

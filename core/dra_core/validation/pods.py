@@ -13,6 +13,7 @@ from dra_core.validation.problems import (
     Path,
     Problem,
     check_unique,
+    duplicate,
     forbidden,
     invalid,
     required,
@@ -122,8 +123,14 @@ def _spec(spec: Mapping[str, Any], path: Path) -> Iterator[Problem]:
 def _references(
     references: list[Mapping[str, str]], names: list[str], path: Path
 ) -> Iterator[Problem]:
+    seen: dict[str, set[str]] = {}
     for number, reference in enumerate(references):
         name = reference.get("name", "")
+        request = reference.get("request", "")  # "" stands for all
+        earlier = seen.setdefault(name, set())
+        if earlier & {"", request} or (earlier and not request):
+            yield duplicate(path.index(number), name)
+        earlier.add(request)
         if name not in names:
             known = ", ".join(names) or "nothing"
             detail = f"{name!r} is not in the pod's resourceClaims, which are: {known}"

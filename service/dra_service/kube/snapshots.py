@@ -12,14 +12,15 @@ from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
 from dra_core.cluster import rejections, revisions, volumes, workloads
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
+from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.repair_phases import pause_role
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.cluster.workloads import reduced_pod
 from dra_core.control import device_repair, maintenance, repair
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
-from dra_core.wire.pods import is_pending, node_of
-from dra_core.wire.reduced import needs_devices, unhealthy
+from dra_core.wire.pods import is_pending, node_of, status_of
+from dra_core.wire.reduced import needs_devices
 from dra_core.wire.versions import GROUP, VERSIONS
 
 if TYPE_CHECKING:
@@ -281,11 +282,13 @@ def read_repairs(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) ->
             pass  # their CRD is not installed
 
 
-def read_unhealthy_pods(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
-    """Add the pods with an Unhealthy device. The claims must have been read. Raises ApiError."""
+def read_noted_pods(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
+    """Add the pods that ``dra devices`` has a note on. Read the claims first. Raises ApiError."""
     claims = cluster.objects.get("ResourceClaim", {})
     used = {space for (space, _), c in claims.items() if (c.get("status") or {}).get("reservedFor")}
     scopes = [f"/namespaces/{name}" for name in sorted(used)] if len(used) <= _NAMESPACES else [""]
+    # A claim of one pod is released when that ends.
+    are_shared = any(len(status_of(c).get("reservedFor") or ()) > 1 for c in claims.values())
     notices: list[str] = []
     for scope in scopes:
         read_if_allowed(
@@ -295,8 +298,8 @@ def read_unhealthy_pods(client: ApiClient, cluster: ClusterSnapshot, notice: Not
             "Pod",
             notices.append,
             missing="the health of their devices is not shown",
-            query={"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"},
-            wanted=lambda pod: bool(unhealthy(pod)),
+            query=None if are_shared else _RUNNING,
+            wanted=is_noted,
         )
     for text in notices[:1]:
         notice(text)

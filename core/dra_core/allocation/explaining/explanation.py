@@ -149,7 +149,9 @@ def _missing_class(
     missing, classes = exact.device_class_name, trials.places.classes
     near = similar_classes(missing, classes)
     known = ", ".join(sorted(classes)[:_GROUPS]) or "none"
-    hint = f"did you mean {' or '.join(near)}?" if near else f"existing classes: {known}"
+    hint = f"is its driver installed? existing classes: {known}"
+    if near:
+        hint = f"did you mean {' or '.join(near)}?"
     facts = {"class": missing} | ({"similar": near[0]} if near else {})
     name = f"{request.name}/{exact.name}" if exact.name else request.name
     change = RequestTrials(claim, name, exact, trials).other_class(near)
@@ -196,7 +198,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
     details = (*unpublished, *_details(option, shown, fitting, trial, total))
     found = Finding(Code.NO_DEVICE_FITS, text, facts, details)
     if not fitting:
-        found = replace(found, summary=supply.none_fits(option, groups))
+        found = replace(found, summary=supply.none_fits(option, groups, places))
     elif isinstance(result.failure, SelectorFailed):
         text += ", but selector errors on other devices abort the allocation"
         found = Finding(Code.SELECTOR_ERROR, text, facts, details, supply.selector_fails(option))

@@ -164,7 +164,7 @@ def similar_classes(name: str, known: Iterable[str]) -> list[str]:
 
 def _is_same_kind(name: str, other: str) -> bool:
     words, others = re.split(r"[.-]", name), re.split(r"[.-]", other)
-    if name.partition(".")[0] == other.partition(".")[0]:
+    if name.split(".")[:2] == other.split(".")[:2]:  # the same kind and vendor
         return True
     own = "".join(word for word in words if word not in others)
     theirs = "".join(word for word in others if word not in words)

@@ -18,7 +18,8 @@ _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 def for_false_operand(reason: Reason) -> Iterator[Change]:
     """Suggests how to change or remove a selector condition that the device does not meet."""
     operand = reason.facts["operand"]
-    if value := reason.facts.get("value"):
+    value = reason.facts.get("value")
+    if value and value not in ("true", "false"):  # the opposite of what was asked for is no fix
         old = reason.facts["compared"]
         new = value.join(operand.rsplit(old, 1))
         # A number alone could be taken for a count.

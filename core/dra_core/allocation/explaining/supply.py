@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -14,7 +15,7 @@ from dra_core.allocation.placement.neighbours import REPELLED, labels_of, own_to
 from dra_core.allocation.placement.nodes import check_node
 from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
-from dra_core.errors import InvalidValue, counted
+from dra_core.errors import InvalidValue, counted, listed
 from dra_core.model.claims import Claim
 
 #: Reasons against a device that end with other pods.
@@ -24,6 +25,8 @@ TAKEN: Final = frozenset(
 #: With these reasons, it is not known which devices would match.
 _UNSURE: Final = frozenset({Code.SELECTOR_ERROR, Code.POOL_INCOMPLETE, Code.POOL_INVALID})
 _HOSTNAME: Final = "kubernetes.io/hostname"
+#: A condition that asks for a boolean attribute.
+_FLAG: Final = re.compile(r"\s*device\.attributes\[[^]]+\]\.(\w+)\s*(?:==\s*(true|false)\s*)?")
 #: Completes "each device is …".
 _STATES: Final = {
     Code.IN_USE: "in use",
@@ -54,14 +57,49 @@ def selector_fails(option: Option) -> str:
     return f"a selector for request {option.name} fails with an error"
 
 
-def none_fits(option: Option, groups: Sequence[Group]) -> str:
+def none_fits(option: Option, groups: Sequence[Group], places: Places) -> str:
     if any(Code.SELECTOR_ERROR in group.codes for group in groups):
         return selector_fails(option)
     selected = [group for group in groups if Code.SELECTOR not in group.codes]
     if not selected:
-        return f"no device matches the selectors of request {option.name}"
+        return _none_selected(option, groups)
+    codes = {group.reasons[0].code for group in selected}
+    if Code.COUNTERS_LEFT in codes and codes <= {Code.COUNTERS_LEFT, Code.IN_USE}:
+        return _none_free(option, selected, places)
     states = dict.fromkeys(_STATES[group.reasons[0].code] for group in selected)
     return f"each device for request {option.name} is {' or '.join(states)}"
+
+
+def _none_selected(option: Option, groups: Sequence[Group]) -> str:
+    unmet = [{reason.facts.get("operand", "") for reason in group.reasons} for group in groups]
+    for operand in sorted(set.intersection(*unmet)):
+        if flag := _FLAG.fullmatch(operand):
+            return f"no device for request {option.name} has {flag[1]}: {flag[2] or 'true'}"
+    return f"no device matches the selectors of request {option.name}"
+
+
+def _none_free(option: Option, groups: Sequence[Group], places: Places) -> str:
+    """For devices that are in use, or share their hardware with one that is."""
+    uses = []
+    for group in groups:
+        device = group.devices[0]
+        reason = group.reasons[0]
+        if reason.code is Code.IN_USE:
+            uses.append(f"{listed(places.devices.users(device.id))} has {device.id.device}")
+        else:
+            what = "a partition of" if _is_whole(device, places) else "a device that overlaps"
+            uses.append(f"{reason.value or 'another claim'} has {what} {device.id.device}")
+    are_whole = all(_is_whole(group.devices[0], places) for group in groups)
+    noun = "whole device" if are_whole else "device"
+    return f"no {noun} is free for request {option.name}: {listed(uses)}"
+
+
+def _is_whole(device: PublishedDevice, places: Places) -> bool:
+    pool = places.devices.pool(device.id.pool_id)
+    overlapping = (
+        other for other in pool.devices if other.counters.keys() & device.counters.keys()
+    )
+    return all(other.size <= device.size for other in overlapping)
 
 
 def _matching(

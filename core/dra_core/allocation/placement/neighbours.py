@@ -50,6 +50,10 @@ def repels(pod: JSON) -> bool:
     return bool(required_terms(pod, "podAntiAffinity"))
 
 
+def repelled_by(other: JSON) -> str:
+    return f"ruled out by the anti-affinity of pod {_namespace(other)}/{other['metadata']['name']}"
+
+
 def own_topologies(pod: JSON, kind: str) -> list[str]:
     """Returns the ``topologyKey`` of each rule that ties the pod to its own replicas."""
     return [term["topologyKey"] for term in required_terms(pod, kind) if applies(term, pod, pod)]
@@ -89,6 +93,8 @@ class Neighbours:
         )
         self._ports_used: dict[str, int] = {}
         self._avoided: set[tuple[str, str | None]] = set()
+        #: The domains from which other pods keep it away, each with one such pod.
+        self._barred: dict[tuple[str, str | None], JSON] = {}
         self._near: set[tuple[str, str | None]] = set()
         self._wants_itself = all(applies(term, pod, pod) for term in self._wanted)
         self._spread = [
@@ -108,8 +114,10 @@ class Neighbours:
             if any(own[2] == port[2] or "" in (own[2], port[2]) for own in same):
                 self._ports_used[other["spec"]["nodeName"]] = port[0]
         against = [term for term in self._unwanted if applies(term, pod, other)]
-        against += [t for t in required_terms(other, "podAntiAffinity") if applies(t, other, pod)]
         self._avoided.update(self._domain(other, term) for term in against)
+        for term in required_terms(other, "podAntiAffinity"):
+            if applies(term, other, pod):
+                self._barred[self._domain(other, term)] = other
         if all(applies(term, pod, other) for term in self._wanted):
             self._near.update(self._domain(other, term) for term in self._wanted)
         for spread in self._spread:
@@ -126,6 +134,8 @@ class Neighbours:
             return f"host port {port} is in use"
         if self._avoided and not self._avoided.isdisjoint(labels.items()):
             return REPELLED
+        if self._barred and (domains := self._barred.keys() & labels.items()):
+            return repelled_by(self._barred[min(domains)])
         # The first pod of a group that wants to be together can go anywhere.
         first = not self._near and self._wants_itself
         for key in (term["topologyKey"] for term in self._wanted):
