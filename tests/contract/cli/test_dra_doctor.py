@@ -16,11 +16,12 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_core.control import maintenance
+from dra_core.control import device_repair, maintenance, repair
 from dra_sandbox.sandbox import NodeFolders, Sandbox
 from dra_testing import command_line, operator_harness
 from dra_testing.command_line import resource
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from testcluster import kubeconfig as kubeconfigs
 from testcluster.api import Api
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -35,6 +36,11 @@ def doctor(*arguments: str) -> tuple[dict[str, Any], int]:
     done = command_line.run("doctor", "-o", "json", "--min-age=0", *arguments)
     assert done.stdout, done.stderr
     return json.loads(done.stdout), done.returncode
+
+
+def on_cluster(kubeconfig: Path, about: str = "") -> tuple[dict[str, Any], int]:
+    done = command_line.doctor(kubeconfig, about)
+    return done.json(), done.status
 
 
 def codes(report: dict[str, Any]) -> set[tuple[str, str]]:
@@ -145,7 +151,7 @@ def make_ill(ailing: Ailing) -> None:
 def test_each_of_fifteen_ailments_is_named_with_its_fix(control_plane: Cluster) -> None:
     ailing = Ailing(Harness(control_plane.api))
     make_ill(ailing)
-    report, status = doctor(f"--kubeconfig={control_plane.kubeconfig}")
+    report, status = on_cluster(control_plane.kubeconfig, ailing.harness.name)
     # Other tests leave objects on the server, and a node without a kubelet becomes unreachable.
     found = {item for item in codes(report) if re.search(rf"\b{ailing.harness.name}\b", item[1])}
     unreachable = {("node-not-ready", f"Node {ailing.harness.name}-node")}
@@ -169,12 +175,79 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
         resource("DeviceMaintenance", harness.name, spec, maintenance.KIND["apiVersion"])
     )
     try:
-        report, status = doctor(f"--kubeconfig={control_plane.kubeconfig}")
+        report, status = on_cluster(control_plane.kubeconfig, harness.name)
     finally:
         harness.api("DELETE", f"{maintenance.PATH}/{harness.name}")
     assert status == 1
     assert ("driver-silent", f"Pod {harness.name}/plugin") in codes(report)
     assert ("operator-missing", f"DeviceMaintenance {harness.name}") in codes(report)
+
+
+def test_a_snapshot_tells_of_repairs_and_drivers_without_their_secrets(embedded_api, tmp_path):
+    api = Api(embedded_api.url)
+    config = kubeconfigs.write(tmp_path / "config", embedded_api.url)
+    long_ago = "2020-01-01T00:00:00Z"
+    card = {"driver": "a.io", "pool": "n1", "device": "gpu-0"}
+
+    def create(path, name, spec, status):
+        stored = api.ok("POST", path, {"metadata": {"name": name}, "spec": spec})
+        api.ok("PUT", f"{path}/{name}/status", stored | {"status": status})
+
+    def progress(name, phase):
+        return card | {"maintenance": name, "phase": phase, "since": long_ago, "fault": "Xid 48"}
+
+    for kind in ("devicerepairpolicy", "devicerepair"):
+        definition = yaml.safe_load(files("dra_sandbox").joinpath(f"{kind}.yaml").read_text())
+        api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+    spec = {"when": {"taints": [{"key": "a.io/b"}]}, "repair": {"template": "s3cret"}}
+    create(repair.PATH, "p", spec, {"phase": "Braking", "repairs": [progress("own", "Failed")]})
+    for name, policy, phase in (
+        ("own", "p", "Failed"),
+        ("left", "gone", "Failed"),
+        ("begun", "gone", "Draining"),
+    ):
+        create(
+            device_repair.PATH,
+            name,
+            {"policy": policy, "card": card},
+            {"progress": progress(name, phase)},
+        )
+    lease = {
+        "metadata": {"name": maintenance.OPERATOR_LEASE},
+        "spec": {"renewTime": "2020-01-01T00:00:00.000000Z"},
+    }
+    api.ok("POST", "/apis/coordination.k8s.io/v1/namespaces/default/leases", lease)
+    volumes = [{"name": "v", "hostPath": {"path": "/s3cret/plugins_registry"}}]
+    state = {"terminated": {"exitCode": 1, "message": "s3cret"}}
+    status = {"phase": "Running", "containerStatuses": [{"name": "main", "state": state}]}
+    create(
+        "/api/v1/namespaces/default/pods",
+        "d",
+        pod_spec() | {"nodeName": "n1", "volumes": volumes},
+        status,
+    )
+    for driver, gate in (("a.io", "DRADerivedAttributes"), ("on-by-now.io", "DRADeviceTaints")):
+        event = {
+            "metadata": {"name": driver},
+            "involvedObject": {"kind": "Node", "name": "n1"},
+            "reason": "FeatureUnavailable",
+            "reportingComponent": driver,
+            "message": f"feature gate {gate} is off in this cluster: the API server dropped x",
+        }
+        api.ok("POST", "/api/v1/namespaces/default/events", event)
+
+    report, _ = on_cluster(config)
+
+    assert codes(report) == {
+        ("policy-braking", "DeviceRepairPolicy p"),
+        ("operator-missing", "DeviceRepairPolicy p"),
+        ("repair-failed", "DeviceRepair own"),
+        ("repair-failed", "DeviceRepair left"),
+        ("policy-missing", "DeviceRepair begun"),
+        ("driver-down", "Pod default/d"),
+        ("fields-dropped", "driver a.io"),
+    }
+    assert "s3cret" not in command_line.dra("snapshot", "--kubeconfig", config).out
 
 
 @pytest.fixture(scope="module")
@@ -202,10 +275,13 @@ def run_pod(api: Api) -> None:
 
 
 def test_nothing_is_found_in_a_healthy_cluster(healthy: Sandbox) -> None:
-    report, status = doctor(f"--kubeconfig={healthy.kubeconfig}")
+    report, status = on_cluster(healthy.kubeconfig)
     assert (report["findings"], report["notChecked"], status) == ([], [], 0)
     assert report["server"]["kubernetes"] == "1.37"
     assert report["server"]["droppedFields"]["DRADerivedAttributes"] == ["derivedAttributes"]
+    assert command_line.dra("doctor", "--kubeconfig", healthy.kubeconfig).rows[1:] == [
+        "no problems"
+    ]
 
 
 def test_damaged_files_of_a_node_are_named(healthy: Sandbox) -> None:

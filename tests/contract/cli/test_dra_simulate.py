@@ -261,5 +261,5 @@ def test_a_snapshot_has_the_answers_of_the_cluster_and_no_secrets(
     main(["doctor", "-f", str(file)])
     printed = capsys.readouterr()
     assert printed.out.startswith("Kubernetes 1.")
-    assert printed.err == "dra: a snapshot does not tell whether drivers and the operator run\n"
+    assert printed.err == ""
     remove(harness)

@@ -3,6 +3,7 @@
 import pytest
 
 from dra_cli import app
+from dra_testing.command_line import doctor
 from testcluster import kubeconfig
 from testcluster.api import Api
 
@@ -45,5 +46,6 @@ def test_the_pods_to_delete_are_named(embedded_api, tmp_path, capsys, phase):
         text = printed(*command)
         assert "delete the pods that got it from the plugin: default/old" in text
         assert not [name for name in ("elsewhere", "ended") if f"default/{name}" in text]
+    assert "former-plugin" in doctor(config).out
     api.ok("DELETE", f"{PODS}/old", {"gracePeriodSeconds": 0})
     assert "kubelet_internal_checkpoint" in printed(*COMMANDS[0])

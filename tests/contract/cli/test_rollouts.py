@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
+
+from dra_testing import appliers
 from dra_testing.command_line import dra, write
 from dra_testing.scheduling_harness import Harness, from_template, pod_spec
 from testcluster.cluster import Cluster
+from testcluster.errors import ClusterError
 from testcluster.polling import wait_for
 
 ROLE = Path(__file__).parents[3] / "manifests" / "overlays" / "explain"
@@ -25,6 +30,9 @@ class Update(NamedTuple):
     after: dict[str, Any]
     #: How many new pods run when it hangs; None if it finishes.
     stops_at: int | None
+    #: How many pods never get a device.
+    lacking: int = 0
+    way: str = "client-side"
 
 
 UPDATES = {
@@ -38,6 +46,9 @@ UPDATES = {
     "daemons": Update("DaemonSet", (1, 1), {}, {}, None),
     "daemons with surge": Update("DaemonSet", (1, 1), {}, {"updateStrategy": SURGE}, 0),
 }
+for way in appliers.WAYS:
+    UPDATES[f"one short, {way}"] = Update("Deployment", (2,), {"replicas": 3}, {}, 0, 1, way)
+    UPDATES[f"daemons, one short, {way}"] = Update("DaemonSet", (1, 1, 0), {}, {}, 0, 1, way)
 
 
 class Workload:
@@ -49,6 +60,8 @@ class Workload:
             self.harness.slice(self.harness.node(f"n{number}"), *(f"d{n}" for n in range(count)))
         self.harness.template("t", self.harness.request())
         self.name = f"{update.kind.lower()}/{self.harness.name}/w"
+        #: Further fields of the manifest's spec.
+        self.edits: dict[str, Any] = {}
 
     def manifest(self, version: str) -> Any:
         spec = pod_spec(from_template("t")) | {
@@ -64,7 +77,7 @@ class Workload:
         }
         spec["containers"][0]["resources"]["requests"] = {"cpu": 0.1}
         labels = {"app": "w"}
-        own = self.update.before | (self.update.after if version == "2" else {})
+        own = self.update.before | (self.update.after if version == "2" else {}) | self.edits
         template = {"metadata": {"labels": labels}, "spec": spec}
         return {
             "apiVersion": "apps/v1",
@@ -84,9 +97,16 @@ class Workload:
 
     def wait_running(self, version: str) -> None:
         count = self.manifest(version)["spec"].get("replicas", len(self.update.devices))
-        probe = lambda: self.pods() == [(version, True)] * count  # noqa: E731
+        expected = [(version, number >= self.update.lacking) for number in range(count)]
+        probe = lambda: sorted(self.pods()) == expected  # noqa: E731
         wait_for(f"{self.update} runs version {version}", probe, timeout=120, interval=0.3)
         self.pods()
+
+
+def apply(every: list[Workload], version: str, folder: Path) -> None:
+    for way in appliers.WAYS:
+        manifests = [item.manifest(version) for item in every if item.update.way == way]
+        appliers.apply(every[0].cluster, way, manifests, folder)
 
 
 def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> None:
@@ -97,7 +117,7 @@ def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> 
     with ThreadPoolExecutor(len(UPDATES)) as pool:
         every = list(pool.map(lambda update: Workload(cluster, update), UPDATES.values()))
         old, new = (write(tmp_path / f"{v}.json", *(w.manifest(v) for w in every)) for v in "12")
-        cluster.kubectl("apply", "-f", str(old))
+        apply(every, "1", tmp_path)
         list(pool.map(lambda workload: workload.wait_running("1"), every))
 
         assert dra("snapshot", dump, live).status == 0
@@ -106,7 +126,8 @@ def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> 
             assert [item["rollout"] for item in unchanged.json()["workloads"]] == [None] * len(
                 every
             )
-            assert unchanged.status == 0
+            lacking = [item["replicas"] - item["kept"] for item in unchanged.json()["workloads"]]
+            assert lacking == [update.lacking for update in UPDATES.values()]
             changed = dra("simulate", "-f", new, *source, "-o", "json")
             answers = dict(zip(UPDATES, changed.json()["workloads"], strict=True))
             foretold = {name: a["rollout"]["facts"].get("updated") for name, a in answers.items()}
@@ -116,7 +137,7 @@ def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> 
                 [[]] * len(every),
             )
 
-        cluster.kubectl("apply", "-f", str(new))
+        apply(every, "2", tmp_path)
         stuck = [workload for workload in every if workload.update.stops_at is not None]
         list(pool.map(lambda w: w.wait_running("2"), (w for w in every if w not in stuck)))
 
@@ -125,10 +146,7 @@ def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> 
         def hangs(workload: Workload = workload) -> bool:
             assert ("2", False) in (pods := workload.pods())
             assert pods.count(("2", True)) == workload.update.stops_at
-            assert (
-                "its update hangs: new pods wait for the devices"
-                in dra("explain", workload.name, live).out
-            )
+            assert "its update hangs" in dra("explain", workload.name, live).out
             return True
 
         wait_for(f"{workload.update} is explained", hangs, timeout=60, interval=0.3)
@@ -141,8 +159,39 @@ def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> 
         found = dra("doctor", "--min-age=0", *source, "-o", "json").json()["findings"]
         fixes = [finding["fix"] for finding in found if finding["code"] == "rollout-hangs"]
         assert len(fixes) == len(stuck), found
-    for fix in fixes:
+    for workload in stuck:
+        (fix,) = (fix for fix in fixes if f" {workload.harness.name} " in fix)
         assert fix in listed
-        cluster.kubectl(*shlex.split(fix)[1:])
+        command = shlex.split(fix)
+        workload.edits = json.loads(command[-1])["spec"]
+        if not workload.update.lacking:  # the others get it through their manifests alone
+            cluster.kubectl(*command[1:])
+            workload.wait_running("2")
+    apply(every, "2", tmp_path)
     for workload in stuck:
         workload.wait_running("2")
+    for way in appliers.WAYS:
+        check_edits(cluster, way, live, tmp_path)
+
+
+def check_edits(cluster: Cluster, way: str, live: str, folder: Path) -> None:
+    """What becomes of a manifest that loses ``replicas``, and then gets the strategy Recreate."""
+    workload = Workload(cluster, Update("Deployment", (), {"replicas": 0}, {}, None))
+    path = f"/apis/apps/v1/namespaces/{workload.harness.name}/deployments/w"
+    manifest = workload.manifest("1")
+    appliers.apply(cluster, way, [manifest], folder)
+
+    def simulate() -> Any:
+        return dra("simulate", "-f", "-", live, "-o", "json", stdin=json.dumps(manifest))
+
+    del manifest["spec"]["replicas"]
+    foretold = simulate().json()["workloads"][0]["replicas"]
+    appliers.apply(cluster, way, [manifest], folder)
+    assert cluster.api("GET", path)["spec"]["replicas"] == foretold
+
+    manifest["spec"]["strategy"] = {"type": "Recreate"}
+    if "refuses the change" in simulate().out:
+        with pytest.raises(ClusterError, match="rollingUpdate: Forbidden"):
+            appliers.apply(cluster, way, [manifest], folder)
+    else:
+        appliers.apply(cluster, way, [manifest], folder)

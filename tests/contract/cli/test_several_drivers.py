@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
+from dra_testing.command_line import doctor
 from dra_testing.driver_harness import GO_DRIVER
 from dra_testing.driver_process import DriverProcess
 from dra_testing.mistakes import DATA, Mistake
@@ -78,7 +79,7 @@ def test_beside_a_driver_in_go(make_control_plane: fixtures.Factory) -> None:
             cluster.api(
                 "POST", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", lease
             )
-            (found,) = dra(cluster, "doctor")["findings"]
+            (found,) = doctor(cluster.kubeconfig).json()["findings"]
             assert (found["code"], found["object"]) == ("node-clock", "Node late")
 
 

@@ -1,7 +1,8 @@
 """``dra simulate`` and ``dra explain`` beside a real control plane that already runs workloads.
 
 A manifest that was applied is unchanged; a verdict is right or has a caveat; and no change that was
-"tried" lowers the running replicas. ``make soak`` draws more than 500 workloads.
+"tried" lowers the running replicas. Teams apply in different ways, and half of them lose a device.
+``make soak`` draws more than 500 workloads.
 """
 
 from __future__ import annotations
@@ -12,10 +13,12 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from dra_testing import appliers
 from dra_testing.command_line import dra, write
 from dra_testing.scheduling_harness import RESOURCES, Harness
 from dra_testing.soak import FACTOR, cases
@@ -53,14 +56,17 @@ class UsedCluster:
     def items(self, path):
         return self.cluster.api("GET", path)["items"]
 
-    def file(self, part=slice(None)):
+    def manifests(self, part=slice(None)):
         teams = list(self.teams.values())[part]
-        return write(self.folder / "app.yaml", *(m for t in teams for m in t.manifests.values()))
+        return [manifest for team in teams for manifest in team.manifests.values()]
+
+    def file(self):
+        return write(self.folder / "app.yaml", *self.manifests())
 
     def apply(self):
-        """Only kubectl's own kind of apply leaves the manifest in an annotation."""
-        self.cluster.kubectl("apply", "-f", str(self.file(slice(3))))
-        self.cluster.kubectl("apply", "--server-side", "-f", str(self.file(slice(3, None))))
+        for first, way in enumerate(appliers.WAYS):
+            part = slice(first, None, len(appliers.WAYS))
+            appliers.apply(self.cluster, way, self.manifests(part), self.folder)
 
     def wait_bound(self):
         def is_bound():
@@ -135,10 +141,7 @@ def check_verdicts(used, answers):
         new = sum(image(pod) == image(template) for pod in pods)
         rollout = answer["rollout"] or {"text": ""}
         about = team, answer["name"], answer["kind"], answer["cause"], rollout["text"]
-        if "with any strategy" in rollout["text"]:  # the answer has the number at best
-            assert new < answer["replicas"], about
-        else:
-            assert new == answer["fitting"], about
+        assert new == answer["fitting"], about
 
 
 def image(pod):
@@ -152,8 +155,8 @@ def tried(finding):
         yield from tried(detail)
 
 
-def follow_advice(used):
-    """Makes one change in each team. Returns how many replicas ran before."""
+def follow_advice(used, advised):
+    """Changes one workload in each team that is not in ``advised``. Returns what ran before."""
     keys = [(namespace, name) for namespace, team in used.teams.items() for name in team.manifests]
     kinds = [used.teams[namespace].manifests[name]["kind"] for namespace, name in keys]
     subjects = ["/".join([kind, *key]) for kind, key in zip(kinds, keys, strict=True)]
@@ -161,7 +164,8 @@ def follow_advice(used):
     followed = {}
     for (namespace, name), finding in zip(keys, explained, strict=True):
         change = next(tried(finding), None)
-        if change and namespace not in followed:
+        if change and namespace not in followed and (namespace, name) not in advised:
+            advised.add((namespace, name))
             used.teams[namespace].follow(name, change["facts"])
             followed[namespace] = name, len(used.running(namespace, name)), change["text"]
     return followed
@@ -178,6 +182,9 @@ def test_random_workloads_in_a_used_cluster(batch, make_control_plane, tmp_path)
     used = UsedCluster(cluster, tmp_path, f"{SEED}/{batch}")
     used.wait_bound()
     used.apply()
+    used.settle(lambda: None)
+    for team in list(used.teams.values())[::2]:
+        team.lose_device()
     used.settle(lambda: check_unchanged(used))
     assert any("nodeName" not in pod["spec"] for pod in used.pods)
 
@@ -190,14 +197,18 @@ def test_random_workloads_in_a_used_cluster(batch, make_control_plane, tmp_path)
     used.apply()
     used.settle(lambda: check_verdicts(used, sure))
 
-    followed = follow_advice(used)
-    used.apply()
-    used.settle(lambda: check_no_harm(used, followed))
+    advised = set()
+    for _ in range(cases(2, 4)):  # a team has up to four workloads
+        followed = follow_advice(used, advised)
+        if not followed:
+            break
+        used.apply()
+        used.settle(partial(check_no_harm, used, followed))
 
     edited = [a for a in answers if a["name"] in used.teams[a["namespace"]].changes]
     sys.stdout.write(
         f"with a caveat: {len(answers) - len(sure)} of {len(answers)} workloads, "
         f"{sum(a not in sure for a in edited)} of {len(edited)} edited ones; "
-        f"changes followed: {len(followed)}\n"
+        f"changes followed: {len(advised)}\n"
     )
     assert len(sure) > len(answers) / 2

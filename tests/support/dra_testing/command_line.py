@@ -50,6 +50,23 @@ def run(
     )
 
 
+def doctor(kubeconfig: Path, about: str = "") -> Result:
+    """The report of ``dra doctor`` as JSON. Asserts that a snapshot gives the same findings.
+
+    On a cluster that other tests change, only those with ``about`` in their object are compared.
+    """
+    command = ("doctor", "--min-age=0", "-o", "json")
+    live = dra(*command, "--kubeconfig", kubeconfig)
+    saved = dra(*command, "-f", "-", stdin=dra("snapshot", "--kubeconfig", kubeconfig).out)
+
+    def findings(result: Result) -> list[tuple[str, ...]]:
+        own = (item for item in result.json()["findings"] if about in item["object"])
+        return sorted((item["code"], item["object"], item["fix"]) for item in own)
+
+    assert findings(saved) == findings(live), (saved, live)
+    return live
+
+
 def _bytes(text: str | bytes) -> bytes:
     return text.encode() if isinstance(text, str) else text
 

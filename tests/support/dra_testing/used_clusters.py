@@ -6,6 +6,7 @@ import copy
 import random
 from typing import Any
 
+from dra_testing.command_line import resource
 from dra_testing.random_workloads import HOST, NOT_READY
 from dra_testing.scheduling_harness import Harness, from_template, pod_spec
 
@@ -134,6 +135,22 @@ class Team:
         metadata = {"name": name, "namespace": self.harness.name}
         return {"apiVersion": "apps/v1", "kind": kind, "metadata": metadata, "spec": spec}
 
+    def lose_device(self) -> None:
+        """Takes the device of a pod out of service, as a drain does."""
+        names = [
+            pod["metadata"]["name"] for pod in self.harness.pods() if "nodeName" in pod["spec"]
+        ]
+        if not names:
+            return
+        name = self._dice.choice(names)
+        (claim,) = self.harness.claims_of(name).values()
+        result = claim["status"]["allocation"]["devices"]["results"][0]
+        spec = {
+            "deviceSelector": {key: result[key] for key in ("driver", "pool", "device")},
+            "taint": {"key": "example.com/failed", "effect": "NoExecute"},
+        }
+        self.harness.create(resource("DeviceTaintRule", self.harness.name, spec))
+
     def change(self) -> None:
         """Edits one or two manifests, or adds one."""
         for name in self._dice.sample("abcd", self._dice.choice([1, 2])):
@@ -163,5 +180,5 @@ class Team:
         pod["containers"][0] |= changed.pop("containers", [{}])[0]
         pod |= changed
         if devices := facts.get("devices") or next(iter(facts["claims"].values()), None):
-            template = self.harness.template("advised", *devices["requests"])
+            template = self.harness.template(f"advised-{name}", *devices["requests"])
             pod["resourceClaims"] = [from_template(template)]

@@ -115,7 +115,7 @@ def test_slices_of_a_sibling_folder_do_not_judge_selectors():
     ],
 )
 def test_a_workload_of_a_kind_or_version_that_does_not_exist(api, kind, fields):
-    files(a=[resource(kind, "w", {}, api)])
+    files(a=[resource(kind, "w", {"template": {"spec": {"resourceClaims": []}}}, api)])
     assert [item["field"] for item in lint()] == fields
 
 

@@ -19,9 +19,22 @@ POLICY = resource(
     "dragoman.internal/v1alpha1",
 )
 WRONG_SET = "sets:\n  stick: {node: [/dev/a]}\n"
+PAIR = template(request("a"), request("b"))
+
+
+def using(*requests):
+    claims = [{"name": "gpu", "request": name} for name in requests]
+    return workload(pod_spec(resources={"claims": claims}))
+
 
 #: The documents of a file in a folder, and the codes of the findings.
 FINDINGS = {
+    "one of two requests": ([PAIR, using("a")], ["unused-claim"]),
+    "both requests": ([PAIR, using("a", "b")], []),
+    "a claim twice": ([using("", "")], ["FieldValueDuplicate"]),
+    "a request twice": ([using("a", "a")], ["FieldValueDuplicate"]),
+    "a request and its claim": ([using("a", "")], ["FieldValueDuplicate"]),
+    "a claim and its request": ([using("", "a")], ["FieldValueDuplicate"]),
     "no container": ([template(), workload()], ["unused-claim"]),
     "a container": ([template(), workload(pod_spec(resources=USED))], []),
     "a NIC": ([template(request("a", "dra.net")), workload()], []),
@@ -63,3 +76,14 @@ def test_a_broken_file_is_an_error_only_if_it_is_named_or_mentions_dra(tmp_path)
     assert dra("lint", tmp_path, broken).status == 2
     broken.write_text("resourceClaims: [", encoding="utf-16")
     assert dra("lint", tmp_path).status == 2
+
+
+def test_a_workload_without_claims_is_checked_only_if_its_file_is_named(tmp_path):
+    old = workload({"containers": []}) | {"apiVersion": "extensions/v1beta1"}
+    file = write(tmp_path / "old.yaml", old)
+    in_folder = dra("lint", tmp_path)
+    assert in_folder.status == 0
+    assert "old.yaml: workloads without claims are skipped" in in_folder.err
+    assert dra("lint", tmp_path, file).status == 1
+    write(file, workload({"containers": [], "resourceClaim": []}))
+    assert dra("lint", tmp_path).status == 1

@@ -117,7 +117,7 @@ CAUSES: dict[str, tuple[str, list[Any], list[str], list[str]]] = {
         [
             *ONE,
             *running("a", "n1/gpu-0", "Deployment"),
-            stored(workload(replicas=2)),
+            stored(workload(pod_spec("app:1"), replicas=2)),
             event("ReplicaSet", "app-1", "FailedCreate", "exceeded quota"),
         ],
         ["has only 1 pod: its controller cannot create pods: exceeded quota"],

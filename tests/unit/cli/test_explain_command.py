@@ -105,7 +105,7 @@ def test_doctor_finds_no_fault_in_a_hidden_device_and_nothing_without_devices(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["doctor", "-f", str(DATA / "nic-leaves-slice-while-used.yaml")]) == 0
-    assert capsys.readouterr().out.endswith("\n1 info\n")
+    assert capsys.readouterr().out.startswith("no problems; -o json lists 1 note")
     assert main(["doctor", "-f", str(DATA / "cluster-info-dump")]) == 2
     assert "nothing can be told" in capsys.readouterr().err
 

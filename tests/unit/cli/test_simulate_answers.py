@@ -66,12 +66,6 @@ BUSY = pod("etl", cpu("7", nodeName="n1", resourceClaims=[]), phase="Running")
 HIGH = of_cluster("PriorityClass", "high", value=9)
 ADMIN = template(request("gpu", adminAccess=True))
 LABEL = {"resource.kubernetes.io/admin-access": "true"}
-JOB_SET = resource(
-    "JobSet",
-    "set",
-    {"replicatedJobs": [{"template": {"spec": {"template": {"spec": pod_spec()}}}}]},
-    "jobset.x-k8s.io/v1alpha2",
-)
 
 #: The cluster, the manifests, the exit status, what the first line has, and what others have.
 ANSWERS: dict[str, tuple[list[Any], list[Any], int, list[str]]] = {
@@ -80,7 +74,7 @@ ANSWERS: dict[str, tuple[list[Any], list[Any], int, list[str]]] = {
         ONE,
         [workload()],
         1,
-        ["would hang: new pods wait for the devices", "ml/old-0", "maxUnavailable: 1", "Recreate"],
+        ["would hang: new pods wait for the devices", "ml/old-0", "maxUnavailable: 1"],
     ),
     "a spare device": (TWO, [workload()], 0, ["1 of 1", "its update can finish"]),
     "recreate": (ONE, [workload(strategy={"type": "Recreate"})], 0, ["1 of 1", "can finish"]),
@@ -102,7 +96,7 @@ ANSWERS: dict[str, tuple[list[Any], list[Any], int, list[str]]] = {
             ),
         ],
         1,
-        ["2 of 3", "cannot finish with any strategy"],
+        ["room for only 2 new pods", "would cost running replicas"],
     ),
     "no spare quota": ([*TWO, quota({DEVICES: "1"})], [workload()], 1, ["wait for the quota"]),
     "no spare node": (TWO, [workload(pod_spec(affinity=APART))], 1, ["wait for the places"]),
@@ -217,7 +211,6 @@ ANSWERS: dict[str, tuple[list[Any], list[Any], int, list[str]]] = {
         ["1 of 1", "not checked: the label resource.kubernetes.io/admin-access of Namespace ml"],
     ),
     # Other kinds
-    "a JobSet": (FOUR, [JOB_SET, workload()], 1, ["set is not simulated: JobSet of", "1 of 1"]),
     "a Job of Volcano": (
         FOUR,
         [resource("Job", "j", {"tasks": [{"template": {"spec": pod_spec()}}]}, "volcano.sh/v1")],

@@ -11,7 +11,9 @@ from dra_core.cluster.workloads import reduced_pod, reduced_workload
 from dra_testing.command_line import dra, resource, write
 from dra_testing.pods import request
 from dra_testing.small_clusters import (
+    GPU,
     HOST,
+    event,
     node,
     pod,
     pod_spec,
@@ -110,8 +112,187 @@ PENDING_SET = [*node("n1", 1), pod("app-0", pod_spec(resourceClaims=TWO), "State
 BUSY = pod("etl", pod_spec(resources={"requests": {"cpu": "7"}}, nodeName="a", resourceClaims=[]))
 FOUR_CPUS = {"requests": {"cpu": "4"}}
 
+ONE_SHORT = [
+    *node("n1", 2),
+    *replicas("n1/gpu-0", "n1/gpu-1"),
+    pod("app-2", pod_spec("app:1"), "Deployment"),
+]
+SHORT_SET = [*node("n1", 1), *replicas("n1/gpu-0", kind="StatefulSet")]
+PAIR = [*node("n1", 2), *replicas("n1/gpu-0", "n1/gpu-1")]
+OVERDUE = [*FULL[:-1], with_metadata(FULL[-1], deletionTimestamp=LONG_AGO)]
+IN_GRACE = [*FULL[:-1], with_metadata(FULL[-1], deletionTimestamp="2999-01-01T00:00:00Z")]
+RDMA = f"device.attributes['{GPU}'].rdma == true"
+HOOK = {"helm.sh/hook": "pre-upgrade"}
+
+
+def managed(item, **fields_by_manager):
+    entries = [
+        {"manager": name, "operation": "Apply", "fieldsV1": {"f:spec": {f"f:{f}": {} for f in own}}}
+        for name, own in fields_by_manager.items()
+    ]
+    return with_metadata(stored(item), managedFields=entries)
+
+
+def rule(effect):
+    spec = {"deviceSelector": {"device": "gpu-1"}, "taint": {"key": "a.io/b", "effect": effect}}
+    return resource("DeviceTaintRule", "r", spec)
+
+
+def with_storage(size, **spec):
+    claim = {
+        "metadata": {"name": "v"},
+        "spec": {"resources": {"requests": {"storage": size}}, **spec},
+    }
+    return workload(kind="StatefulSet", volumeClaimTemplates=[claim])
+
+
 #: The cluster, the manifests, the exit status, and what the answer has.
 SIMULATIONS = {
+    "an update with a device too few": (
+        [*ONE_SHORT, stored(current(3))],
+        [workload(replicas=3)],
+        1,
+        ["would hang", "at 0 of 3", "2 of 3 replicas would be updated with maxUnavailable: 2"],
+    ),
+    "an update of daemons with a device too few": (
+        [*node("n1", 2), *node("n2"), *replicas("n1/gpu-0", kind="DaemonSet")],
+        [workload(kind="DaemonSet")],
+        1,
+        ["would hang", "at 0 of 2", "1 of 2 replicas would be updated with maxUnavailable: 2"],
+    ),
+    "an update of a StatefulSet with a device too few": (
+        SHORT_SET,
+        [workload(kind="StatefulSet", replicas=2)],
+        1,
+        ["would hang", "does not replace app-0"],
+    ),
+    "an update to pods that fit nowhere": (
+        FULL,
+        [workload(pod_spec(resourceClaims=TWO))],
+        1,
+        ["0 of 1", "can never fit", "!hang"],
+    ),
+    "Recreate is not offered": (FULL, [workload()], 1, ["maxUnavailable: 1", "!Recreate"]),
+    "Recreate after server-side apply": (
+        [*FULL, managed(current(), helm=["selector"])],
+        [workload(strategy=RECREATE)],
+        0,
+        ["refuses the change to type: Recreate"],
+    ),
+    "replicas leave the manifest": (
+        [*PAIR, applied(current(2), current(2))],
+        [current(None)],
+        0,
+        ["1 of 1", "from 2 to 1"],
+    ),
+    "replicas leave the chart": (
+        [*PAIR, managed(current(2), helm=["selector", "replicas"])],
+        [current(None)],
+        0,
+        ["1 of 1"],
+    ),
+    "replicas belong to an autoscaler": (
+        [*PAIR, managed(current(2), helm=["selector"], hpa=["replicas"])],
+        [current(None)],
+        0,
+        ["2 of 2", "!not modelled"],
+    ),
+    "a hook that is a Job": (
+        [*node("n1", 1), stored(workload(pod_spec("app:1"), "Job"))],
+        [with_metadata(workload(kind="Job"), annotations=HOOK), workload()],
+        0,
+        ["1 of 1", "!job"],
+    ),
+    "a hook that is a template": (
+        node("n1", 2),
+        [with_metadata(template(request("gpu", count=2)), annotations=HOOK), workload()],
+        0,
+        ["gpu-1"],
+    ),
+    "a HelmRelease": (
+        FULL,
+        [resource("HelmRelease", "h", {"values": pod_spec()}, "helm.toolkit.fluxcd.io/v2")],
+        1,
+        ["not simulated", "helm template"],
+    ),
+    "an own pod that is overdue": (
+        [*OVERDUE, stored(current())],
+        [current()],
+        1,
+        ["0 of 1", "not modelled", "app-0 should have ended"],
+    ),
+    "an own pod in its grace period": (
+        [*IN_GRACE, stored(current())],
+        [current()],
+        0,
+        ["1 of 1", "!not modelled"],
+    ),
+    "a rule that evicts": (
+        [*PAIR, stored(current(2))],
+        [rule("NoExecute"), current(2)],
+        1,
+        ["1 of 2"],
+    ),
+    "a rule that evicts the pod of another": (
+        PAIR,
+        [rule("NoExecute")],
+        1,
+        ["app-1 loses its place"],
+    ),
+    "a rule that evicts nobody": (
+        [*PAIR, stored(current(2))],
+        [rule("NoSchedule"), current(2)],
+        0,
+        ["2 pods stay"],
+    ),
+    "another vendor": (
+        node("n1", 1, driver="gpu.intel.com"),
+        [workload()],
+        1,
+        ["is its driver installed?", "!did you mean", "!(tried)"],
+    ),
+    "a template with a prefix": (
+        FULL,
+        [
+            template(name="vision-baseline-card"),
+            workload(pod_spec(resourceClaims=[TWO[0] | {"resourceClaimTemplateName": "card"}])),
+        ],
+        1,
+        ["did you mean vision-baseline-card? kustomize"],
+    ),
+    "an edited template": (
+        [*FULL, stored(current())],
+        [template(request("gpu", count=2)), current()],
+        1,
+        ["keep running", "a new name", "!this value", "!would not run"],
+    ),
+    "larger volumes": (
+        [*node("n1", 1), stored(with_storage("1Gi"))],
+        [with_storage("2Gi")],
+        1,
+        ["spec.volumeClaimTemplates: is immutable"],
+    ),
+    "the same volumes": (
+        [*node("n1", 1), stored(with_storage("1Gi", volumeMode="Filesystem"))],
+        [with_storage("1024Mi")],
+        0,
+        ["1 of 1"],
+    ),
+    "too many replicas": (
+        node("n1", 1),
+        [current(2 * 10**9, "StatefulSet"), workload(name="b")],
+        1,
+        ["at most 100000", "b: 1 of 1"],
+    ),
+    "a flag that no device has": (
+        node("n1", {"attributes": {"rdma": {"bool": False}}}),
+        [
+            template(request("nic", selectors=[{"cel": {"expression": RDMA}}]), name="new"),
+            workload(pod_spec(resourceClaims=[TWO[0] | {"resourceClaimTemplateName": "new"}])),
+        ],
+        1,
+        ["no device for request nic has rdma: true", "!false instead"],
+    ),
     "running pods do not make way": (
         [*node("a", 2), *node("b", 2), *replicas("a/gpu-0", "b/gpu-0"), stored(current(2))],
         [workload(pod_spec(resourceClaims=TWO), name="llm"), current(2)],
@@ -398,10 +579,137 @@ ONE_POD = stored(resource("ResourceQuota", "q", {"hard": {"pods": "1"}}, "v1", n
 AT_QUOTA = [*node("n1", 2), *replicas("n1/gpu-0"), stored(workload()), ONE_POD]
 REFUSED = {"type": "ReplicaFailure", "status": "True", "message": "exceeded quota"}
 TWICE = [*FULL, *running("other", "n1/gpu-0")]
+SHORT_HUNG = [*ONE_SHORT, stored(workload(replicas=3)), pod("new", None, "Deployment", "2")]
+NO_DRIVER = [OVERDUE[0], *node("n2", 1), *OVERDUE[3:]]
+DEVICES = f"{GPU}.deviceclass.resource.k8s.io/devices"
+EXCEEDED = f"exceeded quota: gpus, requested: {DEVICES}=1, used: {DEVICES}=4, limited: {DEVICES}=4"
+NO_VOLUME = {"type": "PodScheduled", "message": 'persistentvolumeclaim "data" not found. not found'}
+LOST = {"taints": [{"key": "gpu.nvidia.com/gpu-lost", "effect": "NoSchedule"}]}
+REBOOT = {"type": "DeviceNeedsReboot", "status": "True", "message": "Xid 79"}
+
+
+def pause_pod(role):
+    term = {"topologyKey": HOST, "labelSelector": {}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    labels = {"dragoman.internal/role": role, "dragoman.internal/repair": "repair-1"}
+    spec = pod_spec(nodeName="n1", affinity=affinity, resourceClaims=[])
+    return with_metadata(pod(role, spec, phase="Running"), labels=labels)
+
+
+def shared_with_ended_pod():
+    claim, user = running("a", "n1/gpu-0")
+    claim["status"]["reservedFor"].append({"resource": "pods", "name": "b", "uid": "b"})
+    return [*node("n1", 1), claim, user, pod("b", phase="Succeeded")]
+
+
+def partitioned():
+    """gpu-2 is half of gpu-0, and not of the class."""
+
+    def device(card, memory):
+        uses = [{"counterSet": card, "counters": {"memory": {"value": memory}}}]
+        return {"consumesCounters": uses, "attributes": {"whole": {"bool": memory == "2"}}}
+
+    first, devices, device_class = node("n1", device("a", "2"), device("b", "2"), device("a", "1"))
+    devices["spec"]["pool"]["resourceSliceCount"] = 2
+    sets = [{"name": name, "counters": {"memory": {"value": "2"}}} for name in "ab"]
+    counters = resource(
+        "ResourceSlice", "c", devices["spec"] | {"devices": [], "sharedCounters": sets}
+    )
+    device_class["spec"]["selectors"] = [
+        {"cel": {"expression": f"device.attributes['{GPU}'].whole"}}
+    ]
+    return [first, devices, counters, device_class]
+
+
 BY_VOLUME = "1 cannot allocate all claims, 1 didn't match PersistentVolume's node affinity"
 
 #: The command, the cluster, and what the answer has.
 ANSWERS = {
+    "a hang with a device too few": (
+        "explain deployment/app",
+        SHORT_HUNG,
+        ["update hangs", "!wait, or"],
+    ),
+    "doctor, a hang with a device too few": ("doctor", SHORT_HUNG, ['"maxUnavailable":2']),
+    "doctor, a StatefulSet with a device too few": (
+        "doctor",
+        [
+            *SHORT_SET,
+            stored(workload(kind="StatefulSet", replicas=2)),
+            pod("app-1", None, "StatefulSet", "2"),
+        ],
+        ["rollout-hangs"],
+    ),
+    "an overdue pod": (
+        "explain app-0",
+        NO_DRIVER,
+        ["should have ended", f"{GPU} for that, which publishes nothing on node n1"],
+    ),
+    "a workload with an overdue pod": (
+        "explain deployment/app",
+        [*OVERDUE, stored(current())],
+        ["app-0 should have ended"],
+    ),
+    "doctor, an overdue pod": ("doctor", NO_DRIVER, ["publishes nothing on node n1 [pod-overdue]"]),
+    "doctor, a pod in its grace period": ("doctor", IN_GRACE, ["no problems"]),
+    "doctor, a class without devices": (
+        "doctor",
+        [*FULL, node("n", driver="a.io")[2]],
+        ["no problems", "!fix"],
+    ),
+    "doctor, a lost GPU": (
+        "doctor",
+        [*node("n1", LOST), *FULL[3:]],
+        ["reboot", "!remove the taint"],
+    ),
+    "doctor, a node that asks for a reboot": (
+        "doctor",
+        node("n1", 1, conditions=[REBOOT]),
+        ["Xid 79 [needs-reboot]"],
+    ),
+    "doctor, a pause without a policy": (
+        "doctor",
+        [FULL[0], *node("n2", 1), *FULL[3:], pause_pod("holder")],
+        ["repair-1; pod ml/holder keeps", "!start the driver"],
+    ),
+    "a pod that waits for a pause": (
+        "explain p",
+        [*node("n1", 1), pause_pod("gate"), pod("p")],
+        ["anti-affinity of pod ml/gate", "DeviceRepair repair-1"],
+    ),
+    "how to change a workload": (
+        "explain deployment/app",
+        [*node("n1", 1), workload(pod_spec(resourceClaims=TWO))],
+        ["count: 1", "recreate ResourceClaimTemplate two", "a new name"],
+    ),
+    "a user that has ended": ("explain claim/a", shared_with_ended_pod(), ["pod a, b (ended)"]),
+    "devices, a user that has ended": ("devices", shared_with_ended_pod(), ["pod b has ended"]),
+    "a volume that only the scheduler misses": (
+        "explain p",
+        [*node("n1", 1), pod("p", pod_spec(volumes=DATA), conditions=[NO_VOLUME])],
+        ["PersistentVolumeClaim data does not exist"],
+    ),
+    "a driver that crashes on an idle node": (
+        "explain p",
+        [
+            *FULL,
+            node("n2")[0],
+            pod("d", DRIVER | {"nodeName": "n2"}, containerStatuses=CRASHING),
+            pod("p"),
+        ],
+        ["does not run on n2", "CrashLoopBackOff"],
+    ),
+    "a device that no container gets": ("explain app-0", FULL, ["no container gets"]),
+    "the Event of a quota": (
+        "explain p",
+        [*FULL, pod("p"), event("Pod", "p", "FailedResourceClaimCreation", EXCEEDED)],
+        [f"ResourceQuota gpus allows 4 devices of {GPU}; 4 are used, and the pod needs 1"],
+    ),
+    "no whole device": (
+        "explain p",
+        [*partitioned(), *running("a", "n1/gpu-2"), *running("b", "n1/gpu-1"), pod("p")],
+        ["no whole device is free", "pod ml/a has a partition of gpu-0", "pod ml/b has gpu-1"],
+    ),
     "a rival": ("explain deploy/app", [*HUNG, pod("batch")], ["ml/batch", "!(tried)", "!kubectl"]),
     "a rival, by doctor": ("doctor", [*HUNG, pod("batch")], ["ml/batch", "!kubectl"]),
     "a rival of a lower priority": (
@@ -443,7 +751,7 @@ ANSWERS = {
             with_metadata(FULL[-1], deletionTimestamp=LONG_AGO, finalizers=["a.io/b"]),
             pod("p"),
         ],
-        ["app-0 is terminating", "finalizer a.io/b", "!delete a pod"],
+        ["app-0 should have ended", "finalizer a.io/b", "!delete a pod"],
     ),
     "the scheduler blames a volume": (
         "explain p",
@@ -524,3 +832,10 @@ def test_a_driver_is_not_missed_while_a_repair_pauses_it(end, expected, tmp_path
 
     found = dra("doctor", "-f", write(tmp_path / "cluster.yaml", *cluster), "-o", "json")
     assert {item["code"] for item in found.json()["findings"]} == expected
+
+
+def test_doctor_says_what_an_older_snapshot_lacks(tmp_path):
+    server = {"minor": 37, "versions": ["v1"]}
+    header = HEADER | {"spec": {"minor": 37, "kinds": [], "time": LONG_AGO, "server": server}}
+    found = dra("doctor", "-f", write(tmp_path / "cluster.yaml", header, *FULL))
+    check(found.err, ["an earlier version", "drivers that do not run", "repairs that wait"])
