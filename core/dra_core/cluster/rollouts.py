@@ -81,7 +81,7 @@ class Rollout:
                 self.pod,
                 self.most_new(strategy, progress) - len(new),
                 self.cluster,
-                nodes=self._lacking(new),
+                nodes=self._lacking(new if strategy.surge else [*new, *progress.old]),
                 first=len(new),
                 chances=self.chances,
             )
@@ -149,6 +149,6 @@ class Rollout:
                 chances=self.chances,
             )
 
-    def _lacking(self, new: Sequence[JSON]) -> set[str] | None:
+    def _lacking(self, pods: Sequence[JSON]) -> set[str] | None:
         nodes = workloads.daemon_nodes(self.workload, self.cluster)
-        return nodes and nodes.difference(map(node_of, new))
+        return nodes and nodes.difference(map(node_of, pods))

@@ -221,5 +221,5 @@ def _skipped(item: Wanted) -> Outcome:
 
 def _verdict(outcome: Outcome) -> str:
     if outcome.hangs:
-        return "its update would hang"
+        return f"its update would hang at {counted(len(outcome.placed), 'new pod')}"
     return f"{len(outcome.placed)} of {counted(outcome.wanted, 'pod')} would run"
