@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from dra_core.control.repair import KIND
+from dra_testing.command_line import doctor
 from dra_testing.nvidia_world import RECIPES
 from dra_testing.pods import IMAGE, Namespace, pod, request, template
 from testcluster import fixtures, installation
@@ -137,6 +138,7 @@ def test_a_failed_gpu_is_drained_repaired_tested_and_returned(cluster, team, whe
         assert [
             device in line for line in printed.splitlines() if "Unhealthy: too hot" in line
         ] == [True], printed
+    assert "device-unhealthy" in doctor(cluster.kubeconfig, device).out
     assert not (faults(cluster) / "log").exists()
 
     allow(team, 1)

@@ -96,8 +96,8 @@ class References:
                 left := [r for r in needed if not is_given(spec, name, r)]
             ):
                 text = (
-                    f"no container gets the request {listed(sorted(left))}; add resources.claims: "
-                    f"[{{name: {name}, request: {min(left)}}}] to a container"
+                    f"no container gets the request {listed(sorted(left))}; remove it from the "
+                    "template, or name the claim without a request in resources.claims"
                 )
                 yield Remark(Code.UNUSED_CLAIM, f"resourceClaims[{number}]", text)
 

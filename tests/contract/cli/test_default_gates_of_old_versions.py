@@ -9,6 +9,7 @@ import yaml
 
 from dra_cli import app
 from dra_testing import embedded_api
+from dra_testing.command_line import doctor
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.pods import claim, request
 from testcluster import kubeconfig
@@ -125,4 +126,6 @@ def test_copies_are_one_row_and_an_unplugged_one_is_reported(cluster, short_path
     removed = "zero used,tainted 0 of 1 copies free; removed from its node, but the cluster has no"
     wait_for("it is marked", lambda: rows() == [f"{removed} device taints"], 60.0)
     assert "zero-share-2 of claim default/c" in cluster.dra("doctor")[1]
-    assert "device-removed" in cluster.dra("doctor", "-o", "json")[1]
+    report = doctor(cluster.kubeconfig).out
+    assert "device-removed" in report
+    assert "feature gate DRAConsumableCapacity is off" in report

@@ -19,8 +19,9 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
     """Suggests how to change or remove a selector condition that the device does not meet."""
     operand = reason.facts["operand"]
     value = reason.facts.get("value")
-    if value and value not in ("true", "false"):  # the opposite of what was asked for is no fix
-        old = reason.facts["compared"]
+    old = reason.facts.get("compared", "")
+    is_opposite = {value, old.strip("'\"")} == {"true", "false"}
+    if value and not is_opposite:
         new = value.join(operand.rsplit(old, 1))
         # A number alone could be taken for a count.
         text = " ".join(new.split()) if old.isdigit() else f"{value} instead of {old}"

@@ -654,7 +654,12 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
         "pod default/p is starting on node-1",
     ),
     "running": (
-        pod(MINE, nodeName="node-1", status={"phase": "Running"}),
+        pod(
+            MINE,
+            containers=[{"name": "main", "resources": {"claims": [{"name": "gpu"}]}}],
+            nodeName="node-1",
+            status={"phase": "Running"},
+        ),
         [*FREE, resource_claim("mine", wanted(), device="a")],
         Code.ALLOCATED,
         "claim mine: r0 gpu.example.com/node-1/a",
