@@ -4,8 +4,9 @@ Consumers use only the slices of a pool's highest generation. They treat the poo
 number of these slices equals their ``resourceSliceCount``. Even if the writes stop halfway,
 **consumers never see a complete pool that mixes old and new slices**. These rules ensure that:
 
-* A change within one slice is a single update, which is atomic and keeps the generation. With
-  ``strict`` it starts a new generation, as the API documentation requires (docs/adr/0003, 0008).
+* A change within one of several slices is a single update, which is atomic and keeps the
+  generation. In a pool of one slice, or with ``strict``, it starts a new generation, as the API
+  documentation requires (docs/adr/0003, 0008).
 * Any other change starts a new generation. Slices are updated or created in the order of their
   index, and superfluous ones are deleted at the end. The pool looks incomplete from the first write
   until the last update or create.
@@ -108,7 +109,7 @@ def _same_generation(
     if in_place is not None:
         found = _writes(pool, mine, generation, in_place, name)
         changed = [w for w in found.writes if not isinstance(w, Delete)]
-        allowed = 0 if strict else 1
+        allowed = 0 if strict or len(current) == 1 else 1
         if len(changed) <= allowed and all(isinstance(w, Update) for w in changed):
             return found
     completed = _completed(pool, current)

@@ -295,7 +295,7 @@ def test_a_node_that_does_not_declare_the_feature(
         harness.close()
 
 
-def test_a_change_raises_the_generation_of_the_object(harness: PublishingHarness) -> None:
+def test_a_change_raises_the_generation_of_a_pool_of_one_slice(harness: PublishingHarness) -> None:
     harness.start(devices("d", attributes={"serial": {"int": 1}}))
     harness.wait_for("d")
     (before,) = harness.slices()
@@ -306,11 +306,11 @@ def test_a_change_raises_the_generation_of_the_object(harness: PublishingHarness
         spec, was = after["spec"], before["spec"]
         return bool(
             spec["devices"] != was["devices"]
-            and spec["pool"] == was["pool"]
+            and spec["pool"] == was["pool"] | {"generation": 2}
             and after["metadata"]["generation"] == before["metadata"]["generation"] + 1
         )
 
-    wait_for("the object has another generation, the pool the same", raised)
+    wait_for("one write has raised the pool's generation", raised)
 
 
 def test_devices_with_long_selectors_fit_into_etcd(

@@ -161,7 +161,8 @@ def test_a_change_within_one_slice_is_one_update(
     cluster.converge(devices(*before))
     writes = cluster.converge(devices(*after))
     assert [type(w) for w in writes] == [Update]
-    assert cluster.generations() == {1}
+    assert cluster.generations() == ({2} if len(before) <= 128 else {1}), "a single slice rises"
+    assert not cluster.converge(devices(*after))
 
 
 def test_a_changed_attribute_is_one_update(cluster: Cluster) -> None:
