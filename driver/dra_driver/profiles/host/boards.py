@@ -26,6 +26,8 @@ _CHIP: Final = re.compile(r"(?:\d+-|spi\d+\.)([0-9a-f]+)")
 _NUMBER_AT_END: Final = re.compile(r"/dev/(i2c|v4l-[a-z]+)")
 #: In the name of a bus behind an I2C multiplexer.
 _CHANNEL: Final = re.compile(r"\(chan_id (\d+)\)")
+#: Newer kernels put a controller and a port, fe201000.serial:0.0, between a UART and its node.
+_SERIAL_PORT: Final = re.compile(r"(?<!\S)([0-9a-f]{4,}\.[a-z][^/ ]*):\d+\.\d+(?=/)")
 
 
 def position(node: Node) -> str:
@@ -42,6 +44,14 @@ def position(node: Node) -> str:
         if address := _address(folder):
             parts.insert(0, address)
     return ""
+
+
+def normal_form(positions: str) -> str:
+    """Returns results of :func:`position`, joined by spaces, as they are on every kernel.
+
+    It is only for comparisons. Files have the positions themselves, which 0.2.0 expects there.
+    """
+    return _SERIAL_PORT.sub(r"\1", positions)
 
 
 def device_of(position: str) -> str:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from glob import escape, has_magic
 from typing import Final
 
-from dra_driver.profiles.host import names, owners, udev
+from dra_driver.profiles.host import boards, names, owners, udev
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.fields import GroupPath
 from dra_driver.profiles.host.machine import (
@@ -193,7 +193,9 @@ class _Search:
             return
         pairs = _Pairs({p: matches[p] for p in others}, self._known)
         for device, partners in pairs.of(matches[lead]):
-            yield _joined(device, partners)
+            joined = _joined(device, partners)
+            swapped = _swapped({lead: device, **partners})
+            yield replace(joined, wish=replace(joined.wish, swapped=swapped))
 
     def _all_optional(
         self, origin: DeviceSet, matches: Mapping[GroupPath, Sequence[HostDevice]]
@@ -378,7 +380,7 @@ class _Pairs:
         for old in filter(None, known.values()):
             self._before.pop((old.set, old.part), None)
             self._before[old.set, old.part] = old.partners
-        self._platforms = {old.platform for old in known.values() if old and old.platform}
+        self._platforms = {boards.normal_form(old.platform) for old in known.values() if old}
 
     def of(
         self, leads: Sequence[HostDevice]
@@ -417,7 +419,7 @@ class _Pairs:
         return found
 
     def _were_joined_on_board(self, lead: HostDevice, partner: HostDevice) -> bool:
-        parts = _platforms([lead, partner])
+        parts = [boards.normal_form(part) for part in _platforms([lead, partner])]
         return bool(parts) and any(set(parts) <= set(old.split()) for old in self._platforms)
 
 
@@ -443,6 +445,24 @@ def _joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostD
         companions=frozenset(n for p, d in partners.items() if p.limit > 1 for n in d.nodes),
         needs=tuple(need for part in (lead, *needed) for need in part.needs),
     )
+
+
+def _swapped(parts: Mapping[GroupPath, HostDevice]) -> tuple[Identity, ...]:
+    """Returns the identity of a group with each part as its lead, if their order does not matter.
+
+    It matters if a part gets another path in the container, or other permissions than the rest.
+    """
+    needed = {path: device for path, device in parts.items() if not path.optional}
+    identified = [path for path, device in needed.items() if _is_identified(device)]
+    if len(identified) < 2 or len({path.permissions for path in identified}) > 1:
+        return ()
+    if any(path.mount_path or has_magic(path.path) for path in identified):
+        return ()
+    identities = []
+    for first, lead in needed.items():
+        partners = {path: device for path, device in needed.items() if path != first}
+        identities.append(_joined(lead, partners).wish.identity)
+    return tuple(identities)
 
 
 def _mounted(found: HostDevice, path: GroupPath) -> HostDevice:

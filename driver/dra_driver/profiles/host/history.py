@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles.host import former_names, owners, state_files
+from dra_driver.profiles.host import boards, former_names, owners, state_files
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.devices import HostDevice, Known
 from dra_driver.profiles.host.machine import Hardware, Machine, Node
@@ -192,7 +192,8 @@ class History:
             return True
         known = [(path, text, self._identity) for path, text in place.nodes if text != _ANY]
         known += [(path, text, self._owner) for path, text in (place.owners or {}).items()]
-        known += [(path, text, self._platform) for path, text in place.platforms.items()]
+        for path, text in place.platforms.items():
+            known.append((path, boards.normal_form(text), self._normal_platform))
         return any(read(node) != text for path, text, read in known for node in self._nodes(path))
 
     def _place(self, device: HostDevice) -> _Place:
@@ -209,6 +210,9 @@ class History:
 
     def _platform(self, node: Node) -> str:
         return owners.platform(self._machine, node, self._machine.hardware(node))
+
+    def _normal_platform(self, node: Node) -> str:
+        return boards.normal_form(self._platform(node))
 
     def _owner(self, node: Node) -> str:
         owner = owners.of(self._machine, node)

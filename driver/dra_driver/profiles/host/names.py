@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
+from dra_driver.profiles.host import boards
 from dra_driver.profiles.host.machine import Hardware
 
 #: Leaves room for the suffix of a copy (see driver) in the 63 characters of a device name.
@@ -68,12 +69,14 @@ class Wish:
 
     It ``moves`` if its serial number identifies it in another port. ``other_ids`` are those that
     its set lists: a device may change from one to another when its firmware is loaded.
+    ``swapped`` is for a group whose nodes may change places: its identity with each of them first.
     """
 
     identity: Identity
     label: str
     moves: bool = False
     other_ids: frozenset[str] = frozenset()
+    swapped: tuple[Identity, ...] = ()
 
 
 def is_real_serial(serial: str) -> bool:
@@ -95,6 +98,8 @@ def _digest(text: str) -> str:
 
 def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list[str]:
     """Returns a name for each wish. ``known`` has the names that were ever given; None: retired."""
+    known = _with_normal_forms(_with_swaps(wishes, known))
+    wishes = [replace(wish, identity=_normal_form(wish.identity)) for wish in wishes]
     known = _with_platforms(wishes, _with_marks(wishes, known))
     alike: defaultdict[Identity, list[int]] = defaultdict(list)
     for index, wish in enumerate(wishes):
@@ -123,6 +128,46 @@ def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list
             names[index] = next(n for n in free if n not in known or _is_whole(known[n], wish))
             taken.add(names[index])
     return [names[index] for index in range(len(wishes))]
+
+
+def _normal_form(identity: Identity) -> Identity:
+    return replace(identity, platform=boards.normal_form(identity.platform))
+
+
+def _with_normal_forms(known: Mapping[str, Identity | None]) -> Mapping[str, Identity | None]:
+    """0.2.0 named a serial port anew after a kernel update. The name that was seen last counts."""
+    result = dict(known)
+    last_was_normal: dict[tuple[str, str], bool] = {}
+    for name, old in reversed(list(known.items())):
+        if old is None or not old.platform:
+            continue
+        normal = _normal_form(old)
+        is_normal = normal == old
+        last_was_normal.setdefault((old.set, normal.platform), is_normal)
+        result[name] = normal if is_normal == last_was_normal[old.set, normal.platform] else None
+    return result
+
+
+def _with_swaps(
+    wishes: Sequence[Wish], known: Mapping[str, Identity | None]
+) -> Mapping[str, Identity | None]:
+    """A group gets the name that its hardware had last, in whichever order of the nodes."""
+    result = dict(known)
+    for wish in wishes:
+        if not wish.swapped:
+            continue
+        own = {_unordered(identity) for identity in wish.swapped}
+        own -= {_unordered(other.identity) for other in wishes if other is not wish}
+        former = [name for name, old in known.items() if old and _unordered(old) in own]
+        if former:
+            result.update(dict.fromkeys(former))
+            result[former[-1]] = wish.identity
+    return result
+
+
+def _unordered(identity: Identity) -> tuple[str, ...]:
+    parts = sorted(_normal_form(identity).key.split())
+    return identity.set, identity.ids, identity.serial, identity.place, *parts
 
 
 def _with_marks(

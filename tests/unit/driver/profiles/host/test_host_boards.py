@@ -64,6 +64,8 @@ def test_a_claim_follows_its_gpu_through_a_reboot(tmp_path, content):
         {"sets": {"s": {"nodes": [FIRST]}}},
         {"sets": {"s": {"together": ["/dev/zero", FIRST]}}},
         group({"path": "/dev/zero"}, {"path": FIRST}),
+        group({"path": FIRST, "mountPath": "/dev/gpu"}, {"path": SECOND}),
+        group({"path": FIRST, "permissions": "r"}, {"path": SECOND}),
         group({"path": "/dev/zero", "optional": True}, {"path": FIRST, "optional": True}),
     ],
 )
@@ -107,6 +109,82 @@ def test_no_number_that_the_kernel_counts_is_part_of_an_identity(tmp_path, name,
         return host.names()
 
     assert boot(first, second) == boot(second, first)[::-1]
+
+
+UART = "fe201000.serial"
+UART_PORT = f"{UART}/{UART}:0/{UART}:0.0"
+
+
+def boot_with_uart(node, folder, number=0):
+    node.kernel.boot("")
+    node.kernel.virtual("zero")
+    name = f"ttyAMA{number}"
+    node.kernel.node(f"/devices/platform/soc/{folder}/tty/{name}", name, 204, 64 + number)
+    node.reboot()
+
+
+def history(node):
+    return json.loads((node.folder / "host-devices.json").read_text())
+
+
+@pytest.mark.parametrize(("before", "after"), [(UART, UART_PORT), (UART_PORT, UART)])
+@pytest.mark.parametrize(
+    "content",
+    [
+        {"sets": {"s": {"nodes": ["/dev/ttyAMA0"]}}},
+        {"sets": {"s": {"together": ["/dev/zero", "/dev/ttyAMA0"]}}},
+        group({"path": "/dev/zero"}, {"path": "/dev/ttyAMA0"}),
+    ],
+)
+def test_a_serial_port_is_the_same_on_another_kernel(tmp_path, content, before, after):
+    node = board(tmp_path, content)
+    boot_with_uart(node, before)
+    paths = node.run("a", "s")
+    boot_with_uart(node, after)
+    assert node.taints() == {"s": ""}
+    assert node.paths("a") == paths
+    # 0.2.0 compares these with the folder that the running kernel has.
+    stored = history(node)["devices"]["s"]
+    assert f"{Path(after).name}/" in stored["identity"]["platform"]
+    assert stored["platforms"]["/dev/ttyAMA0"].startswith(f"{Path(after).name}/")
+
+
+@pytest.mark.parametrize(("folder", "number"), [(UART_PORT, 0), (UART_PORT, 1), (UART, 0)])
+def test_a_port_that_0_2_0_has_renamed_keeps_its_last_name(tmp_path, folder, number):
+    node = board(tmp_path, {"sets": {"s": {"nodes": ["/dev/ttyAMA*"]}}})
+    boot_with_uart(node, UART)
+    first = history(node)["devices"]["s-ttyama0"]
+    boot_with_uart(node, UART_PORT)
+    both = {"s-ttyama0": first, "s-renamed": history(node)["devices"]["s-ttyama0"]}
+    (node.folder / "host-devices.json").write_text(json.dumps(history(node) | {"devices": both}))
+    boot_with_uart(node, folder, number)
+    assert node.taints() == {"s-renamed": ""}
+
+
+@pytest.mark.parametrize("others", [[], [{"path": "/dev/zero"}]])
+def test_the_nodes_of_a_group_may_change_places(tmp_path, others):
+    node = board(tmp_path, group(*others, {"path": FIRST}, {"path": SECOND}))
+    paths = node.run("a", "s")
+    swap(node)
+    node.reboot()
+    assert node.taints()["s"] == ""
+    assert node.paths("a") == paths
+
+
+def test_usb_sticks_of_a_group_may_change_places(tmp_path):
+    node = Node(tmp_path, {"s": {"nodes": ["/dev/ttyUSB[01]"]}})
+    ports = [device.attributes["port"] for device in node.pool.devices]
+    content = group({"path": "/dev/ttyUSB0"}, {"path": "/dev/ttyUSB1"})
+    (tmp_path / "sets.yaml").write_text(json.dumps(content))
+    node.see()
+    before = node.taints()
+    (name,) = [name for name in before if name.startswith("s-")]
+    paths = node.run("a", name)
+    node.kernel.remove(*ports)
+    node.kernel.plug(*reversed(ports))
+    node.reboot()
+    assert node.taints() == before
+    assert node.paths("a") == paths
 
 
 def store_as_released(node, stored):
