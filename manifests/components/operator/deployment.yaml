@@ -42,7 +42,8 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [dra-operator]
           # auto evicts only if the device taint eviction controller of kube-controller-manager is
-          # disabled (--controllers=*,-device-taint-eviction-controller). observe only logs evictions.
+          # disabled (append ,-device-taint-eviction-controller to the value of its --controllers).
+          # observe only logs evictions.
           args: [--mode=auto, --http-address=:8080]
           env:
             - name: DRA_OPERATOR_IDENTITY

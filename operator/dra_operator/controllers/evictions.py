@@ -43,6 +43,13 @@ def setup(manager: Manager) -> None:
     evictions = EvictionController(manager.store, dependencies, limits)
     manager.add(NAME, evictions.run_due, When.SYNCED, vital=True)
 
+    def update_mode() -> None:
+        if served := status.served:
+            obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
+            mode.update(obstacle, manager.sleep, is_overdue=evictions.is_overdue())
+
+    manager.add("mode", update_mode, When.ALWAYS)
+
     client = RuleStatusClient(api, manager.path)
     writer = RuleStatusWriter(
         evictions, client, manager.clock, manager.metrics, mode, events=events
@@ -63,12 +70,5 @@ def _setup_mode(manager: Manager) -> ModeSelector:
     rules = ProbeRuleClient(manager.api, manager.path)
     probe = InTreeEvictorProbe(rules, manager.clock.monotonic, manager.metrics)
     mode = ModeSelector(manager.settings.mode, probe, manager.term, manager.waker(NAME))
-
-    def update() -> None:
-        if served := manager.watches.status.served:
-            obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
-            mode.update(obstacle, manager.sleep)
-
-    manager.add("mode", update, When.ALWAYS)
     manager.details["Mode"] = mode.__str__
     return mode

@@ -42,6 +42,8 @@ _log = structlog.get_logger(__name__)
 _NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
 #: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
 _MAX_PAUSE: Final = 10.0
+#: Seconds after which kube-controller-manager should have evicted a pod that is due.
+_OVERDUE: Final = 30.0
 NAME: Final = "evictions"
 CANCELLED: Final = "DeviceTaintEvictionCancelled"
 
@@ -222,6 +224,16 @@ class EvictionController:
                 wait = self._start_due(monotonic)
             self._report(monotonic)
             return min(wait, self._queue.seconds_until_next(now, monotonic))
+
+    def is_overdue(self) -> bool:
+        """Returns whether nobody else has evicted a pod that was skipped in mode observe."""
+        now = self._dependencies.clock.now()
+        with self._lock:
+            return any(
+                plan.state is EvictionState.OBSERVED
+                and (now - plan.due).total_seconds() >= _OVERDUE
+                for plan in self._queue.plans.values()
+            )
 
     def _export_counters(self) -> None:
         metrics = self._dependencies.metrics

@@ -31,8 +31,9 @@ _TIMEOUT, _INTERVAL, _AFTER_ERROR = 30.0, 1.0, 10.0
 #: The first minor version in which the device taint eviction controller never ignores rules.
 DETECTABLE: Final = 37
 _HINT: Final = (
-    "set --mode=observe, or disable the device taint eviction controller (kube-controller-manager "
-    "--controllers=*,-device-taint-eviction-controller) and set --mode=evict"
+    "set --mode=observe, or disable the device taint eviction controller and set --mode=evict; to "
+    "disable it, append ,-device-taint-eviction-controller to the value that --controllers of "
+    "kube-controller-manager has (* if it has none)"
 )
 
 
@@ -163,6 +164,8 @@ class ModeSelector:
     #: may enable the device taint eviction controller, or permit the operator to create rules.
     PROBED_FOR: Final = 3600.0
     UNPROBED_FOR: Final = 60.0
+    #: The same while an eviction is overdue: somebody may have disabled that controller.
+    OVERDUE_FOR: Final = 180.0
 
     def __init__(
         self,
@@ -177,7 +180,7 @@ class ModeSelector:
         self._on_change = on_change
         #: The last decision, preceded by the term and the obstacle at that time.
         self._decided: tuple[int, str, Decision] | None = None
-        self._valid_until = float("-inf")
+        self._decided_at = float("-inf")
         self._invalidated = False
         self._reported: Mode | None = None
         self._export(self.mode)
@@ -209,10 +212,14 @@ class ModeSelector:
         """Pause evictions until a new check shows that kube-controller-manager evicts no pods."""
         self._invalidated = True
 
-    def update(self, obstacle: str, pause: Pause) -> None:
-        """With ``--mode=auto``, choose the mode again if it is time. Call this once per second."""
+    def update(self, obstacle: str, pause: Pause, *, is_overdue: bool = False) -> None:
+        """With ``--mode=auto``, choose the mode again if it is time. Call this once per second.
+
+        ``is_overdue``: a pod is still there whose eviction was left to kube-controller-manager.
+        """
         term = self._term()
-        if self._configured is Mode.AUTO and term is not None and self._is_due(term, obstacle):
+        is_auto = self._configured is Mode.AUTO
+        if is_auto and term is not None and self._is_due(term, obstacle, is_overdue=is_overdue):
             self._detect(term, obstacle, pause)
         mode = self.mode
         if mode is not self._reported:
@@ -224,10 +231,16 @@ class ModeSelector:
         for each in (Mode.EVICT, Mode.OBSERVE):
             self._probe.metrics.mode.labels(mode=each.value).set(mode is each)
 
-    def _is_due(self, term: int, obstacle: str) -> bool:
+    def _is_due(self, term: int, obstacle: str, *, is_overdue: bool) -> bool:
         if self._decided is None or self._decided[:2] != (term, obstacle):
             return True
-        return self._invalidated or self._probe.monotonic() >= self._valid_until
+        if not self._decided[2].probed:
+            valid_for = self.UNPROBED_FOR
+        elif is_overdue:
+            valid_for = self.OVERDUE_FOR
+        else:
+            valid_for = self.PROBED_FOR
+        return self._invalidated or self._probe.monotonic() >= self._decided_at + valid_for
 
     def _detect(self, term: int, obstacle: str, pause: Pause) -> None:
         def pause_while_leading(seconds: float) -> bool:
@@ -239,9 +252,7 @@ class ModeSelector:
             return
         changed = self._decided is None or self._decided[2] != decision
         self._decided, self._invalidated = (term, obstacle, decision), False
-        self._valid_until = self._probe.monotonic() + (
-            self.PROBED_FOR if decision.probed else self.UNPROBED_FOR
-        )
+        self._decided_at = self._probe.monotonic()
         if changed:
             log = _log.info if decision.probed else _log.warning
             hint = {} if decision.probed else {"hint": _HINT}

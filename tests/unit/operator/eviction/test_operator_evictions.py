@@ -330,6 +330,17 @@ def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
     assert harness.metrics["evictions_observed_total"] == 2
 
 
+def test_an_observed_eviction_is_overdue_while_nobody_else_evicts_the_pod() -> None:
+    harness = tainted("u1")
+    harness.mode = Mode.OBSERVE
+    harness.run(10)
+    assert not harness.controller.is_overdue()
+    harness.run(30)
+    assert harness.controller.is_overdue()
+    harness.update(a_pod("u1", deleting=True))
+    assert not harness.controller.is_overdue()
+
+
 def test_only_the_leader_evicts_and_a_new_leader_continues() -> None:
     harness = tainted("u1")
     harness.leading = False

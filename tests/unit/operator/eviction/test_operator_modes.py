@@ -261,3 +261,18 @@ def test_the_in_tree_evictor_cannot_be_detected_before_1_37() -> None:
     assert find_obstacle(36, "") == obstacle
     assert find_obstacle(37, "") == ""
     assert find_obstacle(37, "not served") == "not served"
+
+
+def test_an_overdue_eviction_repeats_the_detection_every_three_minutes(server):
+    server.responds_after = 0.0
+    selector = server.selector()
+    for second in range(400):
+        server.seconds = second
+        selector.update("", server.pause, is_overdue=True)
+    assert len(server.created) == 3
+    server.responds_after = None
+    server.seconds = 600
+    selector.update("", server.pause)
+    assert selector.mode is Mode.OBSERVE
+    selector.update("", server.pause, is_overdue=True)
+    assert selector.mode is Mode.EVICT
