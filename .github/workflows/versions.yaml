@@ -13,7 +13,8 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with: {persist-credentials: false}
+        # The tests of upgrades run earlier releases.
+        with: {persist-credentials: false, fetch-depth: 0}
       - run: sudo env "PATH=$PATH" make test-versions VERSION=${{ matrix.version }}
   python:
     strategy:

@@ -13,6 +13,7 @@ from dra_core.control import repair
 from dra_core.quantity import Quantity
 from dra_testing import operator_harness, pods
 from dra_testing.command_line import dra
+from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.nvidia_world import RECIPES
 from dra_testing.operator_harness import MANIFESTS, REPAIR_FLAGS, Operator
 from testcluster import fixtures, installation, packages
@@ -237,8 +238,7 @@ def test_an_upgrade_in_mid_repair_and_the_way_back(node, tmp_path):
         wait_for(f"{step} runs", (node.faults / step).exists, LONG)
         (node.faults / step).unlink()
 
-    archive = subprocess.check_output(["git", "archive", "f5fa9a2"], cwd=REPOSITORY)
-    subprocess.run(["tar", "-x"], cwd=tmp_path, input=archive, check=True)
+    unpack_or_skip("f5fa9a2", tmp_path)
     folders = ":".join(str(tmp_path / name) for name in ("core", "service", "operator"))
     released = {"prefix": ("env", f"PYTHONPATH={folders}")}
     for name in ("fix", "check"):

@@ -6,12 +6,12 @@ import os
 import re
 import subprocess
 import sys
-import warnings
 from pathlib import Path
 
 import pytest
 import yaml
 
+from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.pods import CLAIM_NOT_READABLE_YET, Namespace, pod, request, template
 from testcluster import helm, installation, paths
 from testcluster.driver_image import IMAGE, ensure_driver_image
@@ -30,14 +30,8 @@ NO_DRIVER = "is not registered|code = Unavailable"
 
 
 def old_image(folder):
-    """The archive that the release's own tool builds; today's in a clone without that commit."""
-    source = subprocess.run(
-        ["git", "archive", RELEASE], cwd=REPOSITORY, capture_output=True, check=False
-    )
-    if source.returncode:
-        warnings.warn(f"no commit {RELEASE}: its overlay runs with today's image", stacklevel=1)
-        return ensure_driver_image()
-    subprocess.run(["tar", "-x"], cwd=folder, input=source.stdout, check=True)
+    """The archive that the release's own tool builds."""
+    unpack_or_skip(RELEASE, folder)
     # A cache of its own, since the tool removes what it finds outdated.
     cache = paths.cache() / "releases" / RELEASE
     (cache / "images").mkdir(parents=True, exist_ok=True)

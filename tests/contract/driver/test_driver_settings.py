@@ -273,7 +273,11 @@ def read_only(folder: Path) -> list[str]:
     """The program with a read-only file system mounted at ``folder``."""
     more = [] if os.geteuid() == 0 else ["--map-root-user"]
     mount = f"mount -t tmpfs -o ro none {shlex.quote(str(folder))}"
-    return ["unshare", "--mount", *more, "sh", "-c", f'{mount} && exec "$@"', "sh", *PROGRAM]
+    wrapper = ["unshare", "--mount", *more, "sh", "-c", f'{mount} && exec "$@"', "sh"]
+    tried = subprocess.run(["env", *wrapper, "true"], capture_output=True, text=True, check=False)
+    if tried.returncode:
+        pytest.skip(f"mounting needs root or user namespaces: {tried.stderr.strip()}")
+    return [*wrapper, *PROGRAM]
 
 
 def refusal(wrong: Wrong) -> str:

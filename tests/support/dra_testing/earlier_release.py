@@ -1,9 +1,11 @@
-"""Runs the programs of an earlier commit with this environment's packages, for benchmarks."""
+"""Runs the programs of an earlier commit with this environment's packages."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 #: The commit to compare with: `make bench AGAINST=…`.
@@ -22,6 +24,14 @@ def unpack(folder):
     subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
     subprocess.run([sys.executable, "-m", "compileall", "-q", folder], check=True)
     return Path(folder)
+
+
+def unpack_or_skip(commit, folder):
+    """Writes the whole tree of a commit into ``folder``. Without that commit the test skips."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"needs commit {commit} in the history; run git fetch --unshallow")
+    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
 
 
 def program(root, module):
