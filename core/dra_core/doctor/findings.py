@@ -205,7 +205,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.SOCKET_STALE: (_WARNING, "restart the driver; if it was uninstalled, delete the socket"),
     Code.NOT_REGISTERED: (_ERROR, "restart the driver, and see the log of the kubelet"),
     Code.CDI_FOLDER: (_ERROR, "make the folder writable for drivers"),
-    Code.CDI_IGNORED: (_ERROR, "set enable_cdi and cdi_spec_dirs, and restart containerd"),
+    Code.CDI_IGNORED: (
+        _ERROR,
+        "set enable_cdi, add to the folders in cdi_spec_dirs, and restart containerd",
+    ),
     Code.CDI_INVALID: (_ERROR, "delete the file, or restart the program that wrote it"),
     Code.CDI_CONFLICT: (_ERROR, "delete one of the files"),
     Code.RECORD_DAMAGED: (_WARNING, "run dra state verify and repair, and check the disk"),
