@@ -260,13 +260,14 @@ class _KubeletPlugin:
             held=claims.prepared.hardware,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
             others=self._others,
+            awaits_registration=node.registration_timeout > 0,
         )
         stack.callback(controller.stop)
         self._lifetime.refresh_pools = controller.refresh
         controller.start()
 
         registration = services.Registration(
-            s.driver_name, own.service, health.VERSIONS if monitor else ()
+            s.driver_name, own.service, health.VERSIONS if monitor else (), controller.registered
         )
         registry = UnixServer(
             own.registration, [registration.register], loop=loop, grace=_REGISTRATION_GRACE

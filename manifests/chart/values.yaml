@@ -35,7 +35,7 @@ domain: ""
 
 driver:
   enabled: true
-  # host; gpu, net or cpu (simulated); or the profile of a vendor's image.
+  # host; gpu or net (simulated); cpu (counts the node's CPUs, pins none); or the profile of a vendor's image.
   profile: host
   # The name of the DRA driver. Empty: that of the built-in profile.
   name: ""
@@ -55,7 +55,8 @@ driver:
   cdiDir: ""
   # Profile host: the folder with other vendors' CDI specs, or `none`.
   vendorSpecsDir: ""
-  # Seconds after which a driver that no kubelet has registered withdraws its unused devices; 0: never.
+  # A driver publishes no new pool until a kubelet has registered it, and after so many seconds it withdraws the
+  # unused devices of an earlier instance. 0: it publishes without a kubelet.
   registrationTimeout: 60
   # Other profiles than host: a DeviceClass with the name of the driver, for all its devices.
   deviceClass:

@@ -37,7 +37,7 @@ def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
     wrong = f"--set=driver.kubeletRoot={cluster.run}/wrong,driver.registrationTimeout=3"
     helm.install(cluster, wrong, operator={"enabled": False})
     wait_for("the Event", lambda: "NotRegistered" in cluster.kubectl("get", "events"), 120.0)
-    wait_for("the devices are withdrawn", lambda: not slices())
+    assert not slices()
     found = doctor()
     assert "not-registered" in found
     assert "driver.kubeletRoot" in found

@@ -15,6 +15,7 @@ from dra_testing.kubelet import Kubelet
 from testcluster.polling import wait_for
 
 DRIVER = "gpu.example.com"
+UNREGISTERED = ("dragoman.internal/unregistered", "NoSchedule")
 
 
 @pytest.fixture
@@ -25,31 +26,32 @@ def sandbox(request):
 
 def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_driver, short_path):
     def start(*flags):
-        driver = start_driver(
+        return start_driver(
             *("--node-name=node-1", f"--kubeconfig={sandbox.kubeconfig}", "--option=count=2"),
             *(f"--kubelet-root={short_path}", f"--cdi-dir={short_path}/cdi", *flags),
         )
-        driver.wait_for("slices synchronized")
-        return driver
 
     def taints():
         devices = (d for item in sandbox.objects("ResourceSlice") for d in item["spec"]["devices"])
-        return {d["name"]: [taint["effect"] for taint in d.get("taints", ())] for d in devices}
+        return {d["name"]: [(t["key"], t["effect"]) for t in d.get("taints", ())] for d in devices}
 
     def findings():
         dra("snapshot", short_path / "all.json", f"--kubeconfig={sandbox.kubeconfig}")
         return dra("doctor", "-f", short_path / "all.json", "-o", "json").out
 
-    start().stop()
+    earlier = start()
+    earlier.wait_for("slices synchronized")
+    earlier.stop()
     sandbox.apply(json.dumps(pods.device_class(DRIVER, DRIVER)))
     sandbox.apply(json.dumps(pods.claim("one", pods.request("gpu"))))
     sandbox.apply(json.dumps(pods.pod("p", {"c": {"resourceClaimName": "one"}}, {"a": ["c"]})))
     wait_for("an allocation", lambda: sandbox.objects("ResourceClaim")[0]["status"]["allocation"])
 
     driver = start("--registration-timeout=0.1")
-    wait_for("only the used device is left", lambda: taints() == {"gpu-0": ["NoSchedule"]})
+    wait_for("only the used device is left", lambda: taints() == {"gpu-0": [UNREGISTERED]})
     wait_for("the finding", lambda: "not-registered" in findings())
     assert f"--root-dir is {short_path}, or else set driver.kubeletRoot" in findings()
+    assert "RemovedDevicesInUse" not in [event["reason"] for event in sandbox.objects("Event")]
     assert driver.stop() == 0
     assert not sandbox.objects("ResourceSlice")
 
@@ -58,6 +60,19 @@ def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_dri
     Kubelet(Path(), *short_path.glob("plugins_registry/*.sock")).notify(registered=True)
     wait_for("all are offered", lambda: taints() == {"gpu-0": [], "gpu-1": []})
     assert "not-registered" not in findings()
+
+
+def test_it_creates_no_slice_that_no_kubelet_would_delete(sandbox, start_driver, short_path):
+    driver = start_driver(
+        *("--node-name=node-1", f"--kubeconfig={sandbox.kubeconfig}", "--registration-timeout=600"),
+        *(f"--kubelet-root={short_path}", f"--cdi-dir={short_path}/cdi"),
+    )
+    driver.wait_for("waiting for the kubelet before publishing")
+    driver.wait_for("serving")
+    assert not sandbox.objects("ResourceSlice")
+    Kubelet(Path(), *short_path.glob("plugins_registry/*.sock")).notify(registered=True)
+    driver.wait_for("slices synchronized")
+    assert len(sandbox.objects("ResourceSlice")) == 1
 
 
 @pytest.mark.parametrize(("timeout", "was_registered", "events"), [(0, False, 2), (60, True, 0)])

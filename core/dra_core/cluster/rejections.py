@@ -8,6 +8,7 @@ from typing import Final
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
+from dra_core.model.taints import UNREGISTERED_KEY
 
 REASON: Final = "DevicesRejected"
 NOT_REGISTERED: Final = "NotRegistered"
@@ -51,4 +52,6 @@ def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
 def _is_removed(device: Device, driver: str) -> bool:
     """Whether it is published only because a claim still has it."""
     keys = [taint.key for taint in device.taints]
+    if UNREGISTERED_KEY in keys:
+        return True
     return REMOVED_ATTRIBUTE in device.attributes or f"{driver}/removed" in keys

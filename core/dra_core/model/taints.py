@@ -6,9 +6,13 @@ import enum
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
 from dra_core.model.objects import Condition, Metadata, empty_map
+
+#: The taint of devices in use whose driver no kubelet has registered. It is no fault of a device,
+#: so it lacks the driver's prefix, which repair policies match.
+UNREGISTERED_KEY: Final = "dragoman.internal/unregistered"
 
 
 class Effect(enum.Enum):

@@ -13,7 +13,7 @@ from typing import Final
 from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
-from dra_core.model.taints import DeviceTaint, Effect
+from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName
 from dra_core.publishing.taint_repair import strongest
 from dra_core.validation.devices import ATTRIBUTES_AND_CAPACITIES_MAX, TAINTS_MAX
@@ -82,6 +82,18 @@ def removed_taint(driver: DriverName, seconds: float, grace: float | None) -> De
     evicted = grace is not None and seconds >= grace
     effect = Effect.NO_EXECUTE if evicted else Effect.NO_SCHEDULE
     return DeviceTaint(f"{driver}/{REMOVED}", effect.value)
+
+
+def unregistered_taint() -> DeviceTaint:
+    return DeviceTaint(UNREGISTERED_KEY, Effect.NO_SCHEDULE.value)
+
+
+def without_retention_taints(
+    taints: Iterable[DeviceTaint], driver: DriverName
+) -> tuple[DeviceTaint, ...]:
+    """Drops the taints that say why a device was retained, since that reason can change."""
+    keys = (f"{driver}/{REMOVED}", UNREGISTERED_KEY)
+    return tuple(taint for taint in taints if taint.key not in keys)
 
 
 def marked(device: Device, *, removed: bool) -> Device:

@@ -50,6 +50,8 @@ class Facts:
     in_use: Mapping[DeviceName, float] = field(default_factory=dict)
     #: The allocations of these devices. Also has the devices that were published a moment ago.
     allocations: forms.Allocations = field(default_factory=dict)
+    #: The pool is empty because no kubelet has registered the driver; its hardware is not gone.
+    is_unregistered: bool = False
 
     def rejected(self, pool: Pool) -> dict[str, Rejection]:
         known = self.rejections
@@ -146,6 +148,8 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     counters = (valid.pool if kept else draft.pool).shared_counters
     pool = replace(draft.pool, devices=(*draft.pool.devices, *kept), shared_counters=counters)
     retained = tuple(d.name for d in kept if d.name not in draft.replaced)
+    if facts.is_unregistered:
+        retained = ()  # none is reported as removed
     return replace(draft, pool=pool, retained=retained, lost=lost)
 
 
@@ -168,8 +172,13 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
             taints = reported.rejected_taints.get(name, device.taints)
         else:
             taints, grace = device.taints, reported.pool.evict_after(device)
-        taint = retention.removed_taint(driver, facts.in_use[name], grace)
-        marked = retention.marked(device, removed=features.TAINTS in facts.missing_gates)
+        taints = retention.without_retention_taints(taints, driver)
+        if facts.is_unregistered:
+            taint = retention.unregistered_taint()
+            marked = retention.marked(device, removed=False)
+        else:
+            taint = retention.removed_taint(driver, facts.in_use[name], grace)
+            marked = retention.marked(device, removed=features.TAINTS in facts.missing_gates)
         found.append((replace(marked, taints=taints), taint))
     for name in draft.replaced:
         # A copy is counted exactly while it is published, so another claim may get it.

@@ -68,7 +68,7 @@ class RegistrationWait:
     def _note(self) -> str:
         effect = "pods cannot get its devices"
         if self._timeout:
-            effect = f"its unused devices are withdrawn {self._timeout:g} s after its start"
+            effect = f"it offers no devices, at the latest {self._timeout:g} s after its start"
         return (
             f"no kubelet has registered this driver, so {effect}; check that the kubelet's "
             f"--root-dir is {self._kubelet_root}, or else set driver.kubeletRoot or distribution "

@@ -42,7 +42,14 @@ _DEADLINE, _MARGIN = 45.0, 1.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
-    def __init__(self, driver: DriverName, endpoint: Path, more: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        driver: DriverName,
+        endpoint: Path,
+        more: Sequence[str] = (),
+        on_registered: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._on_registered = on_registered
         self._info = pluginregistration_v1_pb2.PluginInfo(
             type="DRAPlugin",
             name=driver,
@@ -72,6 +79,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
             _log.info("registered with the kubelet", driver=self._info.name)
             self.registered.set()
             self.once_registered.set()
+            self._on_registered()
         else:
             _log.error(
                 "registration rejected by the kubelet, which will retry",

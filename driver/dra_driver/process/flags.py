@@ -40,8 +40,8 @@ def _on_node() -> list[click.Parameter]:
             "--registration-timeout",
             0.0,
             (0.0, 86400.0),
-            "If no kubelet has registered the driver this long after its start, withdraw its "
-            "unused devices until one does. 0: never.",
+            "Publish no new pool until a kubelet has registered the driver, and after this long "
+            "withdraw the unused devices of an earlier instance. 0: publish without a kubelet.",
         ),
         number(
             "--claim-timeout",
@@ -143,7 +143,7 @@ def _publishing() -> list[click.Parameter]:
             "--generations",
             ["as-needed", "strict"],
             "strict: every change of a pool rewrites all its slices with a new generation. "
-            "as-needed: a change within one slice writes only that slice.",
+            "as-needed: a change within one of several slices writes only that slice.",
         ),
         choice(
             "--on-stop",

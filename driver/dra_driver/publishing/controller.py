@@ -70,6 +70,7 @@ class SliceController:
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         record: PublishedRecord | None = None,
         others: OtherDrivers | None = None,
+        awaits_registration: bool = False,
     ) -> None:
         driver = settings.driver_name
         self._thread = thread
@@ -95,6 +96,7 @@ class SliceController:
             metrics=metrics,
             changed_at=lambda pool: self._discovery.changed_at(pool),  # noqa: PLW0108 - set below
             strict=settings.generations == "strict",
+            awaits_registration=awaits_registration,
             holds_lock=lock.is_held,
             watch_shared=self._watch_shared,
             scopes=tuple(Scope) if shared else (Scope.NODE,),
@@ -111,6 +113,8 @@ class SliceController:
         self._publishing: threading.Thread | None = None
         #: Makes :class:`.Discovery` call ``pools()`` soon. Any thread may call this.
         self.refresh = self._discovery.refresh
+        #: Ends the wait of ``awaits_registration``. Any thread may call this.
+        self.registered = self._publisher.registered
 
     def start(self) -> None:
         """Start the threads, without waiting for the API server."""
@@ -125,7 +129,7 @@ class SliceController:
         self.refresh()
 
     def _discovered(self, found: DiscoveryResult) -> None:
-        self._publisher.enqueue(DiscoveryResult() if self._withheld else found)
+        self._publisher.enqueue(DiscoveryResult(is_unregistered=True) if self._withheld else found)
 
     def _publish(self) -> None:
         self._lock.wait_until_known()

@@ -130,7 +130,7 @@ class PoolWriter:
             return ""
         return all_rejected(why for memory in self._memory.values() for why in memory.reasons)
 
-    def publish(self, valid: ValidatedPool, minor: int) -> None:
+    def publish(self, valid: ValidatedPool, minor: int, *, is_unregistered: bool) -> None:
         """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
         pool = valid.pool
         validator = PoolValidator(self._writer.driver, self._writer.node)
@@ -140,7 +140,7 @@ class PoolWriter:
             memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", valid.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
-            draft = self._draft(valid, memory)
+            draft = self._draft(valid, memory, is_unregistered=is_unregistered)
             if draft is None:
                 continue
             self._report_rejected(pool.name, "server", draft.rejected)
@@ -155,7 +155,9 @@ class PoolWriter:
                 return
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or altering slices")
 
-    def _draft(self, valid: ValidatedPool, memory: _PoolMemory) -> steps.Draft | None:
+    def _draft(
+        self, valid: ValidatedPool, memory: _PoolMemory, *, is_unregistered: bool
+    ) -> steps.Draft | None:
         """Returns what to publish, or None after learning that the server lacks a feature."""
         facts = steps.Facts(
             memory.validator,
@@ -165,6 +167,7 @@ class PoolWriter:
             memory.rejected.by_name,
             self._retention.last(valid.pool.name),
             valid,
+            is_unregistered=is_unregistered,
         )
         draft = steps.run(facts)
         if not draft.publishable:

@@ -64,6 +64,7 @@ class Publisher:
     slices without ``nodeName``; it is called when the driver has a pool that needs such slices.
     ``scopes`` are those that are listed before that.
     ``changed_at`` returns when the driver last changed a pool, even if the change is still queued.
+    With ``awaits_registration``, only pools that have slices are written until :meth:`registered`.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class Publisher:
         metrics: Metrics,
         changed_at: Callable[[str], float],
         strict: bool = False,
+        awaits_registration: bool = False,
         holds_lock: Callable[[], bool] = lambda: True,
         watch_shared: Callable[[], None] = lambda: None,
         scopes: Collection[Scope] = tuple(Scope),
@@ -127,6 +129,7 @@ class Publisher:
         )
         self._withdrawing = self._version_known = self._synchronized = False
         self._last_error = "the pools are not published yet"
+        self._awaits_registration = awaits_registration
         #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
         self.withdrawn = threading.Event()
         #: Whether another instance is the publisher.
@@ -151,6 +154,10 @@ class Publisher:
         if self._desired.none_valid is None and self._clock() < self._started + SLOW:
             return "the driver has not reported its devices yet"
         return self._desired.none_valid or ""
+
+    def registered(self) -> None:
+        self._awaits_registration = False
+        self._inbox.put(None)
 
     def stop(self) -> None:
         self._stopping.set()
@@ -271,20 +278,32 @@ class Publisher:
                 return 0.0
         published = {item["spec"]["pool"]["name"] for item in self._store.items()}
         pools = self._names.without_conflicts([found.pool for found in valid.values()], published)
+        is_complete = True
+        if self._awaits_registration:  # a kubelet deletes only the slices of drivers that it knows
+            is_complete = all(pool.name in published for pool in pools)
+            pools = [pool for pool in pools if pool.name in published]
         pools.sort(key=lambda pool: pool.name != self._pacing.first)
         minor = self.features.minor or NEWEST.minor
-        tasks = {str(p.name): partial(self._pools.publish, valid[p.name], minor) for p in pools}
+        publish = partial(self._pools.publish, is_unregistered=self._desired.is_unregistered)
+        tasks = {str(p.name): partial(publish, valid[p.name], minor) for p in pools}
         names = {pool.name for pool in pools} | self._desired.never_valid
         wait = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
         if wait is not None:
             return wait
+        return self._finish(len(pools), is_complete=is_complete)
+
+    def _finish(self, pool_count: int, *, is_complete: bool) -> float | None:
+        """Report a step that has nothing left to write. Returns the seconds until the next."""
         if self._last_error:  # dra explain and dra doctor quote the Event
             self._events.keep_alive("DevicesRejected")
-        if not self._names.confirm():
+        if not is_complete:
+            _log.info("waiting for the kubelet before publishing")
+            self._last_error = "new pools are published once a kubelet has registered the driver"
+        elif not self._names.confirm():
             return 0.0
-        if not self._synchronized:
+        elif not self._synchronized:
             self._synchronized = True
-            _log.info("slices synchronized", pools=len(pools))
+            _log.info("slices synchronized", pools=pool_count)
         waits = (self._retention.usage.next_check, self.features.next_retry())
         return min((seconds for seconds in waits if seconds is not None), default=None)
 

@@ -20,6 +20,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, PoolName
 from dra_core.publishing import retention
 from dra_core.quantity import Quantity
+from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedRecord
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
@@ -79,6 +80,22 @@ def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
     assert effects() == ["NoExecute"]
     harness.publish(pool("a", "x", "y"))
     assert effects() == []
+
+
+def test_a_retained_device_has_only_the_taint_of_the_present_reason(harness) -> None:
+    def keys_after(result):
+        harness.publisher.handle(result)
+        harness.publisher.step()
+        (item,) = harness.api.items.values()
+        return [t["key"] for d in item["spec"]["devices"] for t in d.get("taints", ())]
+
+    unregistered = ["dragoman.internal/unregistered"]
+    harness.publish(pool("a", "x"))
+    harness.allocated = {identity("a", "x")}
+    assert keys_after(DiscoveryResult()) == [TAINT]
+    assert keys_after(DiscoveryResult(is_unregistered=True)) == unregistered
+    assert keys_after(DiscoveryResult(error="after the registration")) == unregistered
+    assert keys_after(DiscoveryResult()) == [TAINT]
 
 
 def test_a_device_in_use_of_an_older_generation_stays() -> None:
