@@ -125,7 +125,7 @@ bench: venv  ## Speed beside a reference: NAME=allocate|cel|publish|prepare|evic
 	  *) echo "make bench NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands" >&2; exit 2 ;; esac
 
 .PHONY: demo
-demo: venv  ## A device fails, its pod moves to another (CLUSTER=real: on a real node, root, Go)
+demo: venv  ## Claims, a repair, an eviction and more in a sandbox (CLUSTER=real: on a real node, root, Go)
 	@case "$(or $(CLUSTER),sandbox)" in \
 	  sandbox) $(VENV)/bin/dra demo $(if $(KEEP),--keep) ;; \
 	  real) PYTHONPATH=tests/cluster $(PY) -m testcluster.demo ;; \

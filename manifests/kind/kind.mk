@@ -1,6 +1,6 @@
 # The driver in a kind cluster; included by the Makefile. See manifests/kind/README.md.
 #
-#   KIND_CLUSTER=dragoman   KIND_IMAGE=kindest/node:v1.37.0   EXAMPLE=two-pods
+#   KIND_CLUSTER=dragoman   KIND_IMAGE=kindest/node:v1.37.0   EXAMPLE=two-pods   CONTAINER_TOOL=podman
 
 export KIND_CLUSTER KIND_IMAGE EXAMPLE
 
@@ -9,8 +9,8 @@ export KIND_CLUSTER KIND_IMAGE EXAMPLE
 kind-up:  ## kind: create a cluster and install the chart with simulated GPUs (KIND_IMAGE=…)
 	@manifests/kind/kind.sh up
 
-kind-demo: kind-up  ## kind: also run an example and print the logs of its pods (EXAMPLE=two-pods)
-	@manifests/kind/kind.sh demo
+kind-demo: $(if $(EXAMPLE),,venv) kind-up  ## kind: also run the demo there (EXAMPLE=two-pods: that example instead)
+	@VENV=$(VENV) manifests/kind/kind.sh demo
 
 kind-down:  ## kind: delete the cluster
 	@manifests/kind/kind.sh down

@@ -87,6 +87,21 @@ def cluster() -> Iterator[Kind]:
         pytest.skip(str(reason))
 
 
+@pytest.mark.parametrize("attempt", ["first", pytest.param("again", marks=pytest.mark.versions)])
+def test_the_demo_shows_all_steps_and_removes_its_objects(cluster: Kind, attempt: str) -> None:
+    printed = cluster.run("make", "kind-demo")
+    for node in cluster.nodes:
+        assert f"Pool {node}: 8 -> 10 devices, generation" in printed
+    assert "its 3 simulated CPUs take 300m" in printed
+    assert "Event RepairSucceeded" in printed
+    assert re.search("Event from dragoman-operator .* DeviceTaintRule overheated-gpu", printed)
+    assert "Pod remote has no node yet" in printed
+    assert "Demo completed" in printed
+    kinds = "pods,resourceclaims,devicetaintrules,devicemaintenances,devicerepairs"
+    wait_for("its objects are gone", lambda: not cluster.kubectl("get", kinds, "-o", "name"))
+    wait_for("the GPUs are as before", cluster.slices)
+
+
 @pytest.mark.parametrize(
     "example",
     [
@@ -176,7 +191,6 @@ def test_a_claim_moves_to_the_other_node(cluster: Kind, workload: Workload) -> N
 
 
 def test_pods_of_tainted_devices_move_to_the_other_node(cluster: Kind, workload: Workload) -> None:
-    """With the operator beside the device taint eviction controller of kind's control plane."""
     rollout = ("rollout", "status", f"deployment/{OPERATOR}", "--timeout=120s")
     cluster.kubectl("-n", NAMESPACE, *rollout)
     before = workload.pod()

@@ -154,8 +154,8 @@ def demo(
 ) -> int:
     """Run a half-minute demo of DRA with simulated devices.
 
-    The demo allocates devices to pods, replaces a pod whose device has failed, drains a device, and
-    attaches a remote device to a node.
+    The demo allocates GPUs and CPUs to pods, changes a pool, repairs a device, evicts a pod by a
+    DeviceTaintRule, drains a device, and attaches a remote device to a node.
     """
     from dra_sandbox import demo as shown  # noqa: PLC0415
 

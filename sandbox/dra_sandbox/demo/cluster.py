@@ -1,37 +1,29 @@
-"""Sends the demo's requests to the API server, and prints the equivalent kubectl commands."""
+"""Reads what the demo shows from the API server."""
 
 from __future__ import annotations
 
-from importlib import resources
 from pathlib import Path
 from typing import Final
 
-import yaml
-
-from dra_core.control import repair
+from dra_core.allocation.placement.nodes import devices_requests
 from dra_core.wire import reduced
 from dra_sandbox.demo.steps import StepPrinter
-from dra_service.kube.client import APPLY, JSON, ApiClient
+from dra_service.kube.client import JSON, ApiClient
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-_PODS: Final = "/api/v1/namespaces/default/pods"
+PODS: Final = "/api/v1/namespaces/default/pods"
 _DRA: Final = "/apis/resource.k8s.io/v1"
 _CLAIMS: Final = f"{_DRA}/namespaces/default/resourceclaims"
-#: Paths of the kinds in the demo's files.
-_PATHS: Final = {
-    "Deployment": "/apis/apps/v1/namespaces/default/deployments",
-    "DeviceClass": f"{_DRA}/deviceclasses",
-    "DeviceRepairPolicy": repair.PATH,
-    "Pod": _PODS,
-    "PodTemplate": "/api/v1/namespaces/default/podtemplates",
-    "ResourceClaimTemplate": f"{_DRA}/namespaces/default/resourceclaimtemplates",
-}
+SLICES: Final = f"{_DRA}/resourceslices"
+_EVENTS: Final = "/api/v1/namespaces/default/events"
 
 
 class Cluster:
     def __init__(self, kubeconfig: Path, output: StepPrinter) -> None:
         self._api = ApiClient.connect(kubeconfig)
         self._output = output
+        self.kubeconfig = kubeconfig
+        self._earlier_events = {event["metadata"]["uid"] for event in self.list(_EVENTS)}
 
     def list(self, path: str) -> list[JSON]:
         items: list[JSON] = self._api.request("GET", path)["items"]
@@ -46,58 +38,78 @@ class Cluster:
         self._output.write(f"$ kubectl get {path.rpartition('/')[2]}")
         self._output.write_table(header, rows)
 
-    def apply(self, name: str) -> None:
-        text = resources.files(__package__).joinpath(name).read_text()
-        self._output.write(f"$ kubectl apply --server-side -f {name}")
-        for document in yaml.safe_load_all(text):
-            kind, metadata = document["kind"], document["metadata"]
-            path = f"{_PATHS[kind]}/{metadata['name']}"
-            self._api.request("PATCH", path, {"fieldManager": "demo"}, document, content=APPLY)
-            group = document["apiVersion"].rpartition("/")[0]
-            resource = f"{kind.lower()}.{group}".rstrip(".")
-            self._output.write(f"{resource}/{metadata['name']} serverside-applied")
+    def node(self, name: str) -> JSON:
+        return self._api.request("GET", f"/api/v1/nodes/{name}")
+
+    def pools(self, driver: str) -> dict[str, JSON]:
+        """Returns the spec of the one slice of each pool."""
+        specs = [item["spec"] for item in self.list(SLICES)]
+        return {spec["pool"]["name"]: spec for spec in specs if spec["driver"] == driver}
+
+    def taints(self, driver: str, device: str) -> str:
+        pool, _, name = device.partition("/")
+        return ", ".join(
+            f"{name} {taint['key']}:{taint['effect']}"
+            for published in self.pools(driver)[pool]["devices"]
+            if published["name"] == name
+            for taint in published.get("taints") or []
+        )
+
+    def pod(self, name: str) -> JSON:
+        return self._api.request("GET", f"{PODS}/{name}")
+
+    def claimed_cpu(self, pod: str) -> str:
+        """Returns the cpu that the scheduler has counted against the node for a pod's claims."""
+        nanos = devices_requests(self.pod(pod))["cpu"]
+        return f"{nanos // 10**6}m"
 
     def running_pods(self, prefix: str) -> dict[str, str]:
         """Returns the device of each running pod whose name begins with ``prefix``, by pod name."""
         claims = {claim["metadata"]["name"]: claim for claim in self.list(_CLAIMS)}
         found = {}
-        for pod in self.list(_PODS):
+        for pod in self.list(PODS):
             metadata, status = pod["metadata"], pod.get("status") or {}
             running = status.get("phase") == "Running" and "deletionTimestamp" not in metadata
             if running and metadata["name"].startswith(prefix):
                 (generated,) = status["resourceClaimStatuses"]
-                found[metadata["name"]] = _device_of(claims[generated["resourceClaimName"]])
+                claim = claims.get(generated["resourceClaimName"], {})
+                if device := _device_of(claim):  # the list of claims is older than that of pods
+                    found[metadata["name"]] = device
         return found
 
     def health(self, pod: str) -> str:
-        found = reduced.unhealthy(self._api.request("GET", f"{_PODS}/{pod}"))
+        found = reduced.unhealthy(self.pod(pod))
         return "\n".join(f"Unhealthy: {item.message}" for item in found)
 
-    def device_conditions(self) -> str:
-        return "\n".join(
-            f"{condition['type']}={condition['status']}: {condition.get('message', '')}"
-            for claim in self.list(_CLAIMS)
-            for device in (claim.get("status") or {}).get("devices") or []
-            for condition in device.get("conditions") or []
-        )
+    def binding_condition(self, driver: str) -> JSON:
+        """Returns the binding condition of the driver's allocated device; empty if it is unset."""
+        for claim in self.list(_CLAIMS):
+            status = claim.get("status") or {}
+            for device in status.get("devices") or []:
+                if device["driver"] == driver:
+                    (result,) = status["allocation"]["devices"]["results"]
+                    conditions = {item["type"]: item for item in device.get("conditions") or []}
+                    return dict(conditions.get(result["bindingConditions"][0], {}))
+        return {}
 
-    def print_log(self, pod: str) -> str:
-        with self._api.open("GET", f"{_PODS}/{pod}/log", accept="*/*", silence=5.0) as response:
-            text = response.read().decode()
-        self._output.write(f"$ kubectl logs {pod}\n{text.rstrip()}")
-        return text
+    def log(self, pod: str) -> str:
+        with self._api.open("GET", f"{PODS}/{pod}/log", accept="*/*", silence=30.0) as response:
+            return response.read().decode()
 
-    def events(self, reason: str) -> str:
+    def events(self, reason: str, component: str = "") -> str:
+        """Returns the Events since the demo began; with ``component``, only those that it sent."""
         return "\n".join(
             f"{event['involvedObject']['name']}: {event.get('message', '')}"
-            for event in self.list("/api/v1/namespaces/default/events")
+            for event in self.list(_EVENTS)
             if event["reason"] == reason
+            and event["metadata"]["uid"] not in self._earlier_events
+            and component in ("", event.get("reportingComponent"))
         )
 
 
 def _device_of(claim: JSON) -> str:
     allocation = (claim.get("status") or {}).get("allocation")
     if not allocation:
-        return "pending"
+        return ""
     (result,) = allocation["devices"]["results"]
     return f"{result['pool']}/{result['device']}"

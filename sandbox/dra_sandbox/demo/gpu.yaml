@@ -38,7 +38,7 @@ spec:
       containers:
         - name: main
           image: busybox:1.37
-          command: [sleep, infinity]
+          command: [sh, -c, "env | grep _DEVICE_; sleep infinity"]
           resources:
             claims:
               - name: gpu

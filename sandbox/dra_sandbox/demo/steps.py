@@ -25,7 +25,10 @@ class StepFailed(DraError):
 class StepPrinter:
     """Prints the steps of a demo. Converts exceptions of the ``expected`` types to StepFailed."""
 
-    def __init__(self, total: int, expected: tuple[type[Exception], ...] = (DraError,)) -> None:
+    def __init__(
+        self, total: int, expected: tuple[type[Exception], ...] = (DraError,), timeout: float = 20.0
+    ) -> None:
+        self._timeout = timeout
         self._total = total
         self._expected = expected
         self._number = 0
@@ -58,9 +61,9 @@ class StepPrinter:
             cells = [cell.ljust(width) for cell, width in zip(line, widths, strict=True)]
             self.write("   ".join(cells).rstrip())
 
-    def wait(self, what: str, probe: Callable[[], T | None], seconds: float = 20.0) -> T:
-        """Returns the first true result of ``probe``. Raises StepFailed after idle ``seconds``."""
-        timeout = IdleTimeout(seconds, self.pids)
+    def wait(self, what: str, probe: Callable[[], T | None]) -> T:
+        """Returns the first true result of ``probe``. Raises StepFailed after the idle timeout."""
+        timeout = IdleTimeout(self._timeout, self.pids)
         start = reported = time.monotonic()
         while not (found := probe()):
             now = time.monotonic()

@@ -34,7 +34,9 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
         wrappers = engine.run / "bin"
         wrappers.mkdir()
         inside = " ".join(engine.inside)
-        for program in (build.result("kube-1.37") / "kubectl", Path(helm.program())):
+        # make runs the demo, which also reaches the API server without kubectl.
+        make = Path(packages.program("make") or "/usr/bin/make")
+        for program in (build.result("kube-1.37") / "kubectl", Path(helm.program()), make):
             (wrappers / program.name).write_text(f'#!/bin/sh\nexec {inside} {program} "$@"\n')
             (wrappers / program.name).chmod(0o755)
         yield {

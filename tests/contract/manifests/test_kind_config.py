@@ -10,6 +10,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
 SCRIPT = ROOT / "manifests" / "kind" / "kind.sh"
 GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
 # The only other programs in PATH.
-TOOLS = ("bash", "dirname", "grep")
+TOOLS = ("bash", "dirname", "grep", "mktemp", "rm")
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +56,7 @@ def test_kind_understands_every_field(decoded: dict[str, Any]) -> None:
     cluster = decoded["cluster"]
     assert [node["role"] for node in cluster["nodes"]] == ["control-plane", "worker"]
     written = yaml.safe_load(CONFIG.read_text())
-    for field in ("name", "featureGates", "runtimeConfig", "containerdConfigPatches"):
+    for field in ("name", "featureGates", "runtimeConfig", "kubeadmConfigPatches"):
         assert cluster[field] == written[field]
 
 
@@ -67,7 +68,6 @@ def test_kind_understands_every_field(decoded: dict[str, Any]) -> None:
         ("  - role: worker", "  - role: worker\n    gates: {}", "field gates not found"),
         ("GenericWorkload: true", "GenericWorkload: maybe", "cannot unmarshal"),
         ("v1alpha4", "v1alpha5", "v1alpha5"),
-        ("enable_cdi = true", "enable_cdi = perhaps", "containerdConfigPatches"),
     ],
 )
 def test_kind_rejects_unknown_fields_and_invalid_values(
@@ -86,25 +86,12 @@ def test_the_node_image_is_the_default_of_that_kind(decoded: dict[str, Any]) -> 
     assert images == {decoded["defaultImage"]}
 
 
-@pytest.mark.go
-def test_cdi_is_on_whichever_configuration_the_node_has(decoded: dict[str, Any]) -> None:
-    tables = {2: "io.containerd.grpc.v1.cri", 3: "io.containerd.cri.v1.runtime"}
-    for patch in decoded["containerd"]:
-        settings = patch["plugins"][tables.pop(patch["version"])]
-        assert settings == {"enable_cdi": True, "cdi_spec_dirs": ["/etc/cdi", "/var/run/cdi"]}
-    assert not tables
-
-
 def test_gates_are_those_of_the_test_cluster() -> None:
     """Components do not start with unknown gates."""
     config = yaml.safe_load(CONFIG.read_text())
     found = re.fullmatch(r"kindest/node:v(\d+\.\d+)\.\d+@sha256:\w+", config["nodes"][0]["image"])
     assert found
     assert config["featureGates"] == dict.fromkeys(versions.find(found[1]).gates, True)
-    newer = set(versions.find("1.37").gates) - set(versions.find("1.36").gates)
-    lines = CONFIG.read_text().splitlines()
-    marked = {line.split(":")[0].strip() for line in lines if line.endswith("# 1.37")}
-    assert marked == newer
 
 
 class FakePrograms:
@@ -139,7 +126,7 @@ class FakePrograms:
         )
 
     def calls(self) -> list[str]:
-        return self._calls.read_text().splitlines()
+        return re.sub(r"\S+/image.tar", "image.tar", self._calls.read_text()).splitlines()
 
 
 @pytest.fixture
@@ -159,41 +146,80 @@ def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> N
     daemonset = "daemonset/dragoman-driver"
     assert programs.calls() == [
         "docker info",
-        "docker build --tag localhost/dragoman:dev .",
+        "kind version",
         "kind get clusters",
+        "docker build --tag localhost/dragoman:dev .",
         "kind create cluster --name dragoman --config manifests/kind/cluster.yaml --wait 120s",
-        "kind load docker-image localhost/dragoman:dev --name dragoman",
+        "docker save --output image.tar localhost/dragoman:dev",
+        "kind load image-archive image.tar --name dragoman",
         f"{kube} -n dragoman-system get {daemonset} --ignore-not-found -o name",
         (
             "helm --kube-context kind-dragoman upgrade --install dragoman manifests/chart "
-            "-n dragoman-system --create-namespace --set driver.profile=gpu "
+            "-n dragoman-system --create-namespace --values manifests/kind/values.yaml "
             "--set-string image.repository=localhost/dragoman,image.tag=dev"
         ),
         f"{kube} -n dragoman-system rollout status {daemonset} --timeout=180s",
+        f"{kube} -n dragoman-system rollout status deployment/dragoman-operator --timeout=180s",
     ]
 
 
 def test_only_a_driver_that_was_installed_before_is_restarted(programs: FakePrograms) -> None:
     programs.add("kubectl", 'case "$*" in *" get daemonset"*) echo daemonset.apps/x;; esac')
     assert programs.run("up").returncode == 0
-    install, restart = programs.calls()[-3:-1]
+    install, restart = programs.calls()[-4:-2]
     assert install.startswith("helm")
     assert restart.endswith("restart daemonset/dragoman-driver deployment/dragoman-operator")
 
 
 def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: FakePrograms) -> None:
-    programs.run("up", KIND_CLUSTER="other", KIND_IMAGE="kindest/node:v1.36.1")
+    programs.run("up", KIND_CLUSTER="other", KIND_IMAGE="kindest/node:v1.38.0")
     (made,) = [call for call in programs.calls() if call.startswith("kind create")]
     assert "--name other" in made
-    assert made.endswith("--image kindest/node:v1.36.1")
+    assert made.endswith("--image kindest/node:v1.38.0")
     programs.add("kind", "[ $1 = get ] && printf 'another\\ndragoman\\n' || true")
+    programs.add("kubectl", "echo 'value: *,-device-taint-eviction-controller'")
     assert programs.run("up").returncode == 0
     assert not [call for call in programs.calls() if call.startswith("kind create")]
 
 
+@pytest.mark.parametrize("command", ["up", "demo"])
+def test_a_cluster_of_an_earlier_release_is_refused_and_left_alone(programs, command):
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    done = programs.run(command, VENV=sys.prefix)
+    assert done.returncode == 2
+    assert "from an earlier release" in done.stderr
+    assert "make kind-down" in done.stderr
+    assert not [call for call in programs.calls() if call.startswith(("helm", "docker build"))]
+
+
+@pytest.mark.parametrize(
+    ("version", "status"), [("0.9.0", 2), ("0.31.0", 2), ("0.33.0", 0), ("1.0.0", 0)]
+)
+def test_an_old_kind_is_refused_before_the_build(programs, version, status):
+    programs.add("kind", f"echo kind v{version} go1.26.0 linux/amd64")
+    done = programs.run("up")
+    assert done.returncode == status
+    if status:
+        assert f"kind v{version} is too old" in done.stderr
+        assert programs.calls() == ["docker info", "kind version"]
+
+
+@pytest.mark.parametrize("variables", [{}, {"CONTAINER_TOOL": "podman"}])
+def test_podman_takes_the_place_of_docker(programs, tmp_path, variables):
+    if not variables:
+        (tmp_path / "bin" / "docker").unlink()
+    programs.add("podman")
+    programs.add("kind", '[ "$KIND_EXPERIMENTAL_PROVIDER" = podman ]')
+    assert programs.run("up", **variables).returncode == 0
+    assert "podman save --output image.tar localhost/dragoman:dev" in programs.calls()
+    assert not [call for call in programs.calls() if call.startswith("docker")]
+    assert programs.run("down", **variables).returncode == 0
+    assert "use docker or podman" in programs.run("up", CONTAINER_TOOL="buildah").stderr
+
+
 def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> None:
     programs.add("kind", "[ $1 = get ] && echo dragoman")
-    done = programs.run("demo")
+    done = programs.run("demo", EXAMPLE="two-pods")
     assert done.returncode == 0, done.stderr
     words = [call.removeprefix("kubectl --context kind-dragoman ") for call in programs.calls()]
     assert words[2:] == [
@@ -210,7 +236,7 @@ def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> No
 def test_an_example_needs_no_pods(programs: FakePrograms) -> None:
     programs.add("kind", "[ $1 = get ] && echo dragoman")
     programs.add("kubectl", 'case "$*" in *" wait --for"*) exit 1;; esac')
-    assert programs.run("demo").returncode == 0
+    assert programs.run("demo", EXAMPLE="two-pods").returncode == 0
 
 
 def test_the_example_is_deleted_if_its_pods_never_run(programs: FakePrograms) -> None:
@@ -218,7 +244,7 @@ def test_the_example_is_deleted_if_its_pods_never_run(programs: FakePrograms) ->
     programs.add(
         "kubectl", 'case "$*" in *" wait "*) exit 1;; *"get pods -o name") echo pod/pod-1;; esac'
     )
-    assert programs.run("demo").returncode == 1
+    assert programs.run("demo", EXAMPLE="two-pods").returncode == 1
     assert programs.calls()[-1].endswith("delete -k manifests/examples/two-pods --wait=true")
 
 

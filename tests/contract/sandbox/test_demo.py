@@ -53,6 +53,10 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path) -> None:
     with demo(short_path) as process:
         output = finish(process)
     assert process.returncode == 0, output
+    assert "Pool node-1: 2 -> 4 devices, generation 1 -> 2" in output
+    assert "its 3 simulated CPUs take 300m" in output
+    assert "NoExecute of DeviceTaintRule overheated-gpu" in output
+    assert "fabric.example.com/Attached=True" in output
     assert "Demo completed" in output
     assert not list(short_path.iterdir())
 
@@ -78,7 +82,7 @@ def test_with_the_scheduler_and_the_controllers_of_kubernetes(short_path: Path) 
         wait_for("the sandbox has started", credentials.exists, timeout=30)
         for name, more in (
             ("kube-controller-manager", "--controllers=*,-device-taint-eviction-controller"),
-            ("kube-scheduler", "--v=1"),
+            ("kube-scheduler", "--feature-gates=DRANodeAllocatableResources=true"),
         ):
             log = running.enter_context((short_path / name).open("w"))
             command = [str(programs / name), f"--kubeconfig={credentials}", "--leader-elect=false"]
@@ -89,9 +93,12 @@ def test_with_the_scheduler_and_the_controllers_of_kubernetes(short_path: Path) 
     assert process.returncode == 0, output
 
 
-def test_with_the_api_server_of_kubernetes(short_path: Path, pytestconfig: pytest.Config) -> None:
+@pytest.mark.parametrize("gates", ["all", pytest.param("none", marks=pytest.mark.versions)])
+def test_with_the_api_server_of_kubernetes(
+    short_path: Path, pytestconfig: pytest.Config, gates: str
+) -> None:
     without = ("kube-scheduler", "kube-controller-manager")
-    with fixtures.running(pytestconfig, without=without) as cluster:
+    with fixtures.running(pytestconfig, without=without, gates=gates) as cluster:
         certificate, key = cluster.authority.issue("kubelet", user="k", addresses=["127.0.0.1"])
         both = short_path / "kubelet.pem"
         both.write_text(certificate.read_text() + key.read_text())
@@ -99,3 +106,4 @@ def test_with_the_api_server_of_kubernetes(short_path: Path, pytestconfig: pytes
         with demo(short_path, *options) as process:
             output = finish(process)
     assert process.returncode == 0, output
+    assert ("lacks the feature gate" in output) == (gates == "none")

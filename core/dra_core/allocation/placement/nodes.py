@@ -136,7 +136,7 @@ def parts_requests(pod: JSON) -> Amounts:
     for container in pod["spec"]["containers"]:
         for name, amount in container_requests(container).items():
             total[name] += amount.nanos
-    return (total | at_start) + _devices_requests(pod)
+    return (total | at_start) + devices_requests(pod)
 
 
 def limits(pod: JSON) -> Amounts:
@@ -153,7 +153,7 @@ def limits(pod: JSON) -> Amounts:
     return total
 
 
-def _devices_requests(pod: JSON) -> Amounts:
+def devices_requests(pod: JSON) -> Amounts:
     total: Amounts = Counter()
     status = status_of(pod)
     for extra in status.get("extraNodeAllocatableResources") or []:

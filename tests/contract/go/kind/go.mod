@@ -3,7 +3,6 @@ module dragoman.test/kind
 go 1.26.0
 
 require (
-	github.com/pelletier/go-toml v1.9.5
 	go.yaml.in/yaml/v3 v3.0.4
 	sigs.k8s.io/kind v0.33.0
 )

@@ -1,8 +1,7 @@
 // Command kind decodes the configuration of a kind cluster as kind itself does and prints it as JSON.
 //
 // The types are kind's own. Its decoder (pkg/internal/apis/config/encoding) cannot be imported; it is
-// the YAML decoder below with KnownFields, so that an unknown field is an error. The patches for
-// containerd are decoded as TOML by the package with which kind merges them.
+// the YAML decoder below with KnownFields, so that an unknown field is an error.
 package main
 
 import (
@@ -12,7 +11,6 @@ import (
 	"io"
 	"os"
 
-	"github.com/pelletier/go-toml"
 	"go.yaml.in/yaml/v3"
 	"sigs.k8s.io/kind/pkg/apis/config/defaults"
 	"sigs.k8s.io/kind/pkg/apis/config/v1alpha4"
@@ -21,8 +19,7 @@ import (
 type output struct {
 	Cluster *v1alpha4.Cluster `json:"cluster"`
 	// DefaultImage is the node image of this version of kind.
-	DefaultImage string           `json:"defaultImage"`
-	Containerd   []map[string]any `json:"containerd"`
+	DefaultImage string `json:"defaultImage"`
 }
 
 func main() {
@@ -48,12 +45,5 @@ func run(raw []byte) error {
 	}
 	v1alpha4.SetDefaultsCluster(cluster)
 	out := output{Cluster: cluster, DefaultImage: defaults.Image}
-	for _, patch := range cluster.ContainerdConfigPatches {
-		tree, err := toml.Load(patch)
-		if err != nil {
-			return fmt.Errorf("containerdConfigPatches: %w", err)
-		}
-		out.Containerd = append(out.Containerd, tree.ToMap())
-	}
 	return json.NewEncoder(os.Stdout).Encode(out)
 }

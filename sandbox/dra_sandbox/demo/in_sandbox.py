@@ -1,0 +1,87 @@
+"""Runs the programs of the demo as processes beside a sandbox."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final
+
+import yaml
+
+from dra_sandbox.demo.steps import StepPrinter
+from dra_sandbox.demo.story import CPU_OPTIONS, FABRIC, GPU
+from dra_sandbox.sandbox import Sandbox
+
+_QUICK_HEALTH: Final = {"health-interval": 0.5, "health-recovery": 1}
+
+
+class SandboxEnvironment:
+    def __init__(self, sandbox: Sandbox, output: StepPrinter, without: Collection[str]) -> None:
+        self._sandbox = sandbox
+        self._output = output
+        self._without = without
+        self._gpu_config = sandbox.folder / "gpu-driver.yaml"
+        self._fault: Path | None = None
+
+    def start_programs(self) -> set[str]:
+        flags = ["--mode=evict", "--repair-namespace=default", "--no-leader-election"]
+        if "fabric" not in self._without:
+            url = self._start_fabric()
+            flags += [f"--attacher={FABRIC}=fabric", f"--attacher-option={FABRIC}:url={url}"]
+        if "driver" not in self._without:
+            self._write_gpu_config(count=2)
+            for node in self._sandbox.nodes:
+                self._sandbox.run_driver(node, "gpu", config=self._gpu_config)
+                self._sandbox.run_driver(node, "cpu", CPU_OPTIONS)
+        if "operator" not in self._without:
+            self._sandbox.run("operator", "dra_operator", *flags)
+        return set(self._sandbox.nodes)
+
+    def _start_fabric(self) -> str:
+        self._sandbox.run("fabric", "dra_sandbox.fabric", "--listen=127.0.0.1:0", "--latency=2")
+        listening = self._output.wait(
+            "the fabric manager",
+            lambda: re.search(r"listening on (\S+)", self._sandbox.log("fabric")),
+        )
+        url = f"http://{listening[1]}"
+        for node in self._sandbox.nodes:
+            self._sandbox.run_driver(node, "fabric", {"url": url})
+        self._sandbox.run(
+            "fabric-publisher",
+            "dra_driver",
+            "--profile=fabric",
+            "--no-node",
+            "--no-leader-election",
+            "--lease-namespace=default",
+            f"--option=url={url}",
+        )
+        return url
+
+    def apply(self, manifest: str) -> str:
+        lines = []
+        for document in yaml.safe_load_all(manifest):
+            self._sandbox.apply(document)
+            group = document["apiVersion"].rpartition("/")[0]
+            resource = f"{document['kind'].lower()}.{group}".rstrip(".")
+            lines.append(f"{resource}/{document['metadata']['name']} serverside-applied")
+        return "\n".join(lines)
+
+    def set_gpu_count(self, count: int) -> None:
+        self._write_gpu_config(count)
+        for node in self._sandbox.nodes:
+            self._sandbox.signal_program(f"gpu-driver-{node}", signal.SIGHUP)
+
+    def _write_gpu_config(self, count: int) -> None:
+        self._gpu_config.write_text(json.dumps({"options": {"count": str(count)}, **_QUICK_HEALTH}))
+
+    def break_gpu(self, node: str, name: str, message: str) -> None:
+        self._fault = self._sandbox.node(node).plugins / GPU / "gpu-faults" / name
+        self._fault.parent.mkdir()
+        self._fault.write_text(message)
+
+    def mend_gpu(self) -> None:
+        if self._fault:
+            self._fault.unlink()

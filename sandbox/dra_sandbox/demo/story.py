@@ -1,0 +1,225 @@
+"""The steps of the demo, which are the same in a sandbox, on a real node and in kind."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from functools import partial
+from importlib import resources
+from typing import Final, Protocol
+
+from dra_core.control import maintenance, repair
+from dra_sandbox.demo.cluster import PODS, SLICES, Cluster
+from dra_sandbox.demo.steps import StepFailed, StepPrinter
+from dra_service.kube.client import JSON
+
+STEPS: Final = 10
+GPU: Final = "gpu.example.com"
+CPU: Final = "cpu.example.com"
+FABRIC: Final = "fabric.example.com"
+#: Each simulated CPU counts as a tenth of a real one, so that the claim fits on any machine.
+CPU_OPTIONS: Final = {"topology": "1x4", "multiplier": "100m"}
+_CLAIMED_CPU: Final = "300m"
+CPU_GATE: Final = "DRANodeAllocatableResources"
+_OPERATOR: Final = "dragoman-operator"
+
+
+class Environment(Protocol):
+    """Starts programs and causes faults. Its methods raise DraError."""
+
+    def start_programs(self) -> set[str]:
+        """Provide the operator and the drivers GPU, CPU and FABRIC. Returns their nodes."""
+
+    def apply(self, manifest: str) -> str:
+        """Returns what kubectl prints for it."""
+
+    def set_gpu_count(self, count: int) -> None: ...
+
+    def break_gpu(self, node: str, name: str, message: str) -> None: ...
+
+    def mend_gpu(self) -> None:
+        """End the fault of :meth:`break_gpu`."""
+
+
+class Story:
+    """A device is written as POOL/NAME, and the pool of a GPU is named after its node."""
+
+    def __init__(self, environment: Environment, cluster: Cluster, output: StepPrinter) -> None:
+        self._environment = environment
+        self._cluster = cluster
+        self._output = output
+        #: The first of the pods with a GPU, and that GPU. The next step happens to them.
+        self._pod = ""
+        self._gpu = ""
+
+    def run(self) -> None:
+        """Raises StepFailed at the first step whose title does not come true."""
+        step = self._output.step
+        with step("Start a DRA driver on each node; it publishes simulated GPUs"):
+            self._publish()
+        with step("Create two pods that request one GPU each; the driver prepares their claims"):
+            self._prepare()
+        with step("Each node gets two more GPUs; the generation of its pool rises"):
+            self._grow_pools()
+        with step("A claim takes CPUs from the node's allocatable"):
+            self._claim_cpus()
+        with step(f"GPU {self._gpu} hangs; its pod's status says so, and it gets a taint"):
+            self._hang()
+        with step("A policy drains the GPU, repairs and tests it with pods, and returns it"):
+            self._repair()
+        with step(f"A DeviceTaintRule taints GPU {self._gpu}; the operator evicts its pod"):
+            self._evict()
+        with step(f"Drain GPU {self._gpu} for maintenance; its pod moves, too"):
+            self._drain()
+        with step("A pod waits for a binding condition: its device must first be attached"):
+            self._wait_for_binding()
+        with step("The device is attached; the pod starts"):
+            self._start_attached()
+
+    def _publish(self) -> None:
+        nodes = self._environment.start_programs()
+        self._output.wait("a slice of each node", lambda: nodes <= self._cluster.pools(GPU).keys())
+        self._cluster.print_table(SLICES)
+
+    def _prepare(self) -> None:
+        self._apply("gpu.yaml")
+        self._wait_for_gpu_pods()
+        self._cluster.print_table(PODS)
+        self._check_container(self._pod, self._gpu)
+
+    def _grow_pools(self) -> None:
+        before = self._cluster.pools(GPU)
+        count = max(len(spec["devices"]) for spec in before.values()) + 2
+        self._environment.set_gpu_count(count)
+
+        def grown(name: str) -> JSON | None:
+            spec = self._cluster.pools(GPU).get(name)
+            return spec if spec and len(spec["devices"]) == count else None
+
+        for name, old in before.items():
+            new = self._output.wait(f"{count} GPUs in pool {name}", partial(grown, name))
+            self._output.write(
+                f"Pool {name}: {len(old['devices'])} -> {count} devices, "
+                f"generation {old['pool']['generation']} -> {new['pool']['generation']}"
+            )
+            if new["pool"]["generation"] <= old["pool"]["generation"]:
+                raise StepFailed(f"the generation of pool {name} has not risen")
+
+    def _claim_cpus(self) -> None:
+        self._apply("cpu.yaml")
+        node = self._wait_for_pod("compute").partition("/")[0]
+        (device,) = self._cluster.pools(CPU)[node]["devices"]
+        mapping = device.get("nodeAllocatableResources")
+        if mapping is None:  # in the cluster of --kubeconfig
+            self._output.wait(
+                "the Event that says why the ResourceSlice has no mapping",
+                lambda: CPU_GATE in self._cluster.events("FeatureUnavailable"),
+            )
+            self._output.write(f"Not shown: this cluster lacks the feature gate {CPU_GATE}")
+            return
+        self._output.write(f"Mapping in the ResourceSlice: {json.dumps(mapping)}")
+        claimed = self._cluster.claimed_cpu("compute")
+        if claimed != _CLAIMED_CPU:
+            raise StepFailed(f"the claim of pod 'compute' counts as {claimed}, not {_CLAIMED_CPU}")
+        allocatable = self._cluster.node(node)["status"]["allocatable"]["cpu"]
+        self._output.write(f"Allocatable cpu of node {node}: {allocatable}")
+        self._output.write(f"Status of pod compute: its 3 simulated CPUs take {claimed} of that")
+
+    def _hang(self) -> None:
+        node, _, name = self._gpu.partition("/")
+        self._environment.break_gpu(node, name, "no answer for 10 s")
+        health = self._output.wait("the pod's status", lambda: self._cluster.health(self._pod))
+        self._output.write(f"Status of pod {self._pod}: {health}")
+        taints = self._output.wait("a taint", lambda: self._cluster.taints(GPU, self._gpu))
+        self._output.write(f"Taint in the ResourceSlice: {taints}")
+
+    def _repair(self) -> None:
+        self._apply("repair.yaml")
+        for reason in ("RepairDraining", "RepairRunning", "RepairTesting", "RepairSucceeded"):
+            event = self._output.wait(f"the Event {reason}", partial(self._cluster.events, reason))
+            self._output.write(f"Event {reason} for policy {event}")
+            if reason == "RepairRunning":
+                self._environment.mend_gpu()  # what the command of a real repair pod would do
+        self._cluster.print_table(repair.PATH)
+        self._wait_for_gpu_pods()
+
+    def _evict(self) -> None:
+        pool, _, name = self._gpu.partition("/")
+        self._apply("rule.yaml", POOL=pool, DEVICE=name)
+        event = self._output.wait(
+            "an eviction by the operator",
+            lambda: self._cluster.events("DeviceTaintEviction", _OPERATOR),
+        )
+        self._output.write(f"Event from {_OPERATOR} for pod {event}")
+        self._wait_for_gpu_pods(unused=self._gpu)
+
+    def _drain(self) -> None:
+        arguments = ["drain", f"{GPU}/{self._gpu}"]
+        self._output.write(f"$ kubectl dra {' '.join(arguments)}")
+        arguments += [f"--kubeconfig={self._cluster.kubeconfig}", "--timeout=5m"]
+        command = [sys.executable, "-m", "dra_cli", *arguments]
+        if subprocess.call(command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT):
+            raise StepFailed(f"dra drain failed for GPU {self._gpu}")
+        self._cluster.print_table(maintenance.PATH)
+        self._wait_for_gpu_pods(unused=self._gpu)
+
+    def _wait_for_binding(self) -> None:
+        self._apply("fabric.yaml")
+        printed = set()
+
+        def is_attached() -> bool:
+            # The pod first: the condition that is read afterwards is at least as new.
+            node = self._cluster.pod("remote")["spec"].get("nodeName")
+            condition = self._cluster.binding_condition(FABRIC)
+            status = condition.get("status")
+            if node and status != "True":
+                raise StepFailed(f"pod 'remote' got node {node} before its device was attached")
+            if status and status not in printed:
+                printed.add(status)
+                self._output.write(f"Condition in the ResourceClaim: {condition['type']}={status}")
+                if status != "True":
+                    self._output.write(f"Pod remote has no node yet: {condition['message']}")
+            return status == "True"
+
+        self._output.wait("the binding condition", is_attached)
+
+    def _start_attached(self) -> None:
+        self._check_container("remote", self._wait_for_pod("remote"))
+
+    def _apply(self, name: str, **values: str) -> None:
+        manifest = resources.files(__package__).joinpath(name).read_text()
+        for key, value in values.items():
+            manifest = manifest.replace(f"${key}", value)
+        self._output.write(f"$ kubectl apply --server-side -f {name}")
+        self._output.write(self._environment.apply(manifest).rstrip())
+
+    def _wait_for_gpu_pods(self, unused: str = "") -> None:
+        """Wait until the first pod has been replaced, and no pod has the GPU ``unused``."""
+
+        def running() -> dict[str, str] | None:
+            pods = self._cluster.running_pods("train")
+            if self._pod in pods or unused in pods.values():
+                return None
+            return pods if len(set(pods.values())) == 2 else None
+
+        pods = self._output.wait("two running pods with a sound GPU each", running)
+        self._print_devices(pods)
+        self._pod = min(pods)
+        self._gpu = pods[self._pod]
+
+    def _wait_for_pod(self, name: str) -> str:
+        """Returns its device."""
+        pods = self._output.wait(f"pod {name}", lambda: self._cluster.running_pods(name))
+        self._print_devices(pods)
+        return pods[name]
+
+    def _check_container(self, pod: str, device: str) -> None:
+        log = self._output.wait(f"the log of pod {pod}", lambda: self._cluster.log(pod))
+        self._output.write(f"$ kubectl logs {pod}\n{log.rstrip()}")
+        if f"={device.rpartition('/')[2]}" not in log:
+            raise StepFailed(f"pod {pod!r}: its container did not get device {device}")
+
+    def _print_devices(self, pods: dict[str, str]) -> None:
+        self._output.write("Allocated devices:")
+        self._output.write_table(["POD", "DEVICE"], sorted(pods.items()))
