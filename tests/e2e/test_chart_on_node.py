@@ -34,7 +34,7 @@ def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
     def slices():
         return cluster.api("GET", "/apis/resource.k8s.io/v1/resourceslices")["items"]
 
-    wrong = f"--set=driver.kubeletRoot={cluster.run}/wrong,driver.registrationTimeout=3"
+    wrong = f"--set=driver.kubeletRoot={cluster.run}/wrong"
     helm.install(cluster, wrong, operator={"enabled": False})
     wait_for("the Event", lambda: "NotRegistered" in cluster.kubectl("get", "events"), 120.0)
     assert not slices()
