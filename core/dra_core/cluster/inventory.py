@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_core.allocation.allocator.capacity import of_nanos
-from dra_core.allocation.allocator.counters import counter_shortage, incompatible
+from dra_core.allocation.allocator.counters import incompatible
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice, PublishedPool
 from dra_core.cluster import health, node_problems, repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -279,9 +279,11 @@ def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
     if not published.device.consumes_counters:
         return
     pool = published.id[:2]
-    if short := counter_shortage(published.counters, devices.counters_left(pool)):
+    counters = devices.counters(devices.pool(pool))
+    if short := counters.shortage(published.counters):
         users = ", ".join(devices.counter_users(pool, *short))
-        left, needed = devices.counters_left(pool)[short], published.counters[short]
+        left = counters.left[short]
+        needed = published.counters[short]
         state = "is used up by"
         if left > 0:
             sets = published.device.consumes_counters
@@ -290,5 +292,5 @@ def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
                 f"has {of_nanos(left, like)} left, and it needs {of_nanos(needed, like)}; used by"
             )
         yield f"{short[1]} of {short[0]} {state} {users or 'other devices'}"
-    elif name := incompatible(published.device, devices.consumers(pool)):
+    elif name := incompatible(published.device, counters.consumers):
         yield f"not compatible with allocated devices of counter set {name}"

@@ -16,14 +16,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from dra_core.model.devices import Device, DeviceId
 from dra_core.names import original_name
 from dra_core.pools import hardware
 
-_KINDS: Final = hardware.UUIDS, hardware.ADDRESSES
-_NAMES: Final = frozenset().union(*_KINDS)
 _HOST_DRIVER: Final = "host.dragoman.internal"
 
 
@@ -77,15 +76,28 @@ def traits(driver: str, device: Device, node: str | None) -> Traits:
 
 def naming(driver: str, device: Device) -> tuple[str, str]:
     """Returns the names of the attributes with the UUID and the address of the card, or ""."""
-    names = {
-        short: name
-        for name, value in device.attributes.items()
-        if (short := name.rpartition("/")[2].lower()) in _NAMES
-        and isinstance(value, str)
-        and value.upper().removeprefix("GPU").strip("0-")  # zeros stand for no UUID
-    }
-    uuid, address = (next((names[n] for n in of if n in names), "") for of in _KINDS)
-    return uuid, "" if _is_of_host(driver, device) else address
+    uuid_names, address_names = _naming_attributes(tuple(device.attributes))
+    uuid = _first_with_text(device, uuid_names)
+    return uuid, "" if _is_of_host(driver, device) else _first_with_text(device, address_names)
+
+
+@lru_cache(maxsize=256)
+def _naming_attributes(names: tuple[str, ...]) -> tuple[list[str], list[str]]:
+    """Returns those that can hold a UUID, and an address; the best first."""
+
+    def among(wanted: Iterable[str]) -> list[str]:
+        return [n for w in wanted for n in reversed(names) if n.rpartition("/")[2].lower() == w]
+
+    return among(hardware.UUIDS), among(hardware.ADDRESSES)
+
+
+def _first_with_text(device: Device, names: Iterable[str]) -> str:
+    for name in names:
+        value = device.attributes[name]
+        # Zeros stand for no UUID.
+        if isinstance(value, str) and value.upper().removeprefix("GPU").strip("0-"):
+            return name
+    return ""
 
 
 def shared_name(driver: str, device: Device) -> str:
@@ -182,8 +194,12 @@ def _below(addresses: Mapping[DeviceId, str], prefix: str) -> set[DeviceId]:
 
 
 def _links(item: Traits) -> Iterator[str]:
-    ties = {"name": item.original, "uuid": item.uuid and spelling(item.uuid), "at": item.address}
-    return (f"{item.node} {kind} {value}" for kind, value in ties.items() if value)
+    if item.original:
+        yield f"{item.node} name {item.original}"
+    if item.uuid:
+        yield f"{item.node} uuid {spelling(item.uuid)}"
+    if item.address:
+        yield f"{item.node} at {item.address}"
 
 
 def _identities(
@@ -196,5 +212,7 @@ def _identities(
 
 def _differ(groups: Collection[frozenset[DeviceId]], devices: Mapping[DeviceId, Traits]) -> bool:
     """Groups with the same UUID or address have been joined, so any two that have one differ."""
+    if len(groups) < 2:
+        return False
     found = [_identities(group, devices) for group in groups]
     return any(sum(map(bool, kind)) > 1 for kind in zip(*found, strict=True))

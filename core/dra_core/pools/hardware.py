@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Hashable, Iterator, Mapping
+from functools import lru_cache
 from typing import Final, TypeVar
 
 from dra_core.model.devices import Device
@@ -20,6 +21,7 @@ _UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$")
 _PCI_ADDRESS: Final = re.compile(r"([0-9a-f]{4,8})[:-]([0-9a-f]{2})[:-]([0-9a-f]{2})[.-]([0-7])\b")
 
 
+@lru_cache(maxsize=256)  # each partition repeats those of its card
 def identity(text: str) -> str:
     """Returns the PCI address at the start of a text or the UUID at its end, in one spelling.
 

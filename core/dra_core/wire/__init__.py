@@ -36,6 +36,7 @@ __all__ = [
     "from_v1",
     "published_slice",
     "read",
+    "read_shared_slice",
     "slice_to_json",
     "to_v1",
     "write",
@@ -51,6 +52,12 @@ def read(data: Mapping[str, Any]) -> AnyObject:
     v1 = to_v1(data)
     found: AnyObject = _read(tables.OBJECTS[v1["kind"]], v1)
     return found
+
+
+def read_shared_slice(data: Mapping[str, Any]) -> ResourceSlice:
+    """Like :func:`read`, but equal parts of devices are one object, which nobody may change."""
+    resource_slice: ResourceSlice = _read(tables.shared_slice(), to_v1(data))
+    return resource_slice
 
 
 def write(value: AnyObject) -> JSON:

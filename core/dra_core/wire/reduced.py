@@ -6,18 +6,16 @@ Objects may be of any version that :mod:`dra_core.wire.versions` knows. All func
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime
-from functools import lru_cache
 from typing import Any, Final
 
 from dra_core.errors import InvalidObject
 from dra_core.model import usage
 from dra_core.model.claims import Allocation
-from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
+from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.health import UNHEALTHY, UnhealthyResource
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
@@ -26,6 +24,7 @@ from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID
 from dra_core.wire import tables
 from dra_core.wire.codec import INT, JSON, STRING, TIME, ListOf, wrong_type
 from dra_core.wire.pods import containers_of, extended_claim_status, has_ended, node_of
+from dra_core.wire.sharing import Shared
 from dra_core.wire.versions import to_v1
 
 _METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp")
@@ -43,7 +42,8 @@ _RESULT: Final = (
 _DEVICE: Final = ("driver", "pool", "device", "shareID", "conditions")
 _SHAREABLE: Final = "allowMultipleAllocations"
 _DETAILS: Final = ("name", "consumesCounters", _SHAREABLE)
-_COUNTER_SETS: Final = ListOf(tables.COUNTER_SET)
+_COUNTER_SETS: Final = Shared(ListOf(tables.COUNTER_SET))
+_PARTITION: Final = Shared(tables.DEVICE)
 _TAINTS: Final = ListOf(tables.TAINT)
 _STRINGS: Final = ListOf(STRING)
 
@@ -113,7 +113,7 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
     for index, device in enumerate(_list(spec.get("devices"), "spec.devices")):
         where = f"spec.devices[{index}]"
         name = DeviceName(STRING.read(_object(device, where).get("name"), f"{where}.name"))
-        devices.add(name)
+        devices.add(DeviceName(sys.intern(name)))
         if device.get("taints"):
             taints[name] = _TAINTS.read(device["taints"], f"{where}.taints")
     try:
@@ -146,15 +146,9 @@ def _sharing(spec: JSON) -> dict[str, Any]:
             kept = _only(device, (*_DETAILS, "capacity") if device.get(_SHAREABLE) else _DETAILS)
             if is_removed:
                 kept["attributes"] = _only(attributes, (REMOVED_ATTRIBUTE,))
-            read = _shared_device(json.dumps(kept), index)
+            read = _PARTITION.read(kept, f"spec.devices[{index}]")
             found.setdefault("details", {})[read.name] = read
     return found
-
-
-@lru_cache(maxsize=2048)
-def _shared_device(text: str, index: int) -> Device:
-    """Nodes of one kind have the same partitions, so their slices can share these values."""
-    return tables.DEVICE.read(json.loads(text), f"spec.devices[{index}]")
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import sys
 from collections.abc import Mapping
 from dataclasses import MISSING
 from types import NoneType
@@ -35,6 +36,7 @@ from dra_core.wire.codec import (
     Record,
     wrong_type,
 )
+from dra_core.wire.sharing import Shared
 
 _JSON_NAMES: Final = {
     "maximum": "max",
@@ -47,6 +49,7 @@ _JSON_NAMES: Final = {
 }
 _SCALARS: Final[Mapping[str, type]] = {"string": str, "int": int, "bool": bool, "version": str}
 _KEYS: Final[Mapping[type, str]] = {bool: "bool", int: "int", str: "string", Version: "version"}
+_version: Final = functools.lru_cache(maxsize=256)(Version)
 
 
 class _Attribute:
@@ -57,7 +60,9 @@ class _Attribute:
             raise wrong_type(where, data, "an object")
         key = next(iter(data), "")
         if len(data) == 1 and type(data[key]) is _SCALARS.get(key):  # nearly all attributes
-            return Version(data[key]) if key == "version" else data[key]
+            if key == "string":
+                return sys.intern(data[key])
+            return _version(data[key]) if key == "version" else data[key]
         kind = key.removesuffix("s")
         if len(data) != 1 or kind not in _SCALARS or data[key] == []:
             return RawAttribute(data)
@@ -134,22 +139,29 @@ _REQUIRED: Final = {
     (requests.DeviceClass, "spec"),
     (requests.ExactRequest, "name"),
 }
+#: Fields that are equal in many devices, or on many nodes.
+_REPEATED: Final = {
+    (Device, "attributes"),
+    (Device, "capacity"),
+    (Device, "consumes_counters"),
+    (slices.SliceSpec, "shared_counters"),
+}
 
 
-def _codec(hint: Any, shape: shapes.Shape) -> Codec[Any]:
+def _codec(hint: Any, shape: shapes.Shape, *, shares: bool) -> Codec[Any]:
     if isinstance(shape, shapes.ListOf):
-        return ListOf(_codec(hint, shape.item))
+        return ListOf(_codec(hint, shape.item, shares=shares))
     if isinstance(shape, shapes.MapOf):
-        return MapOf(_codec(hint, shape.item))
+        return MapOf(_codec(hint, shape.item, shares=shares))
     if shape in _CODECS:
         return _CODECS[shape]
     while arguments := [a for a in get_args(hint) if a not in (NoneType, ...)]:
         hint = arguments[-1]
-    return _record(hint, shape)
+    return _record(hint, shape, shares=shares)
 
 
 @functools.cache
-def _record(model: type, struct: shapes.Struct) -> Record[Any]:
+def _record(model: type, struct: shapes.Struct, *, shares: bool = False) -> Record[Any]:
     known = {name.lower(): (name, field.shape) for name, field in struct.fields.items()}
     known["metadata"] = "metadata", types.OBJECT_META
     if model is claims.DeviceStatus:  # its design document has this field, but no server
@@ -160,8 +172,16 @@ def _record(model: type, struct: shapes.Struct) -> Record[Any]:
             name, shape = found
             without_default = all(d is MISSING for d in (field.default, field.default_factory))
             required = without_default or (model, field.name) in _REQUIRED
-            fields.append(Field(field.name, name, _codec(hints[field.name], shape), required))
+            codec = _codec(hints[field.name], shape, shares=shares)
+            if shares and (model, field.name) in _REPEATED:
+                codec = Shared(codec)
+            fields.append(Field(field.name, name, codec, required))
     return Record(model, tuple(fields))
+
+
+def shared_slice() -> Record[slices.ResourceSlice]:
+    """Not for a driver, which may change its devices in place."""
+    return _record(slices.ResourceSlice, types.RESOURCE_SLICE, shares=True)
 
 
 #: The objects of the API group, by kind.

@@ -3,40 +3,70 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Iterable, Sequence
 
-from dra_core.model.devices import Device
+from dra_core.model.devices import CounterConsumption, Device
+from dra_core.model.slices import CounterSet
+from dra_core.wire.sharing import once_for_each
 
-#: Amounts of shared counters in units of 10^-9, by counter set and counter.
-Counters = Counter[tuple[str, str]]
-#: For the many devices without counters; never changed.
-_NONE: Final[Counters] = Counter()
+#: A counter set, and the name of one of its counters.
+CounterId = tuple[str, str]
+#: Amounts of shared counters in units of 10^-9.
+Counters = Counter[CounterId]
 
 
 def consumed_counters(device: Device) -> Counters:
-    if not device.consumes_counters:
-        return _NONE
+    return _total(device.consumes_counters)
+
+
+def _total(consumptions: Sequence[CounterConsumption]) -> Counters:
     total: Counters = Counter()
-    for consumed in device.consumes_counters:
+    for consumed in consumptions:
         for name, counter in consumed.counters.items():
             total[consumed.counter_set, name] += counter.value.nanos
     return total
 
 
-def counter_shortage(
-    needed: Counters, left: Counters, others: Iterable[Counters] = ()
-) -> tuple[str, str] | None:
-    """Returns the first shared counter that is too low for a device, as (counter set, name).
+#: For the devices of published slices, which never change.
+shared_total = once_for_each(_total)
 
-    ``left`` has the available amounts, ``needed`` the amounts that the device consumes, and
-    ``others`` the amounts that the other chosen devices consume. As in kube-scheduler, an
-    overcommitted counter is returned even if the device does not use it.
-    """
-    taken: Counters = Counter()
-    for other in others:
-        taken.update(other)
-    return next((key for key in left if left[key] - taken[key] < needed[key]), None)
+
+class PoolCounters:
+    """What is ``left`` of a pool's counters beside ``consumers``, its devices in use."""
+
+    def __init__(self, counter_sets: Iterable[CounterSet], consumers: Sequence[Device]) -> None:
+        self.consumers = consumers
+        self.left: Counters = Counter()
+        for counter_set in counter_sets:
+            for name, counter in counter_set.counters.items():
+                self.left[counter_set.name, name] = counter.value.nanos
+        for device in consumers:
+            self.left.subtract(shared_total(device.consumes_counters))
+        self._overcommitted = [key for key, amount in self.left.items() if amount < 0]
+        self._positions = {key: position for position, key in enumerate(self.left)}
+
+    def shortage(self, needed: Counters) -> CounterId | None:
+        """Returns the pool's first counter that is too low for a device.
+
+        As in kube-scheduler, an overcommitted counter counts even if the device does not use it.
+        """
+        short = [key for key, amount in needed.items() if self.left.get(key, amount) < amount]
+        if self._overcommitted:
+            short += [key for key in self._overcommitted if key not in needed]
+        return min(short, key=self._positions.__getitem__, default=None)
+
+    def consumers_of(self, counter_set: str, counter: str = "") -> list[Device]:
+        """Returns the devices in use that consume the counter, or any of its set."""
+        devices = []
+        for device in self.consumers:
+            amounts = shared_total(device.consumes_counters)
+            if counter:
+                consumes = amounts.get((counter_set, counter), 0) > 0
+            else:
+                consumes = any(name == counter_set for name, _ in amounts)
+            if consumes:
+                devices.append(device)
+        return devices
 
 
 def incompatible(device: Device, others: Iterable[Device]) -> str | None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.allocator import gates
-from dra_core.allocation.allocator.counters import Counters, consumed_counters
+from dra_core.allocation.allocator.counters import PoolCounters
 from dra_core.allocation.allocator.published import (
     NodePool,
     PoolId,
@@ -22,13 +22,14 @@ from dra_core.allocation.allocator.published import (
 from dra_core.cel import DeviceField
 from dra_core.errors import counted
 from dra_core.model.claims import AllocationResult
-from dra_core.model.devices import Device, DeviceId
-from dra_core.model.slices import ResourceSlice
+from dra_core.model.devices import CounterConsumption, DeviceId
+from dra_core.model.slices import CounterSet, ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule
 from dra_core.pools import pool_state, taints
 from dra_core.quantity import Quantity
 from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
+from dra_core.wire.sharing import once_for_each
 
 __all__ = ["Devices", "PoolId", "PublishedDevice", "PublishedPool"]
 
@@ -67,7 +68,7 @@ class Devices:
         self._in_use: dict[DeviceId, list[str]] = {}
         self._shares: dict[DeviceId, Counter[str]] = {}
         self._consumed: dict[DeviceId, Counter[str]] = {}
-        self._counters: dict[PoolId, dict[object, tuple[Counters, list[Device]]]] = {}
+        self._counters: dict[PoolId, dict[object, PoolCounters]] = {}
         self._fields: dict[DeviceField, bool] = {}
 
     @property
@@ -94,9 +95,7 @@ class Devices:
                     del self._node_pools[node]
         if kind == "DELETED":
             return
-        found = wire.read(item)
-        assert isinstance(found, ResourceSlice)  # noqa: S101 - for the type checker
-        self.add_slice(found)
+        self.add_slice(wire.read_shared_slice(item))
 
     def add_slice(self, found: ResourceSlice) -> None:
         """Adds a slice whose name is not known yet."""
@@ -197,6 +196,8 @@ class Devices:
         )
 
     def claims(self, device: DeviceId) -> list[str]:
+        if device not in self._in_use and device not in self._shares:
+            return []
         return sorted({*self._in_use.get(device, ()), *self._shares.get(device, ())})
 
     def allocated_twice(self) -> list[DeviceId]:
@@ -210,45 +211,25 @@ class Devices:
         """Returns the consumed capacity of a shared device, in units of 10^-9."""
         return self._consumed.get(device) or _NOTHING
 
-    def counters_left(self, pool: PoolId) -> Counters:
-        """Returns the pool's shared counters minus the amounts that allocated devices consume."""
-        return self.counters(self.pool(pool))[0]
-
-    def consumers(self, pool: PoolId) -> list[Device]:
-        """Returns the devices in use that consume shared counters of a pool."""
-        return self.counters(self.pool(pool))[1]
-
-    def counters(self, pool: PublishedPool | NodePool) -> tuple[Counters, list[Device]]:
-        """Returns what is left of the pool's counters, and the devices that use them."""
+    def counters(self, pool: PublishedPool | NodePool) -> PoolCounters:
         known = self._counters.setdefault(pool.id, {})
         if pool not in known:
-            left: Counters = Counter()
-            for counters in (c for item in pool.slices for c in item.spec.shared_counters):
-                for name, counter in counters.counters.items():
-                    left[counters.name, name] = counter.value.nanos
+            stored = self._slices[pool.id]
             consumers = [
-                device
+                published.device
                 for item in pool.slices
-                for device in item.spec.devices
-                if device.consumes_counters and self.claims(DeviceId(*pool.id, device.name))
+                for published in stored[item.metadata.name].devices
+                if published.device.consumes_counters and self.claims(published.id)
             ]
-            for device in consumers:
-                left.subtract(consumed_counters(device))
-            known[pool] = left, consumers
+            counter_sets = (s for item in pool.slices for s in item.spec.shared_counters)
+            known[pool] = PoolCounters(counter_sets, consumers)
         return known[pool]
 
     def counter_users(self, pool: PoolId, counter_set: str, counter: str = "") -> list[str]:
         """Returns the pods or claims whose devices consume the counter, or any of its set."""
-        found = {
-            user: None
-            for other in self.pool(pool).devices
-            if any(
-                name == counter_set and (not counter or (own == counter and amount > 0))
-                for (name, own), amount in other.counters.items()
-            )
-            for user in self.users(other.id)
-        }
-        return list(found)
+        consumers = self.counters(self.pool(pool)).consumers_of(counter_set, counter)
+        users = (user for item in consumers for user in self.users(DeviceId(*pool, item.name)))
+        return list(dict.fromkeys(users))
 
     def taints_of(self, published: PublishedDevice) -> Iterator[tuple[DeviceTaint, str]]:
         """Yields each taint with the name of its DeviceTaintRule, or "" if it is from a slice."""
@@ -335,12 +316,17 @@ class Devices:
 
 
 def _varies(item: ResourceSlice) -> bool:
-    sets = [s.counters for s in item.spec.shared_counters]
-    sets += [c.counters for device in item.spec.devices for c in device.consumes_counters]
+    if _has_variable_counter(item.spec.shared_counters):
+        return True
+    return any(_has_variable_counter(device.consumes_counters) for device in item.spec.devices)
+
+
+@once_for_each
+def _has_variable_counter(sets: Sequence[CounterSet | CounterConsumption]) -> bool:
     return any(
         name in counter.unknown
-        for counters in sets
-        for counter in counters.values()
+        for item in sets
+        for counter in item.counters.values()
         for name in ("valueFrom", "consumptionPolicy")
     )
 

@@ -249,7 +249,9 @@ class Problem:
             return
         if offer.shared and self._devices.has_shares(offer.published):
             return  # the first share has consumed the counters
-        left, consumers = self._devices.counters(pool)
+        counters = self._devices.counters(pool)
+        left = counters.left
+        consumers = counters.consumers
         # One counter that is overcommitted blocks all partitions of the pool.
         offer.barred = offer.barred or min(left.values(), default=0) < 0
         needed = offer.published.counters

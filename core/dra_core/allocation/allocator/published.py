@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 
 from dra_core.allocation.allocator import gates
-from dra_core.allocation.allocator.counters import Counters, consumed_counters
+from dra_core.allocation.allocator.counters import Counters, shared_total
 from dra_core.allocation.allocator.node_selectors import declares, matches_node
 from dra_core.cel import Candidate, compile_selector, device_input, is_readable
 from dra_core.model.devices import Device, DeviceId
@@ -23,15 +23,22 @@ PoolId = tuple[DriverName, PoolName]
 @dataclass(slots=True, eq=False)
 class PublishedDevice:
     id: DeviceId
-    candidate: Candidate
+    device: Device
     slice: SliceSpec
-    #: What the device consumes of the pool's shared counters.
-    counters: Counters
+    #: By expression. Devices of a slice that look the same to a selector share it.
     _selected: dict[str, bool] = field(default_factory=dict)
+    _candidate: Candidate | None = None
 
     @property
-    def device(self) -> Device:
-        return self.candidate.device
+    def candidate(self) -> Candidate:
+        if self._candidate is None:
+            self._candidate = Candidate(self.id.driver, self.id.pool, self.device)
+        return self._candidate
+
+    @property
+    def counters(self) -> Counters:
+        """What the device consumes of the pool's shared counters. Nobody may change it."""
+        return shared_total(self.device.consumes_counters)
 
     def is_selected_by(self, expression: str) -> bool:
         """Returns whether the CEL expression selects the device. Raises CelError if it fails."""
@@ -40,8 +47,10 @@ class PublishedDevice:
             program = compile_selector(expression)
             if program.reads_only_driver and is_readable(self.device):  # as most classes do
                 known = _selects_driver(expression, self.id.driver)
-            else:
+            elif self._selected:
                 known = program.matches(self.candidate.input)
+            else:  # the input takes kilobytes, and most devices meet only the selector of a class
+                known = program.matches(device_input(self.id.driver, self.device))
             self._selected[expression] = known
         return known
 
@@ -58,8 +67,7 @@ class PublishedDevice:
     @property
     def size(self) -> int:
         """Of the devices of a card, the whole card has the greatest size."""
-        consumed = self.device.consumes_counters
-        return sum(counter.value.nanos for item in consumed for counter in item.counters.values())
+        return self.counters.total()
 
     def is_available_on(self, node: Mapping[str, Any]) -> bool:
         if self.slice.skip_node_operations and not declares(node, gates.NODE_OPERATIONS):
@@ -79,10 +87,12 @@ def is_for(where: Device | SliceSpec, node: Mapping[str, Any]) -> bool:
     return bool(where.all_nodes) or (selector is not None and matches_node(selector, node))
 
 
-def _published(spec: SliceSpec, device: Device) -> PublishedDevice:
-    pool = spec.driver, spec.pool.name
-    identity = DeviceId(*pool, device.name)
-    return PublishedDevice(identity, Candidate(*pool, device), spec, consumed_counters(device))
+def _published(spec: SliceSpec) -> Iterator[PublishedDevice]:
+    selections: dict[object, dict[str, bool]] = {}
+    for device in spec.devices:
+        looks = (id(device.attributes), id(device.capacity), device.allow_multiple_allocations)
+        identity = DeviceId(spec.driver, spec.pool.name, device.name)
+        yield PublishedDevice(identity, device, spec, selections.setdefault(looks, {}))
 
 
 class PublishedSlice:
@@ -96,7 +106,7 @@ class PublishedSlice:
     @property
     def devices(self) -> tuple[PublishedDevice, ...]:
         if self._devices is None:
-            self._devices = tuple(_published(self.spec, item) for item in self.spec.devices)
+            self._devices = tuple(_published(self.spec))
         return self._devices
 
     def is_seen(self, node: Mapping[str, Any], features: gates.Features) -> bool:
@@ -203,7 +213,8 @@ def _not_shared(published: PublishedDevice) -> PublishedDevice:
     """For the oldest allocator, ``device.allowMultipleAllocations`` is false in selectors."""
     if not published.device.allow_multiple_allocations:
         return published
-    return _published(published.slice, replace(published.device, allow_multiple_allocations=None))
+    device = replace(published.device, allow_multiple_allocations=None)
+    return PublishedDevice(published.id, device, published.slice)
 
 
 def _invalid(

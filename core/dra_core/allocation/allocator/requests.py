@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_core.allocation.allocator import capacity, gates
-from dra_core.allocation.allocator.counters import counter_shortage, incompatible
+from dra_core.allocation.allocator.counters import incompatible
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.reasons import Aborted, Code, InvalidRequest, Reason
 from dra_core.cel import CelError, DerivedAttributes
@@ -163,18 +163,18 @@ def _tolerates(toleration: DeviceToleration, taint: DeviceTaint) -> bool:
 def _counters(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
     if not published.device.consumes_counters or devices.has_shares(published):
         return  # the first share of a device consumes its counters
-    if unlike := incompatible(published.device, devices.consumers(published.id[:2])):
+    counters = devices.counters(devices.pool(published.id.pool_id))
+    if unlike := incompatible(published.device, counters.consumers):
         yield Reason(
             Code.COMPATIBILITY_GROUPS,
             "without a common compatibility group",
             f"shares no compatibility group with other devices of counter set {unlike}, used by",
             facts={"counterSet": unlike},
         )
-    left = devices.counters_left(published.id[:2])
-    if short := counter_shortage(published.counters, left):
+    if short := counters.shortage(published.counters):
         names = {"counterSet": short[0], "counter": short[1]}
         needed = capacity.of_nanos(published.counters[short], Quantity.parse("1Ki"))
-        free = capacity.of_nanos(max(left[short], 0), Quantity.parse("1Ki"))
+        free = capacity.of_nanos(max(counters.left[short], 0), Quantity.parse("1Ki"))
         yield Reason(
             Code.COUNTERS_LEFT,
             "without enough shared counters left",
