@@ -8,12 +8,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.allocation.placement.neighbours import applies, required_terms
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of, without_advice
 from dra_core.cluster import (
     admission,
     advice,
     circumstances,
     hangs,
+    omissions,
     quotas,
     stateful_sets,
     terminating,
@@ -25,7 +27,14 @@ from dra_core.cluster.replicas import Replicas
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue, counted, listed
 from dra_core.wire import JSON
-from dra_core.wire.pods import claim_names, extended_claim_status, has_condition, node_of
+from dra_core.wire.pods import (
+    claim_names,
+    extended_claim_status,
+    generated_claims,
+    has_condition,
+    node_of,
+    volume_claims,
+)
 
 #: Their facts differ from pod to pod, though the reason is the same.
 _OWN: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
@@ -143,7 +152,10 @@ def _groups(
     known: dict[str, tuple[Finding, object]] = {}
     groups: dict[object, tuple[Finding, list[str]]] = {}
     nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
+    anti_affinities: list[tuple[JSON, JSON]] = []
     for pod in cluster.objects.get("Pod", {}).values():
+        if node_of(pod):
+            anti_affinities += ((term, pod) for term in required_terms(pod, "podAntiAffinity"))
         nodes_of[workloads.owner_of(pod)][node_of(pod)] += 1
     for pod in pods:
         if devices_only and not workloads.uses_devices(pod):
@@ -153,8 +165,11 @@ def _groups(
             [*claim_names(pod).values()],
         )
         shape = name if node_of(pod) else _shape(pod, claims, cluster)
+        shape += str([applies(term, other, pod) for term, other in anti_affinities])
         if owner := workloads.owner_of(pod):  # a change is tried on all its replicas
             shape += str(sorted(nodes_of[owner].items()))
+            if any(nodes_of[owner]):  # those that run would give up their own devices
+                shape += str(owner)
         if shape not in known:
             found = _explained(pod, cluster)
             asked = [claim["spec"] for claim in _stored(pod, claims, cluster) if claim]
@@ -201,10 +216,32 @@ def _shape(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> str:
     spec, metadata = reduced["spec"], reduced["metadata"]
     mounted = volumes.of_pod(pod, cluster)  # each pod of a StatefulSet has its own
     spec["volumes"] = [len(mounted.unknown), mounted.selectors, mounted.obstacles]
-    labels = metadata.get("labels") if spec.get("affinity") else None
+    labels = metadata.get("labels") if _selects_pods(spec) else None
     made, owners = extended_claim_status(pod), metadata.get("ownerReferences") or []
     updaters = [owner["name"] for owner in owners if owner["kind"] in ("ReplicaSet", "StatefulSet")]
-    return json.dumps([namespace_of(pod), spec, labels, made, parts, updaters], default=str)
+    namespace = namespace_of(pod)
+    if not updaters and all(found) and not _depends_on_namespace(pod, cluster):
+        namespace = ""
+    remarks = (*circumstances.autoscaler(pod, cluster), *omissions.of_pod(pod, cluster))
+    surroundings = [list(_reasons(remark)) for remark in remarks]
+    return json.dumps([namespace, spec, labels, made, parts, updaters, surroundings], default=str)
+
+
+def _selects_pods(spec: JSON) -> bool:
+    affinities = (spec.get("affinity") or {}).keys() - {"nodeAffinity"}
+    return bool(affinities or spec.get("topologySpreadConstraints"))
+
+
+def _depends_on_namespace(pod: JSON, cluster: ClusterSnapshot) -> bool:
+    """Returns whether an equal pod with equal claims may fare otherwise in another namespace."""
+    spec = pod["spec"]
+    if admission.is_manifest(pod) or volume_claims(pod) or extended_claim_status(pod):
+        return True
+    if len(generated_claims(pod)) < len(spec.get("resourceClaims") or ()):
+        return True  # a template decides, or other pods may share a claim
+    if _selects_pods(spec) or spec.get("schedulingGates"):
+        return True
+    return any(cluster.names(kind, namespace_of(pod)) for kind in ("ResourceQuota", "LimitRange"))
 
 
 def _reasons(finding: Finding) -> Iterator[object]:

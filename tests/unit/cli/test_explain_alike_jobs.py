@@ -1,0 +1,58 @@
+"""``dra explain -A`` explains equal jobs once, unless something tells them apart."""
+
+from unittest import mock
+
+import pytest
+
+from dra_core.cluster import waiting
+from dra_testing import pods
+from dra_testing.command_line import dra, resource, write
+from dra_testing.small_clusters import GPU, HOST, node, pod, pod_spec, stored, template
+
+
+def job(namespace, name="job", cpu="1", count=4):
+    spec = template(pods.request("gpu", count=count))["spec"]["spec"]
+    claim = stored(resource("ResourceClaim", name, spec, namespace=namespace))
+    made = [{"name": "gpu", "resourceClaimName": name}]
+    own = pod(name, pod_spec(resources={"requests": {"cpu": cpu}}), resourceClaimStatuses=made)
+    own["metadata"] |= {
+        "namespace": namespace,
+        "labels": {"app": name},
+        "ownerReferences": [{"kind": "Job", "name": name}],
+    }
+    return [claim, own]
+
+
+def with_tried_change(tmp_path, *objects):
+    groups = dra("explain", "-A", "-o", "json", "-f", write(tmp_path / "c.yaml", *objects)).json()
+    return [name for g in groups["details"] if "(tried)" in str(g) for name in g["facts"]["pods"]]
+
+
+def test_the_jobs_of_many_teams_take_one_explanation_for_each_shape(tmp_path):
+    jobs = [item for n in range(10) for item in job(f"team-{n}", count=3 + n % 2)]
+    with mock.patch.object(waiting, "explain_one", wraps=waiting.explain_one) as explain:
+        assert len(with_tried_change(tmp_path, *node("n1", 2), *jobs)) == 10
+    assert explain.call_count == 2
+
+
+@pytest.mark.parametrize(("namespace", "name"), [("b", "job"), ("a", "other")])
+def test_a_change_is_not_tried_for_a_job_that_a_running_pod_repels(tmp_path, namespace, name):
+    selector = {"matchLabels": {"app": name}}
+    term = {"topologyKey": HOST, "namespaces": [namespace], "labelSelector": selector}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    spec = pod_spec(nodeName="n1", affinity=affinity, resourceClaims=[])
+    objects = [*node("n1", 2), pod("db", spec, phase="Running"), *job("a"), *job(namespace, name)]
+    assert with_tried_change(tmp_path, *objects) == ["a/job"]
+
+
+def test_a_change_is_not_tried_for_a_job_whose_limit_range_forbids_it(tmp_path):
+    limits = {"limits": [{"type": "Container", "min": {"cpu": "9"}}]}
+    limit_range = stored(resource("LimitRange", "large", limits, "v1", namespace="b"))
+    jobs = [*job("a", cpu="9", count=1), *job("b", cpu="9", count=1)]
+    assert with_tried_change(tmp_path, *node("n1", 2), limit_range, *jobs) == ["a/job"]
+
+
+def test_a_change_is_not_tried_for_a_job_whose_quota_forbids_it(tmp_path):
+    hard = {"hard": {f"{GPU}.deviceclass.resource.k8s.io/devices": "0"}}
+    quota = stored(resource("ResourceQuota", "none", hard, "v1", namespace="b"))
+    assert with_tried_change(tmp_path, *node("n1", 2), quota, *job("a"), *job("b")) == ["a/job"]
