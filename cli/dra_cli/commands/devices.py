@@ -133,7 +133,7 @@ def devices(
         else:
             client, default = connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)
-            snapshots.read_noted_pods(client, snapshot, notice)
+            snapshots.read_noted_pods(client, snapshot, notice, node)
             snapshots.read_few_nodes(client, snapshot)
             snapshots.read_repairs(client, snapshot, notice)
             if isinstance(snapshot, changes.WatchedSnapshot):

@@ -151,7 +151,7 @@ def _examined(
     gates = server.gates if server else None
     view = View(snapshot, times.add_seconds(snapshot.now, -min_age), gates or {})
     notices += checks.left_out(view)
-    with cluster.valid("the cluster"):
+    with cluster.valid("the cluster"), terminal.progress("checking the cluster"):
         return list(checks.examine(view))
 
 

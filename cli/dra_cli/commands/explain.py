@@ -24,6 +24,7 @@ from dra_core.cluster.waiting import explain_one, explain_waiting, explain_workl
 from dra_core.errors import DraError, InvalidValue, counted
 from dra_core.lint.pods import has_pod_spec
 from dra_core.wire import JSON
+from dra_core.wire.pods import is_deleting, node_of, phase_of
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
@@ -99,9 +100,9 @@ def explain(
         if client:
             found = [cluster.get(client, item) for item in named]
             spaces = {item.namespace for item in named} or {scope}
-            cluster.from_server(
-                client, snapshot, min(spaces) if len(spaces) == 1 else "", terminal.notice
-            )
+            space = min(spaces) if len(spaces) == 1 else ""
+            nodes = _nodes_if_running(found)
+            cluster.from_server(client, snapshot, space, terminal.notice, only_nodes=nodes)
         else:
             found = [cluster.find(item, snapshot) for item in named] or _manifests(snapshot)
         set_scheduler(snapshot, kubernetes_version, feature_gates)
@@ -110,9 +111,11 @@ def explain(
             if client:
                 cluster.read_about(client, snapshot, [*pods, *found], terminal.notice)
                 snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *found]))
-            results = [_explain(item, snapshot) for item in found]
+            with terminal.progress("explaining"):
+                results = [_explain(item, snapshot) for item in found]
+                results = results or [_list(pods, scope, snapshot)]
             named_pods = [workloads.template_of(i) for i in found if i["kind"] != "ResourceClaim"]
-            _print(results or [_list(pods, scope, snapshot)], [*pods, *named_pods], output)
+            _print(results, [*pods, *named_pods], output)
     except DraError as error:
         terminal.notice(connection_error(error))
         return 1
@@ -138,6 +141,14 @@ def _read(
     for text in cluster.unknown_kinds(snapshot):
         terminal.notice(text)
     return None, namespace or ("default" if named else "")
+
+
+def _nodes_if_running(items: Sequence[JSON]) -> list[str]:
+    """Pods on other nodes do not concern a running pod. Returns none if anything else is named."""
+    for item in items:
+        if item["kind"] != "Pod" or phase_of(item) != "Running" or is_deleting(item):
+            return []
+    return sorted(set(map(node_of, items)))
 
 
 def _manifests(snapshot: ClusterSnapshot) -> list[JSON]:

@@ -140,7 +140,8 @@ def _run(
         displaced += simulation.enforce_rule(name)
     if count is not None:
         wanted = [_scaled(item, count) for item in wanted]
-    return simulation.run(wanted, displaced)
+    with terminal.progress("simulating"):
+        return simulation.run(wanted, displaced)
 
 
 def _scaled(item: Wanted, count: int) -> Wanted:

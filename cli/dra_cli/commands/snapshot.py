@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -83,17 +84,30 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
     Exit status: 0 on success, 2 if the objects cannot be read, or for invalid options.
     """
     client, namespace = connect(connection)
-    whole = {"apiVersion": "v1", "kind": "List", "items": list(_items(client, namespace))}
     output = output or ("yaml" if file.endswith((".yaml", ".yml")) else "json")
+    items = _items(client, namespace)
+    header = next(items)  # reads the cluster
+    with terminal.progress("writing the snapshot"):
+        text, count = _serialized(chain([header], items), output)
     if file == "-":
-        terminal.data(whole, output)
+        terminal.text(text)
         return 0
     try:
-        Path(file).write_text(terminal.serialized(whole, output, indent=1), encoding="utf-8")
+        Path(file).write_text(text, encoding="utf-8")
     except OSError as error:
         raise InvalidValue(f"cannot write {file}: {error.strerror}") from error
-    terminal.notice(f"wrote {counted(len(whole['items']) - 1, 'object')} to {file}")
+    terminal.notice(f"wrote {counted(count - 1, 'object')} to {file}")
     return 0
+
+
+def _serialized(items: Iterator[JSON], output: str) -> tuple[str, int]:
+    """Returns a List, and its length. Indented JSON of a large cluster would be too big to read."""
+    if output == "yaml":
+        whole = {"apiVersion": "v1", "kind": "List", "items": list(items)}
+        return terminal.serialized(whole, output), len(whole["items"])
+    lines = [terminal.serialized(item, output, indent=None).rstrip() for item in items]
+    body = ",\n".join(lines)
+    return f'{{"apiVersion": "v1", "kind": "List", "items": [\n{body}\n]}}\n', len(lines)
 
 
 def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:

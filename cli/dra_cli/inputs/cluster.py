@@ -66,14 +66,20 @@ def get(client: ApiClient, subject: Subject) -> JSON:
 
 
 def from_server(
-    client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice, fallback: str = ""
+    client: ApiClient,
+    cluster: ClusterSnapshot,
+    namespace: str,
+    notice: Notice,
+    fallback: str = "",
+    *,
+    only_nodes: Sequence[str] = (),
 ) -> None:
     """Adds what decides about the pods of a namespace, or of all if it is "". Raises ApiError.
 
     If the user may not read all namespaces, only that one or ``fallback`` is read.
     """
     own = namespace or fallback
-    snapshots.read(client, cluster, own, notice, all_pods=True)
+    snapshots.read(client, cluster, own, notice, all_pods=True, only_nodes=only_nodes)
     if "Pod" in cluster.unlisted and own:
         namespace = own
         with contextlib.suppress(ApiForbidden):

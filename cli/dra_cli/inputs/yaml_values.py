@@ -11,6 +11,7 @@ import json
 import math
 import re
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import yaml
@@ -36,6 +37,8 @@ _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _ESCAPED_SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 #: Deeper documents are left to the loader, which refuses them before the stack overflows.
 _USUAL_DEPTH: Final = 100
+#: Objects with only one of these keys are most of a slice with partitions.
+_LEAF_KEYS: Final = frozenset({"value", "string", "version"})
 _MERGE: Final = object()
 _TRUE: Final = ("y", "yes", "true", "on")
 _FALSE: Final = ("n", "no", "false", "off")
@@ -298,7 +301,9 @@ def _merged(own: dict[Any, Any]) -> dict[str, Any]:
 
 
 def _json(text: str, begin: int, line: int) -> Iterator[Value]:
-    decoder = json.JSONDecoder(object_pairs_hook=_object, parse_constant=reject_constant)
+    decoder = json.JSONDecoder(
+        object_pairs_hook=partial(_object, {}), parse_constant=reject_constant
+    )
     counted = 0
     while begin < len(text):
         value, end = decoder.raw_decode(text, begin)
@@ -310,7 +315,12 @@ def _json(text: str, begin: int, line: int) -> Iterator[Value]:
         yield Value(replace_surrogates(value) if has_surrogates else value, own, line)
 
 
-def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
+def _object(
+    leaves: dict[object, dict[str, object]], pairs: list[tuple[str, object]]
+) -> dict[str, object]:
+    """Equal attributes and amounts become one of ``leaves``, as with an alias in YAML."""
+    if len(pairs) == 1 and pairs[0][0] in _LEAF_KEYS and type(pairs[0][1]) is str:
+        return leaves.get(pairs[0]) or leaves.setdefault(pairs[0], dict(pairs))
     found = dict(pairs)
     if len(found) < len(pairs):
         raise ValueError("duplicate key")  # the YAML parser then reports the key

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -38,6 +39,8 @@ _SMALL, _NODES = 200, 20
 _RUNNING: Final = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
 #: If claims are in use in more namespaces than this, the pods of all are read with one list.
 _NAMESPACES: Final = 20
+#: A slice with partitions takes 200 kB once it is parsed.
+_SLICE_PAGES: Final = {"limit": "100"}
 _APPS: Final = "/apis/apps/v1"
 #: What decides about new pods besides nodes and devices: in their namespace, and elsewhere.
 OF_NAMESPACE: Final = ("LimitRange", "ResourceQuota", "ServiceAccount", volumes.CLAIM)
@@ -63,16 +66,22 @@ def read(
     notice: Notice,
     *,
     all_pods: bool = False,
+    only_nodes: Sequence[str] = (),
 ) -> None:
     """Load the objects that affect device allocation in a namespace, or in all if it is empty.
 
+    With ``only_nodes``, no other pods are read than those on these nodes, if they are few.
     Raises ApiError. If the user may not list nodes or pods, ``notice`` gets a warning instead.
     """
     read_devices(client, cluster, namespace, notice)
     missing = "taints, labels and resources of nodes are not checked"
     read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
     all_pods = all_pods or 0 < len(cluster.objects.get("Node", ())) <= _SMALL
-    nodes = [] if all_pods else cluster.nodes_with_needed_resources()[:_NODES]
+    if 0 < len(only_nodes) <= _NODES:
+        all_pods = False
+        nodes = only_nodes
+    else:
+        nodes = [] if all_pods else cluster.nodes_with_needed_resources()[:_NODES]
     queries = [_RUNNING] if all_pods else [{"fieldSelector": f"spec.nodeName={n}"} for n in nodes]
     try:
         for query in queries:
@@ -242,7 +251,7 @@ def read_devices(
 
     Only claims in ``namespace`` are read if the user may not list all of them.
     """
-    cluster.add(list_objects(client, f"{RESOURCES}/resourceslices", "ResourceSlice"))
+    cluster.add(list_objects(client, f"{RESOURCES}/resourceslices", "ResourceSlice", _SLICE_PAGES))
     cluster.add(list_objects(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
 
     def without_rules(text: str) -> None:
@@ -282,13 +291,21 @@ def read_repairs(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) ->
             pass  # their CRD is not installed
 
 
-def read_noted_pods(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
-    """Add the pods that ``dra devices`` has a note on. Read the claims first. Raises ApiError."""
+def read_noted_pods(
+    client: ApiClient, cluster: ClusterSnapshot, notice: Notice, node: str | None = None
+) -> None:
+    """Add the pods that ``dra devices`` has a note on, or only those on ``node``.
+
+    Read the claims first. Raises ApiError.
+    """
     claims = cluster.objects.get("ResourceClaim", {})
     used = {space for (space, _), c in claims.items() if (c.get("status") or {}).get("reservedFor")}
     scopes = [f"/namespaces/{name}" for name in sorted(used)] if len(used) <= _NAMESPACES else [""]
     # A claim of one pod is released when that ends.
     are_shared = any(len(status_of(c).get("reservedFor") or ()) > 1 for c in claims.values())
+    terms = [] if are_shared else [_RUNNING["fieldSelector"]]
+    if node:
+        terms.append("spec.nodeName=" + re.sub(r"([\\,=])", r"\\\1", node))
     notices: list[str] = []
     for scope in scopes:
         read_if_allowed(
@@ -298,7 +315,7 @@ def read_noted_pods(client: ApiClient, cluster: ClusterSnapshot, notice: Notice)
             "Pod",
             notices.append,
             missing="the health of their devices is not shown",
-            query=None if are_shared else _RUNNING,
+            query={"fieldSelector": ",".join(terms)} if terms else None,
             wanted=is_noted,
         )
     for text in notices[:1]:
@@ -351,9 +368,9 @@ def taint_rules(client: ApiClient, notice: Notice) -> Iterator[JSON]:
         return
 
 
-def _claims(client: ApiClient, namespace: str, notice: Notice) -> list[JSON]:
+def _claims(client: ApiClient, namespace: str, notice: Notice) -> Iterator[JSON]:
     try:
-        return list(list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim"))
+        yield from list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim")
     except ApiForbidden:
         if not namespace:
             raise
@@ -362,4 +379,4 @@ def _claims(client: ApiClient, namespace: str, notice: Notice) -> list[JSON]:
             "considered: devices used in other namespaces may appear available"
         )
         path = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
-        return list(list_objects(client, path, "ResourceClaim"))
+        yield from list_objects(client, path, "ResourceClaim")
