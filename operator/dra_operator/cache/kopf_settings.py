@@ -7,7 +7,7 @@ from typing import Any, Final
 import kopf
 
 #: Objects per page of a list. Small pages keep few complete objects in memory at a time (ADR 11).
-PAGE_SIZE: Final = 200
+PAGE_SIZE: Final = 100
 #: A finalizer that no object has: see :func:`settings`.
 FINALIZER: Final = "dragoman.invalid/unused"
 

@@ -5,7 +5,8 @@ The text comes from ``dra explain``. The scheduler itself only reports "cannot a
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import gc
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Final
 
@@ -19,7 +20,9 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, DraError
 from dra_core.wire import JSON, reduced
 from dra_operator.manager import Manager
+from dra_operator.process import memory
 from dra_service.kube import snapshots
+from dra_service.kube.client import ApiClient
 
 _log = structlog.get_logger(__name__)
 
@@ -27,6 +30,8 @@ NAME: Final = "pending pods"
 DEVICES_UNAVAILABLE: Final = "DevicesUnavailable"
 #: How many pods one call explains at most, and after how many seconds a pod is explained again.
 _PODS_MAX, _REPEAT = 20, 3600.0
+#: Reading the cluster stops at this part of the memory limit. Explaining needs some of the rest.
+_MEMORY_SHARE: Final = 0.6
 _PENDING: Final = {"fieldSelector": "status.phase=Pending,spec.nodeName="}
 #: These reasons do not concern devices, or kube-controller-manager reports them in an Event.
 _OTHER_REASONS: Final = REMARKS | {Code.NO_NODE, Code.CLAIM_NOT_CREATED, Code.VOLUME}
@@ -35,6 +40,40 @@ _OTHER_REASONS: Final = REMARKS | {Code.NO_NODE, Code.CLAIM_NOT_CREATED, Code.VO
 def setup(manager: Manager) -> None:
     if manager.settings.explain_pending_after:
         manager.add(NAME, PendingPods(manager).report)
+
+
+class _TooLarge(DraError):
+    """The cluster does not fit into the operator's memory."""
+
+
+class _BoundedSnapshot(ClusterSnapshot):
+    """Gives up before the kernel would kill the operator, and with it evictions and repairs."""
+
+    def __init__(self) -> None:
+        super().__init__(whole=True)
+        self._limit: int | None = None
+
+    def read(self, api: ApiClient) -> None:
+        """Raises ApiError and _TooLarge. What explanations add later is not checked."""
+        self._limit = memory.limit()
+        self.unlisted.add("ResourceClaimTemplate")
+        snapshots.read(api, self, "", _warn)
+        self._limit = None
+
+    def add(self, items: Iterable[JSON]) -> None:
+        for item in items:
+            if self._limit:
+                _check_memory(self._limit)
+            item["metadata"].pop("managedFields", None)
+            super().add([item])
+
+
+def _check_memory(limit: int) -> None:
+    if memory.resident() > _MEMORY_SHARE * limit:
+        raise _TooLarge(
+            f"reading the cluster takes the operator above {_MEMORY_SHARE:.0%} of its memory limit "
+            f"of {limit // 2**20} MiB; raise operator.resources.limits.memory, or use dra explain"
+        )
 
 
 class PendingPods:
@@ -53,19 +92,26 @@ class PendingPods:
 
     def report(self) -> float:
         """Record Events for pending pods. Slices and claims are read only if such pods exist."""
+        pause = self._limit.total_seconds()
+        due = []
         try:
-            self._explain_all(self._find_due())
+            due = self._find_due()
+            self._explain_all(due)
         except ApiError as error:
             _log.warning("failed to explain pending pods", error=str(error))
             self._errors.inc()
-        return self._limit.total_seconds()
+        except _TooLarge as error:
+            _log.warning("pending pods not explained", reason=str(error))
+            pause = max(pause, _REPEAT)
+        if due:
+            gc.collect()  # a snapshot has cycles, and would still be there beside the next one
+        return pause
 
     def _explain_all(self, due: Sequence[JSON]) -> None:
         if not due:
             return
-        cluster = ClusterSnapshot(whole=True)
-        cluster.unlisted.add("ResourceClaimTemplate")
-        snapshots.read(self._api, cluster, "", _warn)
+        cluster = _BoundedSnapshot()
+        cluster.read(self._api)
         for pod in due:
             self._explained[pod["metadata"]["uid"]] = self._clock.monotonic()
             self._explain(pod, cluster)

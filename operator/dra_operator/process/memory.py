@@ -1,0 +1,28 @@
+"""The memory of this process, and the limit of its container, in bytes."""
+
+from __future__ import annotations
+
+import mmap
+from pathlib import Path
+from typing import Final
+
+#: Where a container sees its own limit, with cgroup v2 and v1.
+LIMIT_FILES: Final = (
+    Path("/sys/fs/cgroup/memory.max"),
+    Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"),
+)
+_PAGES: Final = Path("/proc/self/statm")
+
+
+def limit() -> int | None:
+    for file in LIMIT_FILES:
+        try:
+            return int(file.read_text())
+        except (OSError, ValueError):  # without a limit, the text is "max"
+            continue
+    return None
+
+
+def resident() -> int:
+    """Needs Linux."""
+    return int(_PAGES.read_bytes().split()[1]) * mmap.PAGESIZE
