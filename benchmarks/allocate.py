@@ -72,6 +72,7 @@ def main() -> int:
     oracle, rows, missed = Oracle.build(), [], []
     for cases in (ORDINARY, HARD):
         for name, (line, fits) in cases.items():
+            print(f"{name} …", file=sys.stderr)
             row, good = measure(oracle, line, fits=fits, hard=cases is HARD)
             rows.append([name, *row])
             if not good:

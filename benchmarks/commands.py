@@ -1,7 +1,6 @@
-"""``make bench NAME=commands``: processor time and memory of ``dra``, beside an earlier commit.
+"""``make bench NAME=commands``: processor time and memory of ``dra``, on objects of real size.
 
-The dumps are what ``kubectl get`` prints for nodes with 8 devices each, two allocated claims with
-their pods for each node, and a pod that asks for more than a device has.
+``CLUSTERS=…`` selects the clusters. With ``AGAINST=COMMIT``, that commit runs each command, too.
 """
 
 from __future__ import annotations
@@ -14,63 +13,54 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import yaml
-
 ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "tests" / "support"))
+sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
+
+import gpu_cluster  # noqa: E402
+import served_clusters  # noqa: E402
+from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS, Size  # noqa: E402
+from served_clusters import LARGE_KINDS, Served  # noqa: E402
 
 from dra_testing import earlier_release  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
+from testcluster.progress import Progress  # noqa: E402
 
-FEW, MANY, DEVICES = 500, 5000, 8
-DRIVER = "gpu.example.com"
-GROUP = {"apiVersion": "resource.k8s.io/v1"}
-HOST = "kubernetes.io/hostname"
-OWN = {"topologyKey": HOST, "labelSelector": {"matchLabels": {"app": "web"}}}
+CLUSTERS = "100 100-mig 100-mig-real 1000 1000-mig"
+DRA = earlier_release.program(ROOT, "dra_cli")
+#: kubectl keeps all objects, in over 10 MiB for each node with MIG.
+KUBECTL_NODES = 300
+SNAPSHOT = "snapshot.json"
+OWN = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
 #: Rules for the replicas of the Deployment that is simulated.
 RULES: dict[str, Any] = {
-    "no rule": {},
-    **{
-        f"spread, {when}": {
-            "topologySpreadConstraints": [OWN | {"maxSkew": 1, "whenUnsatisfiable": when}]
-        }
-        for when in ("ScheduleAnyway", "DoNotSchedule")
+    "plain": {},
+    "spread": {
+        "topologySpreadConstraints": [OWN | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]
     },
     "anti-affinity": {
         "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [OWN]}}
     },
 }
-SMALL = ("--help", "lint claim.yaml", "lint selector.yaml")
-#: The commands that read a dump, and the rounds of each.
-LARGE = {
-    "devices -f dump.json": 3,
-    "devices -o json -f dump.json": 2,
-    "devices --html map.html -f dump.json": 2,
-    "explain pod pending -n ml -f dump.json": 3,
-    "doctor -f dump.json": 2,
-    "devices -f dump.yaml": 2,
-    "lint dump.json": 1,
-}
 #: A small process starts the command, whose peak would otherwise include the memory of this one.
 METER = """
 import os, sys
-quiet = [(os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0)]
-child = os.posix_spawn(sys.argv[1], sys.argv[1:], os.environ, file_actions=quiet)
+child = os.posix_spawnp(sys.argv[1], sys.argv[1:], os.environ)
 _, status, used = os.wait4(child, 0)
-print(status, used.ru_utime + used.ru_stime, used.ru_maxrss / 1024)
+print(status, used.ru_utime + used.ru_stime, used.ru_maxrss / 1024, file=sys.stderr)
 """
 USE_PAGE = """(async () => {
   const drawn = () => new Promise((done) => requestAnimationFrame(() => setTimeout(done)));
   while (document.readyState !== "complete") await drawn();
   await drawn();
   const opened = performance.now(), input = document.querySelector("input"), times = [];
-  for (input.value of ["train-4242", "", "used", "node-1"]) {
+  for (input.value of ["train-42-2", "", "used", "node-1"]) {
     const begun = performance.now();
     input.dispatchEvent(new Event("input"));
     await drawn();
@@ -80,144 +70,136 @@ USE_PAGE = """(async () => {
 })()"""
 
 
-def device(index: int) -> Any:
-    attributes = {
-        "uuid": {"string": f"GPU-{index:08}"},
-        "model": {"string": "A100"},
-        "index": {"int": index % DEVICES},
-        "driverVersion": {"version": "570.1.0"},
-        "healthy": {"bool": True},
-        "resource.kubernetes.io/pcieRoot": {"string": f"pci0000:{index % 256:02x}"},
-    }
-    capacity = {"memory": {"value": "40Gi"}}
-    return {"name": f"gpu-{index % DEVICES}", "attributes": attributes, "capacity": capacity}
+class Case(NamedTuple):
+    arguments: str
+    #: A part of the right answer.
+    expected: str
+    #: What it reads in full: kinds, or the snapshot.
+    reads: Sequence[str] = LARGE_KINDS
 
 
-def claim(name: str, memory: str = "40Gi") -> Any:
-    exactly = {"deviceClassName": DRIVER, "capacity": {"requests": {"memory": memory}}}
-    spec = {"devices": {"requests": [{"name": "gpu", "exactly": exactly}]}}
-    named = {"name": name, "namespace": "ml", "uid": f"uid-{name}"}
-    return {**GROUP, "kind": "ResourceClaim", "metadata": named, "spec": spec}
-
-
-def pod(name: str, **status: Any) -> Any:
-    spec = {
-        "containers": [{"name": "main", "image": "example.com/train"}],
-        "resourceClaims": [{"name": "gpu", "resourceClaimName": name}],
-    }
-    named = {"name": name, "namespace": "ml", "uid": f"uid-{name}"}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": named, "spec": spec, "status": status}
-
-
-def objects(nodes: int) -> Iterator[Any]:
-    selector = {"cel": {"expression": f'device.driver == "{DRIVER}"'}}
-    spec: Any = {"selectors": [selector]}
-    yield {**GROUP, "kind": "DeviceClass", "metadata": {"name": DRIVER}, "spec": spec}
-    for number in range(nodes):
-        node = f"node-{number}"
-        status: Any = {"allocatable": {"cpu": "64", "memory": "512Gi", "pods": "110"}}
-        named = {"name": node, "labels": {HOST: node}}
-        yield {"apiVersion": "v1", "kind": "Node", "metadata": named, "status": status}
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        devices = [device(number * DEVICES + index) for index in range(DEVICES)]
-        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}
-        yield {**GROUP, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-    for number in range(2 * nodes):
-        name, node = f"train-{number}", f"node-{number % nodes}"
-        result = {"request": "gpu", "driver": DRIVER, "pool": node}
-        result["device"] = f"gpu-{number // nodes}"
-        used: Any = {"allocation": {"devices": {"results": [result]}}}
-        used["reservedFor"] = [{"resource": "pods", "name": name, "uid": f"uid-{name}"}]
-        yield {**claim(name), "status": used}
-        yield pod(name, phase="Running")
-    yield claim("pending", "80Gi")
-    yield pod("pending", phase="Pending")
-
-
-def write_dumps(folder: Path, nodes: int) -> Path:
-    folder.mkdir()
-    items = json.loads(json.dumps(list(objects(nodes))))  # shared parts would become aliases
-    everything = {"apiVersion": "v1", "items": items, "kind": "List"}
-    (folder / "dump.json").write_text(json.dumps(everything, indent=4))
-    listed = "".join(yaml.dump([item], Dumper=yaml.CSafeDumper) for item in items)
-    (folder / "dump.yaml").write_text(f"apiVersion: v1\nitems:\n{listed}kind: List\n")
-    return folder
-
-
-class Cost(NamedTuple):
+class Run(NamedTuple):
     seconds: float
-    megabytes: float
+    mebibytes: float
+    output: str
 
     def __str__(self) -> str:
-        return f"{self.seconds:.2f} s, {self.megabytes:.0f} MB"
-
-    def ratio(self, other: Cost) -> str:
-        return f"{self.seconds / other.seconds:.2f}, {self.megabytes / other.megabytes:.2f}"
+        return f"{self.seconds:.2f} s, {self.mebibytes:,.0f} MiB"
 
 
-def measure(words: list[str], folder: Path) -> Cost | None:
-    """Returns None if the command refuses its input as too large."""
+def cases(size: Size) -> Iterator[Case]:
+    used = f" {size.nodes * USED_CARDS} used"
+    too_few = "no node has more than 2 available"
+    yield Case("devices", used, ("ResourceSlice", "ResourceClaim", "Pod"))
+    yield Case("devices --node node-0", f" {USED_CARDS} used", ("ResourceSlice", "ResourceClaim"))
+    yield Case("explain team-0/queued-0", too_few)
+    yield Case("explain -A", f"{WAITING_JOBS} pods wait for devices")
+    yield Case(
+        "explain team-0/train-0-0", "runs on node-0", ("ResourceSlice", "ResourceClaim", "Node")
+    )
+    yield Case("doctor", "no problems")
+    yield Case("simulate -f plain.json", "8 of 8")
+    yield Case(f"snapshot {SNAPSHOT}", "")
+    yield Case(f"devices -f {SNAPSHOT}", used, [SNAPSHOT])
+    yield Case(f"explain team-0/queued-0 -f {SNAPSHOT}", too_few, [SNAPSHOT])
+    if not size.dynamic_mig:
+        yield Case(f"devices --html map.html -f {SNAPSHOT}", "", [SNAPSHOT])
+        for name in RULES:
+            yield Case(f"simulate -f {name}.json -f {SNAPSHOT}", "8 of 8", [SNAPSHOT])
+
+
+def measure(words: Sequence[str], folder: Path, rounds: int) -> Run:
+    """Returns the quickest run."""
     command = [sys.executable, "-IS", "-c", METER, *words]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True)
-    status, seconds, megabytes = done.stdout.split()
-    if "is larger than" in done.stderr:
-        return None
-    if status != "0":
-        raise SystemExit(f"{' '.join(words)} failed: {done.stderr}")
-    return Cost(float(seconds), float(megabytes))
+    runs = []
+    for _ in range(rounds):
+        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True)
+        status, seconds, mebibytes = done.stderr.split()[-3:]
+        if status != "0":
+            raise SystemExit(f"{' '.join(words)} failed: {done.stdout[-1000:]}{done.stderr}")
+        runs.append(Run(float(seconds), float(mebibytes), done.stdout))
+    return min(runs)
 
 
-def compare(arguments: str, earlier: Path, folder: Path, rounds: int) -> tuple[Cost, Cost | None]:
-    """Runs this tree and the earlier one in turn, and returns the best run of each."""
-    programs = [earlier_release.program(root, "dra_cli") for root in (earlier, ROOT)]
-    runs = [[measure([*p, *arguments.split()], folder) for p in programs] for _ in range(rounds)]
-    before, now = (min(filter(None, own), default=None) for own in zip(*runs, strict=True))
-    if now is None:
-        raise SystemExit(f"dra {arguments} refuses its input")
-    return now, before
-
-
-def cells(now: Cost, before: Cost | None) -> list[str]:
-    return [str(before or "refuses it"), str(now), now.ratio(before) if before else ""]
-
-
-def start_up(earlier: Path, folder: Path) -> Iterator[list[str]]:
-    (folder / "claim.yaml").write_text(yaml.safe_dump(claim("one")))
-    (folder / "selector.yaml").write_text(yaml.safe_dump(next(objects(0))))
-    kubectl, reference = shutil.which("kubectl"), None
-    if kubectl:
-        reference = min(filter(None, (measure([kubectl, "--help"], folder) for _ in range(10))))
-    for arguments in SMALL:
-        now, before = compare(arguments, earlier, folder, 10)
-        yield [f"dra {arguments}", *cells(now, before), now.ratio(reference) if reference else ""]
-    yield ["kubectl --help", "", str(reference or "not installed"), "", ""]
-
-
-def large_inputs(earlier: Path, few: Path, many: Path) -> Iterator[list[str]]:
-    for arguments, rounds in LARGE.items():
-        small = compare(arguments, earlier, few, 2 * rounds)  # also compiles the modules
-        large = compare(arguments, earlier, many, rounds)
-        yield [f"dra {arguments}", *cells(*large), *cells(*small)[1:], large[0].ratio(small[0])]
-
-
-def simulations(folder: Path) -> Iterator[list[str]]:
-    """Two replicas with each rule, and the count of the room for more."""
-    metadata, labels = {"name": "web", "namespace": "ml"}, OWN["labelSelector"]
-    asked = {"spec": claim("web")["spec"]}
-    template = {**GROUP, "kind": "ResourceClaimTemplate", "metadata": metadata, "spec": asked}
-    own = pod("web")["spec"] | {
-        "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "web"}]
+def write_workloads(folder: Path) -> None:
+    spec = {
+        "containers": [
+            {"name": "main", "image": "web", "resources": {"claims": [{"name": "gpu"}]}}
+        ],
+        "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "gpus-1"}],
     }
-    command = [*earlier_release.program(ROOT, "dra_cli"), "simulate", "-f", "dump.json", "-f"]
-    plain = None
     for name, rule in RULES.items():
-        pods = {"metadata": {"labels": {"app": "web"}}, "spec": own | rule}
-        spec = {"replicas": 2, "selector": labels, "template": pods}
-        web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
-        (folder / "web.yaml").write_text(yaml.safe_dump_all([template, web]))
-        cost = min(filter(None, (measure([*command, "web.yaml"], folder) for _ in range(2))))
-        plain = plain or cost
-        yield [name, str(cost), cost.ratio(plain)]
+        template = {"metadata": {"labels": {"app": "web"}}, "spec": spec | rule}
+        deployment = {
+            "apiVersion": "apps/v1",
+            "kind": "Deployment",
+            "metadata": {"name": "web", "namespace": "team-0"},
+            "spec": {"replicas": 8, "selector": OWN["labelSelector"], "template": template},
+        }
+        (folder / f"{name}.json").write_text(json.dumps(deployment))
+
+
+def report_start(folder: Path, progress: Progress) -> Run:
+    """Returns the fixed cost: that of a command on a cluster of one node."""
+    (folder / "class.json").write_text(json.dumps(gpu_cluster.device_class("gpu", "gpu")))
+    runs = {
+        f"dra {arguments}": measure([*DRA, *arguments.split()], folder, 5)
+        for arguments in ("--help", "lint class.json")
+    }
+    if shutil.which("kubectl"):
+        runs["kubectl --help"] = measure(["kubectl", "--help"], folder, 5)
+    with served_clusters.serve("1", progress) as served:
+        fixed = measure([*DRA, "devices", f"--kubeconfig={served.kubeconfig}"], folder, 3)
+    runs["dra devices, 1 node: the fixed cost"] = fixed
+    title = f"{os.cpu_count()} CPUs, Python {platform.python_version()}"
+    table(title, ["", "processor time, memory"], [[name, str(run)] for name, run in runs.items()])
+    return fixed
+
+
+def rows(
+    served: Served, fixed: Run, earlier: Sequence[str], progress: Progress
+) -> Iterator[list[str]]:
+    rounds = 3 if served.size.nodes <= 100 else 1
+    parsed = {kind: min(served.parse_list(kind) for _ in range(rounds)) for kind in LARGE_KINDS}
+    for case in cases(served.size):
+        progress.say(f"dra {case.arguments} …")
+        if SNAPSHOT in case.reads and SNAPSHOT not in parsed:
+            text = (served.folder / SNAPSHOT).read_bytes()
+            seconds = min(served_clusters.parse_time([text]) for _ in range(rounds))
+            parsed[SNAPSHOT] = served_clusters.Parsing(seconds, len(text) / 2**20)
+        run = measure([*DRA, *case.arguments.split()], served.folder, rounds)
+        if case.expected not in run.output:
+            raise SystemExit(f"dra {case.arguments} lacks {case.expected!r}: {run.output[-1000:]}")
+        time_ratio = (run.seconds - fixed.seconds) / sum(parsed[r].seconds for r in case.reads)
+        memory_ratio = (run.mebibytes - fixed.mebibytes) / parsed["ResourceSlice"].mebibytes
+        yield [f"dra {case.arguments}", str(run), f"{time_ratio:.1f}", f"{memory_ratio:.1f}"]
+        if earlier:
+            before = measure([*earlier, *case.arguments.split()], served.folder, 1)
+            answer = "the same answer" if before.output == run.output else "another answer"
+            yield [f"  {earlier_release.COMMIT}: {answer}", str(before), "", ""]
+    for name, parsing in parsed.items():
+        yield [
+            f"json.loads: {name}, {parsing.mebibytes:.1f} MiB",
+            f"{parsing.seconds:.2f} s",
+            "",
+            "",
+        ]
+    if shutil.which("kubectl") and served.size.nodes <= KUBECTL_NODES:
+        command = "kubectl get -A -o name resourceslices,resourceclaims,pods,nodes"
+        progress.say(f"{command} …")
+        yield [command, str(measure([*command.split(), "--cache-dir=."], served.folder, 1)), "", ""]
+
+
+def report(served: Served, fixed: Run, earlier: Sequence[str], progress: Progress) -> None:
+    os.environ["KUBECONFIG"] = str(served.kubeconfig)
+    write_workloads(served.folder)
+    lines = list(rows(served, fixed, earlier, progress))
+    head = ["", "processor time, memory", "time / json.loads", "memory / slices"]
+    table(f"{served}; load average {os.getloadavg()[0]:.1f}", head, lines)
+    page = served.folder / "map.html"
+    if page.exists() and shutil.which("chromium"):
+        cells = [f"{seconds:.2f} s" for seconds in measure_page(page)]
+        table("The page of dra devices --html", ["opens", "answers a search"], [cells])
 
 
 def measure_page(page: Path) -> list[float]:
@@ -249,28 +231,20 @@ def measure_page(page: Path) -> list[float]:
 
 
 def main() -> int:
+    clusters = served_clusters.chosen(CLUSTERS)
+    progress = Progress()
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        # As after pip install, both have their bytecode from the second run on.
+        # As after pip install, dra has its bytecode from the second run on.
         os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
         os.environ["PYTHONPYCACHEPREFIX"] = str(folder / "bytecode")
-        earlier = earlier_release.unpack(folder)
-        head = ["", earlier_release.COMMIT, "now", "ratio"]
-        title = f"{os.cpu_count()} CPUs, Python {platform.python_version()}: processor time, memory"
-        table(title, [*head, "ratio to kubectl"], list(start_up(earlier, folder)))
-        few, many = (write_dumps(folder / str(nodes), nodes) for nodes in (FEW, MANY))
-        rows = list(large_inputs(earlier, few, many))
-        title = f"{MANY} nodes, load average {os.getloadavg()[0]:.1f}"
-        table(title, [*head, f"{FEW} nodes", "ratio", f"{MANY} to {FEW}"], rows)
-        table(
-            f"dra simulate, {MANY} nodes",
-            ["", "now", "ratio to the first"],
-            list(simulations(many)),
-        )
-        if shutil.which("chromium"):
-            times = min(measure_page(many / "map.html") for _ in range(3))
-            cell = [f"{took:.2f} s" for took in times]
-            table("The page of dra devices --html", ["opens", "answers a search"], [cell])
+        earlier: Sequence[str] = ()
+        if os.environ.get("AGAINST"):
+            earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
+        fixed = report_start(folder, progress)
+        for cluster in clusters:
+            with served_clusters.serve(cluster, progress) as served:
+                report(served, fixed, earlier, progress)
     return 0
 
 

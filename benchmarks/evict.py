@@ -289,7 +289,8 @@ def main() -> int:
             harness = EvictorHarness(cluster, folder, audit)
             guarded = harness.guarded()
             for count in SIZES:
-                lines += measure(harness, count)
+                with progress.step(f"evicting {count:,} pods, {ROUNDS} rounds"):
+                    lines += measure(harness, count)
             harness.close()
         finally:
             start.down(options.name, progress)

@@ -21,7 +21,14 @@ _PROFILES = {
     "4g40gb": (4, (0,)),
     "7g80gb": (8, (0,)),
 }
-_ENGINES = ("copy-engines", "decoders", "jpeg-engines", "multiprocessors")
+_ENGINES = (
+    "copy-engines",
+    "decoders",
+    "encoders",
+    "jpeg-engines",
+    "multiprocessors",
+    "ofa-engines",
+)
 
 JSON = dict[str, Any]
 
@@ -49,18 +56,22 @@ class GpuFleet:
         self.requests.send("PATCH", f"{GROUP}/resourceslices/{node_name(node)}-0", patch)
 
     def _add_node(self, node: int) -> None:
-        name = node_name(node)
-        self.requests.send("POST", "/api/v1/nodes", {"metadata": {"name": name}})
-        contents = [{"devices": [_gpu(node, card) for card in range(CARDS)]}]
-        if self.dynamic_mig:
-            contents = [{"devices": list(_partitions(node, card))} for card in range(CARDS)]
-            sets = [{"name": f"gpu-{card}", "counters": _counters(0, 8)} for card in range(CARDS)]
-            contents.append({"sharedCounters": sets})
-        pool = {"name": name, "generation": 1, "resourceSliceCount": len(contents)}
-        for number, content in enumerate(contents):
-            spec = {"driver": DRIVER, "nodeName": name, "pool": pool, **content}
-            body = {"metadata": {"name": f"{name}-{number}"}, "spec": spec}
-            self.requests.send("POST", f"{GROUP}/resourceslices", body)
+        self.requests.send("POST", "/api/v1/nodes", {"metadata": {"name": node_name(node)}})
+        for item in slices(node, dynamic_mig=self.dynamic_mig):
+            self.requests.send("POST", f"{GROUP}/resourceslices", item)
+
+
+def slices(node: int, *, dynamic_mig: bool) -> Iterator[JSON]:
+    name = node_name(node)
+    contents = [{"devices": [_gpu(node, card) for card in range(CARDS)]}]
+    if dynamic_mig:
+        contents = [{"devices": list(_partitions(node, card))} for card in range(CARDS)]
+        sets = [{"name": f"gpu-{card}", "counters": _counters(0, 8)} for card in range(CARDS)]
+        contents.append({"sharedCounters": sets})
+    pool = {"name": name, "generation": 1, "resourceSliceCount": len(contents)}
+    for number, content in enumerate(contents):
+        spec = {"driver": DRIVER, "nodeName": name, "pool": pool, **content}
+        yield {"metadata": {"name": f"{name}-{number}"}, "spec": spec}
 
 
 def node_name(node: int) -> str:
@@ -96,6 +107,11 @@ def _gpu(node: int, card: int) -> JSON:
     }
 
 
+def _capacity(size: int) -> JSON:
+    capacity = {name.replace("-e", "E"): {"value": str(size)} for name in _ENGINES}
+    return capacity | {"memory": {"value": f"{10 * size}Gi"}}
+
+
 def _counters(first: int, size: int) -> JSON:
     counters = {name: {"value": str(size)} for name in _ENGINES}
     counters["memory"] = {"value": f"{10 * size}Gi"}
@@ -117,6 +133,6 @@ def _partitions(node: int, card: int) -> Iterator[JSON]:
             yield {
                 "name": f"gpu-{card}-mig-{profile}-{first}",
                 "attributes": _attributes(card, type="mig", profile=profile, parentUUID=parent),
-                "capacity": {"memory": {"value": f"{10 * size}Gi"}},
+                "capacity": _capacity(size),
                 "consumesCounters": consumes(first, size),
             }

@@ -107,7 +107,8 @@ def row(text: str, values: Sequence[float]) -> list[str]:
     return [text, *(f"{value:,.2f}" for value in (*values, *ratios))]
 
 
-def idle_rows(subjects: Sequence[Subject]) -> Iterator[list[str]]:
+def idle_rows(subjects: Sequence[Subject], progress: Progress) -> Iterator[list[str]]:
+    progress.say(f"the drivers are idle for {SETTLE + IDLE} s …")
     time.sleep(SETTLE)
     before = [process_figures.wakeups(one.pid) for one in subjects]
     time.sleep(IDLE)
@@ -118,8 +119,10 @@ def idle_rows(subjects: Sequence[Subject]) -> Iterator[list[str]]:
     yield row("start until it can register, s", [one.start for one in subjects])
 
 
-def busy_rows(subjects: Sequence[Subject]) -> Iterator[list[str]]:
-    for subject in [*subjects] * ROUNDS:
+def busy_rows(subjects: Sequence[Subject], progress: Progress) -> Iterator[list[str]]:
+    turns = [*subjects] * ROUNDS
+    for number, subject in enumerate(turns, start=1):
+        progress.say(f"calls, turn {number} of {len(turns)} …")
         subject.run_round()
     for key, figure in itertools.product(itertools.product(VERBS, CALLERS, PREPARED), FIGURES):
         text = "{}, {} callers, {} prepared: {}".format(*key, FIGURES[figure])
@@ -145,7 +148,8 @@ def main(others: Mapping[str, Sequence[str]] | None = None) -> int:
         ):
             with contextlib.ExitStack() as running:
                 programs = [*references.values(), *([*program, flag] for program in ours)]
-                lines += rows([Subject(cluster, client, running, *one) for one in programs])
+                subjects = [Subject(cluster, client, running, *one) for one in programs]
+                lines += rows(subjects, progress)
     machine = f"Python {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}"
     title = f"{machine}, load {os.getloadavg()[0]:.1f}; Kubernetes {cluster.version}"
     names = [*references, earlier_release.COMMIT]

@@ -287,6 +287,7 @@ def main() -> int:
         try:
             harness = Harness(cluster, Path(folder), reference)
             for number in range(ROUNDS):
+                progress.say(f"round {number + 1} of {ROUNDS} …")
                 storm = number >= ROUNDS - STORMS
                 harness.run(harness.theirs, theirs, storm=storm)
                 harness.run(harness.ours, ours, storm=storm)

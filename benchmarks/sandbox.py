@@ -119,6 +119,7 @@ def post(client: Api, path: str, objects: Iterable[dict[str, Any]]) -> None:
 
 def main() -> int:
     """Print the figures; 1 if one is above its bar."""
+    print(f"{STARTS} starts, {PODS} pods, then {NODES:,} nodes …", file=sys.stderr)
     starts = [start() for _ in range(STARTS)]
     rows: list[tuple[str, float, float]] = [
         ("ready after, s", max(ready for ready, _ in starts), MOST_START),

@@ -1,9 +1,10 @@
 """``make bench NAME=scale``: our operator on a large cluster.
 
-The operator runs with the rights of the shipped service account, on a real API server. No
-controller runs, nor a scheduler: their load would only add to that of the machine. ``PARTS=…``
+No controller runs, nor a scheduler: their load would only add to that of the machine. ``PARTS=…``
 selects some of these; docs/benchmarks.md has the method of each.
 
+* ``start``: the start, a policy and an idle minute, among objects of real size. ``CLUSTERS=…``
+  selects the clusters.
 * ``changes``: 10,000 pods and claims and 5,000 slices, of which 100 change each second.
 * ``repairs``: cordons, a policy with a full history, and a change of leader, among 500 nodes.
 * ``mig``: the same with dynamic MIG.
@@ -30,6 +31,8 @@ sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")
 sys.path.append(str(ROOT / "benchmarks"))
 
 import scale_repairs  # noqa: E402
+import scale_start  # noqa: E402
+import served_clusters  # noqa: E402
 from gpu_fleet import GpuFleet  # noqa: E402
 from scale_repairs import FEW_NODES, HISTORY, NODES, CordonCost, Scenario  # noqa: E402
 
@@ -46,6 +49,7 @@ from testcluster.record import Options  # noqa: E402
 PODS, SLICES = 10_000, 5_000
 RATE, SECONDS, STRIDE = 100, 30, 7919
 STARTS = 2
+CLUSTERS = "100 100-mig 100-mig-real 300-mig 1000 1000-mig"
 #: What is asked for: seconds until ready, MB at the peak, part of a core; and how many changes a
 #: second the API server must have taken for the latter to count.
 MOST_TIME, MOST_MEMORY, MOST_CORE, LEAST_RATE = 90.0, 600.0, 0.40, 0.95 * RATE
@@ -140,7 +144,8 @@ def measure(pools: int, progress: Progress) -> list[Figures]:
     with control_plane(progress) as (cluster, requests, folder):
         harness = load_of(requests, pools)
         populate(harness, progress)
-        return [run(cluster, harness, folder, number) for number in range(STARTS)]
+        with progress.step(f"{STARTS} starts, each with changes"):
+            return [run(cluster, harness, folder, number) for number in range(STARTS)]
 
 
 def rows(name: str, found: Sequence[Figures]) -> list[list[str]]:
@@ -163,6 +168,16 @@ def _row(
     if least is not None:
         bar, kept = f">= {least:g}", "yes" if min(values) >= least else "NO"
     return [text, f"{min(values):,.2f}", f"{max(values):,.2f}", bar, kept]
+
+
+def start_part(progress: Progress) -> list[list[str]]:
+    """Sets no bar."""
+    for name in served_clusters.chosen(CLUSTERS):
+        with served_clusters.serve(name, progress) as served:
+            figures = list(scale_start.measure(served, progress))
+        lines = [[text, f"{value:,.2f}"] for text, value in figures]
+        table(f"{served}; load average {os.getloadavg()[0]:.1f}", ["", "dragoman"], lines)
+    return []
 
 
 def changes_part(progress: Progress) -> list[list[str]]:
@@ -234,6 +249,7 @@ def _memory_limit() -> float:
 
 #: Each prints its tables, and returns their rows.
 PARTS: dict[str, Callable[[Progress], list[list[str]]]] = {
+    "start": start_part,
     "changes": changes_part,
     "repairs": partial(repairs_part, dynamic_mig=False),
     "mig": partial(repairs_part, dynamic_mig=True),

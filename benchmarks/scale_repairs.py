@@ -24,9 +24,9 @@ NODES = 500
 HISTORY = 5_000
 #: How many cordons are measured, one after the other.
 CORDONS = 5
-#: Seconds. Each drain reads its maintenance once a minute.
+#: Seconds.
 IDLE = 60
-_TIMEOUT = 900
+TIMEOUT = 900
 _POLICY = "xid"
 #: Without a repair pod the first card is Failed, and keeps the only place. The others get cordons.
 _SPEC = {
@@ -37,6 +37,11 @@ _SPEC = {
         "for": "0s",
     },
     "maxUnavailable": 1,
+}
+POLICY = maintenance.KIND | {
+    "kind": "DeviceRepairPolicy",
+    "metadata": {"name": _POLICY},
+    "spec": _SPEC,
 }
 
 
@@ -80,18 +85,15 @@ class Scenario:
 
     def measure_cordons(self, leader: Operator) -> CordonCost:
         """Leaves the policy, a repair and some latches."""
-        _wait("the devices are counted", lambda: _metric(leader, "devices{"))
+        wait("the devices are counted", lambda: metric(leader, "devices{"))
         without_policy = _mean_cost(leader, partial(self._cordon, card=1))
         self._delete_cordons()
-        kind = maintenance.KIND | {"kind": "DeviceRepairPolicy"}
-        self._cluster.api(
-            "POST", repair.PATH, kind | {"metadata": {"name": _POLICY}, "spec": _SPEC}
-        )
-        _wait("the policy has a status", self._status)
+        self._cluster.api("POST", repair.PATH, POLICY)
+        wait("the policy has a status", self._status)
         beside_policy = _mean_cost(leader, partial(self._cordon, card=2))
         self._delete_cordons()
         self._fleet.fail_first_card(CORDONS)
-        _wait("the card is out", lambda: self._status()["repairs"][0]["phase"] == "Failed")
+        wait("the card is out", lambda: self._status()["repairs"][0]["phase"] == "Failed")
         return CordonCost(without_policy, beside_policy, _mean_cost(leader, self._fail))
 
     def clear(self) -> None:
@@ -109,19 +111,19 @@ class Scenario:
         """Goes on from :meth:`measure_cordons`."""
         nodes = self._fleet.nodes
         self._fleet.requests.each(self._fleet.fail_first_card, range(CORDONS + 1, nodes))
-        _wait("all are cordoned", lambda: self._count_cordoned() == nodes, interval=5)
+        wait("all are cordoned", lambda: self._count_cordoned() == nodes, interval=5)
         check_log(leader)
 
     def measure_takeover(self, leader: Operator) -> Takeover:
         with self.operator("standby") as standby:
-            standby.wait_for("caches synced", timeout=_TIMEOUT)
+            standby.wait_for("caches synced", timeout=TIMEOUT)
             started = process_figures.processor(standby.pid)
             old_peak = process_figures.peak(leader.pid)
             held = self._maintenance_uids()
             leader.kill()
-            standby.wait_for("became leader", timeout=_TIMEOUT)
-            _wait("the policy goes on", lambda: _metric(standby, "repairs_waiting{"))
-            _wait("the devices are counted", lambda: _metric(standby, "devices{"))
+            standby.wait_for("became leader", timeout=TIMEOUT)
+            wait("the policy goes on", lambda: metric(standby, "repairs_waiting{"))
+            wait("the devices are counted", lambda: metric(standby, "devices{"))
             # Drains take turns, so the newest is done only after all others have been taken over.
             self._cordon(0, card=1)
             leading = process_figures.processor(standby.pid)
@@ -149,12 +151,12 @@ class Scenario:
         body = {"metadata": {"name": name}, "spec": {"devices": [selector], "evict": False}}
         self._cluster.api("POST", maintenance.PATH, maintenance.KIND | body)
         path = f"{maintenance.PATH}/{name}"
-        _wait(name, lambda: _is_done(self._cluster.api("GET", path)), interval=0.2)
+        wait(name, lambda: _is_done(self._cluster.api("GET", path)), interval=0.2)
 
     def _fail(self, node: int) -> None:
         before = self._count_cordoned()
         self._fleet.fail_first_card(node)
-        _wait("the card is cordoned", lambda: self._count_cordoned() > before, interval=0.2)
+        wait("the card is cordoned", lambda: self._count_cordoned() > before, interval=0.2)
 
     def _delete_cordons(self) -> None:
         """No garbage collector runs. A drain needs a moment to notice that it is deleted."""
@@ -185,13 +187,13 @@ def _is_done(item: gpu_fleet.JSON) -> bool:
     return bool(item.get("status", {}).get("phase") == maintenance.Phase.DONE.value)
 
 
-def _metric(operator: Operator, prefix: str) -> float:
+def metric(operator: Operator, prefix: str) -> float:
     lines = operator.get("/metrics")[1].splitlines()
     return sum(float(x.split()[-1]) for x in lines if x.startswith(f"dra_operator_{prefix}"))
 
 
-def _wait(what: str, condition: Callable[[], object], interval: float = 1.0) -> None:
-    wait_for(what, condition, _TIMEOUT, interval=interval)
+def wait(what: str, condition: Callable[[], object], interval: float = 1.0) -> None:
+    wait_for(what, condition, TIMEOUT, interval=interval)
 
 
 def check_log(operator: Operator) -> None:
