@@ -119,10 +119,10 @@ soak: venv  ## Long random runs and mutants (K=words of pytest -k, FACTOR=20 tim
 	@DRAGOMAN_SOAK=$(or $(FACTOR),20) $(PYTEST) -v -n $(or $(WORKERS),0) --suite=soak --timeout=3000 -k "$(K)" tests
 
 .PHONY: bench
-bench: venv  ## Speed beside a reference: NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands, see docs/benchmarks.md
+bench: venv  ## Speed beside a reference: NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year, see docs/benchmarks.md
 	@case "$(NAME)" in \
-	  allocate|cel|publish|prepare|evict|scale|sandbox|commands) $(PY) benchmarks/$(NAME).py ;; \
-	  *) echo "make bench NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands" >&2; exit 2 ;; esac
+	  allocate|cel|publish|prepare|evict|scale|sandbox|commands|year) $(PY) benchmarks/$(NAME).py ;; \
+	  *) echo "make bench NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year" >&2; exit 2 ;; esac
 
 .PHONY: demo
 demo: venv  ## Claims, a repair, an eviction and more in a sandbox (CLUSTER=real: on a real node, root, Go)

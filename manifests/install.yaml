@@ -657,7 +657,8 @@ spec:
                   blind:
                     description: An alert that says that a card is not monitored,
                       or without the labels of a card, that none is. No card returns
-                      while it is active. Required with alerts and pauseClients.
+                      while it is active, unless it has the label blind_to. Required
+                      with alerts and pauseClients.
                     nullable: true
                     properties:
                       after:
@@ -809,8 +810,8 @@ spec:
                   type: string
                 type: array
               failed:
-                description: Number of repairs that were given up. Their devices stay
-                  out of service.
+                description: Number of repairs that were given up or wait for a retry.
+                  Their devices stay out of service.
                 type: integer
               inRepair:
                 description: Number of repairs that go on.
@@ -948,6 +949,10 @@ spec:
                       description: When the clients were ready after the last pause.
                       format: date-time
                       type: string
+                    crashes:
+                      description: How often the node has gone down under the reset
+                        or test.
+                      type: integer
                     device:
                       description: The failed device, by its present name.
                       type: string
@@ -1020,6 +1025,10 @@ spec:
                       description: TestOnly, or TestFirst if a reset follows a failed
                         test; absent if the card is reset and then tested.
                       type: string
+                    needsReboot:
+                      description: Whether the reset has shown in this boot that the
+                        card needs a reboot, so that the driver is not stopped.
+                      type: boolean
                     newFaultAt:
                       description: When such a fault began.
                       format: date-time
@@ -1034,6 +1043,9 @@ spec:
                       type: string
                     nodeSeen:
                       description: Whether the Node has existed during the repair.
+                      type: boolean
+                    overrun:
+                      description: Whether it has run for longer than its timeout.
                       type: boolean
                     pause:
                       description: Present from the beginning of a pause until the
@@ -1072,6 +1084,15 @@ spec:
                       - Returned
                       - Failed
                       type: string
+                    podBootID:
+                      description: The boot ID under which the pod was created, until
+                        the node is known to have outlived it.
+                      type: string
+                    podStartedAt:
+                      description: When a container of the present pod was first seen
+                        running.
+                      format: date-time
+                      type: string
                     podUID:
                       description: Set once the pod of the phase exists.
                       type: string
@@ -1086,8 +1107,8 @@ spec:
                         card is drained; as in a DeviceRepair.
                       type: string
                     rebooted:
-                      description: Whether the node has rebooted since the fault,
-                        which then asks for no reboot.
+                      description: Whether the node has rebooted since the card needed
+                        that. It then asks for no further reboot.
                       type: boolean
                     repairedAt:
                       description: When the reset of this attempt ended. A fault that
@@ -1097,9 +1118,27 @@ spec:
                     replacedBy:
                       description: The UUID of the card that is now in its slot.
                       type: string
+                    restarted:
+                      description: Whether this attempt is past its restart of the
+                        driver.
+                      type: boolean
                     retests:
                       description: How many of them were tests on an Unhealthy device.
                       type: integer
+                    retries:
+                      description: How often such trouble has postponed the repair.
+                      type: integer
+                    retryAt:
+                      description: Set while the repair is Failed for trouble of the
+                        cluster. It goes on by itself from this time.
+                      format: date-time
+                      type: string
+                    retryStops:
+                      description: When retries have stopped the clients of the node.
+                      items:
+                        format: date-time
+                        type: string
+                      type: array
                     revocable:
                       description: Whether the repair is called off if its fault goes.
                       type: boolean
@@ -1124,6 +1163,10 @@ spec:
                       description: Manual or Replacement; absent if a fault began
                         the repair.
                       type: string
+                    troubleSince:
+                      description: When it first did.
+                      format: date-time
+                      type: string
                     unhealthy:
                       description: What the status of the test pod last said against
                         the card.
@@ -1131,6 +1174,10 @@ spec:
                     uuid:
                       description: The UUID of the card. It never changes.
                       type: string
+                    verdict:
+                      description: Whether the repair is Failed by the card's own
+                        result. Earlier releases do not say so.
+                      type: boolean
                     void:
                       description: Why the present pod does not count, and is repeated.
                       type: string

@@ -224,7 +224,28 @@ def test_the_clients_come_back_without_the_operator(node):
     with node.operator(*CLIENT_FLAGS):
         failed = node.wait_phase("gpu-2", "Failed", "were not paused within 60 s")
         assert not node.log(failed["uuid"])
-        assert node.dra("start", "gpu-2", "--test-only").status == 0
+        node.wait_phase("gpu-2", "Returned")
+        assert node.log(failed["uuid"]) == ["reset"]
+
+
+@pytest.mark.versions
+@pytest.mark.parametrize(("device", "is_upgrade"), [("gpu-5", True), ("gpu-6", False)])
+def test_an_upgrade_in_mid_pause_and_the_way_back(node, tmp_path, device, is_upgrade):
+    def operator(source):
+        node.cluster.apply(source / "manifests/components/operator-repair/devicerepairpolicy.yaml")
+        folders = ":".join(str(source / name) for name in ("core", "service", "operator"))
+        return node.operator(*CLIENT_FLAGS, prefix=("env", f"PYTHONPATH={folders}"))
+
+    unpack_or_skip("9d686d99", tmp_path)
+    with operator(tmp_path if is_upgrade else REPOSITORY) as first:
+        node.policy(pauseClients=True)
+        node.dra("start", device, "--timeout=1s")
+        wait_for("the clients are gone", lambda: not node.clients(), LONG, interval=0.02)
+        first.kill()
+    with operator(REPOSITORY if is_upgrade else tmp_path):
+        returned = node.wait_phase(device, "Returned")
+    assert (node.log(returned["uuid"]), node.clients()) == (["reset"], CLIENTS)
+    node.check_neighbours()
 
 
 @pytest.mark.versions

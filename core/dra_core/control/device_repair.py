@@ -30,6 +30,8 @@ CARD_LABEL: Final = f"{GROUP}/card"
 STATE_LABEL: Final = f"{GROUP}/state"
 OUTCOME_LABEL: Final = f"{GROUP}/outcome"
 REASON_LABEL: Final = f"{GROUP}/reason"
+#: "true" while a Failed repair waits for its retry.
+RETRY_LABEL: Final = f"{GROUP}/retry"
 #: The phase of a request that has not begun.
 PENDING: Final = "Pending"
 BY_HAND: Final = "started by a person"

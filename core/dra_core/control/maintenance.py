@@ -329,5 +329,6 @@ def how_to_enable_rules(minor: int) -> str:
         return "they are on by default since Kubernetes 1.37"
     return (
         f"Kubernetes 1.{minor} needs --runtime-config=resource.k8s.io/{version}=true on "
-        f"kube-apiserver, and --feature-gates={gates} on all components of the control plane"
+        f"kube-apiserver, and --feature-gates={gates} on all components of the control plane; "
+        "if a flag is there already, append to its value"
     )

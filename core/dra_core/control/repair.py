@@ -34,8 +34,9 @@ LABEL: Final = maintenance.POLICY_LABEL
 REPAIRS_MAX: Final = 100
 FAILED_MAX: Final = 300
 RETURNED_MAX: Final = 300
+DAY: Final = 86400
 #: Seconds for which the cards of a deleted node stay held, in case it registers again.
-NODE_GRACE: Final = 86400
+NODE_GRACE: Final = DAY
 
 
 @dataclass(frozen=True, slots=True)

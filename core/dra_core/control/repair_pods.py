@@ -161,7 +161,7 @@ def _bind(spec: JSON, node: str) -> None:
     for term in required.setdefault("nodeSelectorTerms", [{}]):
         named = {"key": "metadata.name", "operator": "In", "values": [node]}
         term.setdefault("matchFields", []).append(named)
-    spec.setdefault("tolerations", []).append({"operator": "Exists", "effect": "NoSchedule"})
+    spec.setdefault("tolerations", []).append({"operator": "Exists"})
 
 
 def metadata_of(policy: str, repair: Repair, name: str, role: Role) -> JSON:

@@ -88,6 +88,7 @@ class Attempt:
     retests: int = _count("retests")
     repaired_at: datetime | None = _time("repairedAt")
     new_fault_at: datetime | None = _time("newFaultAt")
+    is_restarted: bool = _flag("restarted")
     is_tested: bool = _flag("tested")
     is_healthy: bool = _flag("healthy")
 
@@ -97,6 +98,8 @@ class PodProgress:
     """The pod of the present phase."""
 
     uid: str = _text("podUID")
+    started_at: datetime | None = _time("podStartedAt")
+    has_overrun: bool = _flag("overrun")
     is_probe: bool = _flag("probing")
     pending_reason: str = _text("pendingReason")
     rerun_reason: str = _text("void")
@@ -115,6 +118,23 @@ class Restart:
 class Reboot:
     boot_id: str = _text("bootID")
     has_happened: bool = _flag("rebooted")
+    is_needed: bool = _flag("needsReboot")
+    pod_boot_id: str = _text("podBootID")
+    crashes: int = _count("crashes")
+
+
+def _times(texts: Sequence[str]) -> tuple[datetime, ...]:
+    return tuple(map(times.parse, texts))
+
+
+@dataclass(frozen=True, slots=True)
+class Retry:
+    """Trouble of the cluster, after which the repair goes on by itself."""
+
+    due_at: datetime | None = _time("retryAt")
+    count: int = _count("retries")
+    trouble_since: datetime | None = _time("troubleSince")
+    stops: tuple[datetime, ...] = field(default=(), metadata=_stored("retryStops", _times))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,6 +157,7 @@ class Repair:
     mode: Mode = field(default=Mode.RESET, metadata=_stored("mode", Mode))
     reason: Reason | None = field(default=None, metadata=_stored("reason", Reason))
     give_up_message: str = _text("hopeless")
+    has_verdict: bool = _flag("verdict")
     revocable: bool = _flag("revocable")
     called_off: bool = _flag("calledOff")
     successor: str = _text("successor")
@@ -155,6 +176,10 @@ class Repair:
     pause: Pause | None = field(default=None, metadata=_stored("pause", Pause.read))
     restart: Restart = Restart()
     reboot: Reboot = Reboot()
+    retry: Retry = Retry()
+
+    def with_retry(self, **changes: Any) -> Self:
+        return replace(self, retry=replace(self.retry, **changes))
 
     def with_fault(self, **changes: Any) -> Self:
         return replace(self, fault=replace(self.fault, **changes))
@@ -193,6 +218,21 @@ class Repair:
         """Whether it stands for a card of the fleet that is out of service."""
         return self.is_open and not self.node_deleted and not self.successor
 
+    @property
+    def is_postponed(self) -> bool:
+        """Whether it is Failed only until its next retry."""
+        return self.retry.due_at is not None
+
+    def is_due(self, now: datetime) -> bool:
+        return self.retry.due_at is not None and now >= self.retry.due_at
+
+    @property
+    def asks_for_reboot(self) -> bool:
+        """The request stands while a person tests the card."""
+        if not (self.is_out and self.reason is Reason.NEEDS_REBOOT and self.reboot.boot_id):
+            return False
+        return self.phase is Phase.FAILED or self.fault.trigger is Trigger.MANUAL
+
     def among(self, pool: Mapping[DeviceId, Card]) -> frozenset[DeviceId]:
         """Returns the published devices that the repair holds."""
         return frozenset().union(*(item.among(pool) for item in self.selectors))
@@ -205,7 +245,15 @@ class Repair:
     @property
     def pod_name(self) -> str:
         """Also the name of the claim of a test."""
-        return self.name_for("test" if self.phase is Phase.TESTING else "fix")
+        return self.test_name if self.phase is Phase.TESTING else self.reset_name
+
+    @property
+    def reset_name(self) -> str:
+        return self.name_for("fix")
+
+    @property
+    def test_name(self) -> str:
+        return self.name_for("test")
 
     def name_for(self, kind: str) -> str:
         name = f"{self.name}-{kind}-{self.attempt.number}"
@@ -227,7 +275,9 @@ class Repair:
             message=message,
             waiting_since=None,
             revocable=False,
+            has_verdict=False,
             pod=PodProgress(),
+            retry=replace(self.retry, due_at=None),
         )
         if not self.pause:
             entered = entered.with_restart(driver_pod_uid="")
@@ -271,6 +321,7 @@ _GROUPS: Final[Mapping[str, Any]] = {
     "pod": PodProgress,
     "restart": Restart,
     "reboot": Reboot,
+    "retry": Retry,
 }
 _STORED_FIELDS: Final = {
     part: [item for item in fields(part) if item.metadata] for part in (Repair, *_GROUPS.values())
@@ -293,7 +344,7 @@ def _to_json(value: object) -> object:
         return value.value
     if isinstance(value, Pause):
         return value.to_json()
-    return list(value) if isinstance(value, tuple) else value
+    return list(map(_to_json, value)) if isinstance(value, tuple) else value
 
 
 def maintenance_name(device: DeviceId, unique: Sequence[str], kind: str = "repair") -> str:

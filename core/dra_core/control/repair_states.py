@@ -6,6 +6,9 @@ import enum
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+#: The condition of a Node that asks for its reboot.
+REBOOT_CONDITION: Final = "DeviceNeedsReboot"
+
 
 class Phase(enum.Enum):
     DRAINING = "Draining"
@@ -79,7 +82,7 @@ class State(NamedTuple):
     does: str
     #: The fields of the policy that limit its time.
     limits: tuple[str, ...]
-    #: The phases that can follow. Draining is the next attempt.
+    #: The phases that can follow. Draining is the next attempt, or a retry.
     exits: tuple[Phase, ...]
     #: The reason of a repair that fails in this phase, unless a more exact one is known.
     failure: Reason = Reason.NOT_RECOVERED
@@ -122,7 +125,7 @@ STATES: Final[Mapping[Phase, State]] = {
     ),
     Phase.RETURNED: State("the card is in service again", (), ()),
     Phase.FAILED: State(
-        "the card stays out until it is replaced, tested again, or returned by a person",
+        "the card stays out until it is retried, replaced, tested again, or returned by a person",
         (),
         (Phase.DRAINING,),
     ),

@@ -6,12 +6,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from dra_core.control.repair_states import REBOOT_CONDITION
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
 from dra_core.errors import listed
 from dra_core.wire.pods import condition_of, has_condition
 
-_CONDITION: Final = "DeviceNeedsReboot"
 #: NVIDIA's driver sets it for a GPU that has fallen off the bus.
 LOST_TAINT: Final = "gpu.nvidia.com/gpu-lost"
 
@@ -26,8 +26,8 @@ def needed(view: View) -> Iterator[Finding]:
         for node, devices in lost.items()
     }
     for (_, name), node in view.cluster.objects.get("Node", {}).items():
-        if has_condition(node, _CONDITION):
-            message = condition_of(node, _CONDITION).get("message")
-            causes[name] = f"has the condition {_CONDITION}: {message}"
+        if has_condition(node, REBOOT_CONDITION):
+            message = condition_of(node, REBOOT_CONDITION).get("message")
+            causes[name] = f"has the condition {REBOOT_CONDITION}: {message}"
     for name, text in causes.items():
         yield Finding(Code.NEEDS_REBOOT, f"Node {name}", text)

@@ -76,6 +76,8 @@ def _policies(view: View) -> Iterator[Finding]:
 
 
 def _next_step(repair: Repair) -> str:
+    if repair.is_postponed:
+        return "mend the cause if it lasts; the status of the policy says what delays a retry"
     command = repair_steps.retest_command(repair)
     if repair.reason in NOT_RESET:
         command = repair_steps.start_command(repair)

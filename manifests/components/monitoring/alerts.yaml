@@ -58,7 +58,7 @@ spec:
               {{ $labels.policy }}` lists them, and has the command that lets the repairs start.
         - alert: DeviceRepairsFailed
           expr: >-
-            max by (policy) (dra_operator_repairs{phase="Failed"}) > 0 or
+            max by (policy) (dra_operator_repairs_failed{waits_for="person"}) > 0 or
             max by (policy) (dra_operator_repair_policy_refused) > 0
           for: 10m
           labels: {severity: warning}
@@ -67,6 +67,33 @@ spec:
             description: >-
               A repair was given up, or the policy is refused. `kubectl describe devicerepairpolicy
               {{ $labels.policy }}` says why. `kubectl dra repair start --test-only` returns a card that was mended by hand.
+        - alert: DevicesWaitForVendor
+          expr: sum by (policy) (dra_operator_repairs_failed{waits_for="vendor"}) > 0
+          for: 10m
+          labels: {severity: info}
+          annotations:
+            summary: Cards under policy {{ $labels.policy }} need replacement.
+            description: >-
+              {{ $value }} cards are set aside, and stop no other repair. `kubectl dra doctor` names them. A new card
+              in the slot is tested and returned by itself.
+        - alert: DeviceRepairsDelayed
+          expr: max by (policy) (dra_operator_repair_trouble_seconds) > 86400
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: Trouble of the cluster has held up a repair of policy {{ $labels.policy }} for over a day.
+            description: >-
+              It may be a wrong image, an absent node, or a reboot that nothing carries out. `kubectl dra doctor` names
+              the repair, which goes on by itself once the cause has gone.
+        - alert: DeviceRebootsHalted
+          expr: max(dra_operator_reboots_halted) > 0
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: Nodes do not come back from their reboots, so no further reboot is asked for.
+            description: >-
+              `kubectl get nodes` shows them as NotReady or SchedulingDisabled; bring them back, or delete them.
+              `kubectl dra doctor` names the cards that wait.
         - alert: DeviceRepairsStuck
           expr: max by (policy, phase) (dra_operator_repairs{phase!="Failed"}) > 0
           for: 75m
@@ -77,7 +104,11 @@ spec:
               Their devices are out of service, and count towards the brake. `kubectl describe devicerepairpolicy
               {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon --name` returns a device by hand.
         - alert: DeviceResetHangs
-          expr: max by (policy) (dra_operator_repair_resets_hanging) > 0
+          # A reboot that the operator has asked for gets half an hour.
+          expr: >-
+            max by (policy) (dra_operator_repair_resets_hanging) > 0 unless (
+            max by (policy) (dra_operator_repairs_failed{waits_for="reboot"}) > 0 and
+            max by (policy) (min_over_time(dra_operator_repair_resets_hanging[30m])) == 0)
           for: 1m
           labels: {severity: critical}
           annotations:

@@ -116,7 +116,7 @@ spec:
                     blind:
                       description: >-
                         An alert that says that a card is not monitored, or without the labels of a card, that none is. No card returns
-                        while it is active. Required with alerts and pauseClients.
+                        while it is active, unless it has the label blind_to. Required with alerts and pauseClients.
                       type: object
                       nullable: true
                       x-kubernetes-preserve-unknown-fields: true
@@ -286,7 +286,7 @@ spec:
                 phase: {description: "Watching, Repairing, Braking, Held, DryRun or Refused.", type: string}
                 message: {description: The progress in one sentence., type: string}
                 inRepair: {description: Number of repairs that go on., type: integer}
-                failed: {description: Number of repairs that were given up. Their devices stay out of service., type: integer}
+                failed: {description: Number of repairs that were given up or wait for a retry. Their devices stay out of service., type: integer}
                 waiting: {description: Number of failed devices that maxUnavailable or a mass fault holds back., type: integer}
                 details:
                   description: Failed devices that are not being repaired, and why; at most 20 items.
@@ -348,7 +348,7 @@ spec:
                       nodeSeen: {description: Whether the Node has existed during the repair., type: boolean}
                       nodeDeletedAt: {description: When the Node was found deleted. Since then the repair does not count for the brake., type: string, format: date-time}
                       bootID: {description: "The boot ID of the node, as last seen.", type: string}
-                      rebooted: {description: "Whether the node has rebooted since the fault, which then asks for no reboot.", type: boolean}
+                      rebooted: {description: "Whether the node has rebooted since the card needed that. It then asks for no further reboot.", type: boolean}
                       driverPodUID: {description: The driver's pod that is being replaced. Meanwhile no other repair starts a pod on the node., type: string}
                       repairedAt: {description: When the reset of this attempt ended. A fault that begins later is a new one., type: string, format: date-time}
                       newFaultAt: {description: When such a fault began., type: string, format: date-time}
@@ -361,6 +361,17 @@ spec:
                           clients: {description: "The DaemonSets that had a pod on the node, as NAMESPACE/NAME; the last is the driver.", type: array, items: {type: string}}
                           endedAt: {description: Since when the clients may come back., type: string, format: date-time}
                       clientsReadyAt: {description: When the clients were ready after the last pause., type: string, format: date-time}
+                      restarted: {description: Whether this attempt is past its restart of the driver., type: boolean}
+                      podStartedAt: {description: When a container of the present pod was first seen running., type: string, format: date-time}
+                      overrun: {description: Whether it has run for longer than its timeout., type: boolean}
+                      podBootID: {description: "The boot ID under which the pod was created, until the node is known to have outlived it.", type: string}
+                      crashes: {description: How often the node has gone down under the reset or test., type: integer}
+                      needsReboot: {description: "Whether the reset has shown in this boot that the card needs a reboot, so that the driver is not stopped.", type: boolean}
+                      verdict: {description: Whether the repair is Failed by the card's own result. Earlier releases do not say so., type: boolean}
+                      retryAt: {description: Set while the repair is Failed for trouble of the cluster. It goes on by itself from this time., type: string, format: date-time}
+                      retries: {description: How often such trouble has postponed the repair., type: integer}
+                      troubleSince: {description: When it first did., type: string, format: date-time}
+                      retryStops: {description: When retries have stopped the clients of the node., type: array, items: {type: string, format: date-time}}
                       successor: {description: The repair that takes over the card or its slot., type: string}
                       replacedBy: {description: The UUID of the card that is now in its slot., type: string}
                 latched:

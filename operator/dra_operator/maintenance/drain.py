@@ -53,6 +53,10 @@ _ENABLE_RULES: Final = (
     "without a taint, new pods would get the same devices. Before Kubernetes 1.37, "
     "DeviceTaintRules need --runtime-config and --feature-gates; dra drain names their values"
 )
+_BUDGET_ADVICE: Final = (
+    " (if the fault keeps the pod unready, set unhealthyPodEvictionPolicy: AlwaysAllow in its "
+    "budget; drain.deadline in the policy limits later drains)"
+)
 _NOT_ENFORCED: Final = "the deadline is not enforced"
 _REFILLED: Final = (
     f"{_NOT_ENFORCED}, since new pods would join the claim and be deleted too; scale the workload "
@@ -290,7 +294,8 @@ class Drain:
             for pod in pods:
                 self._dependencies.pods.evict(pod, dry_run=True)
         except ApiError as error:
-            return _reason(error)
+            is_budget_of_repair = self._maintenance.policy and isinstance(error, EvictionRefused)
+            return _reason(error) + (_BUDGET_ADVICE if is_budget_of_repair else "")
         return ""
 
     def _evict(self, group: Group, evicting: set[str]) -> None:

@@ -114,6 +114,21 @@ class Metrics(MetricSet):
         self.repairs = self.gauge(
             "repairs", "Devices that a repair policy keeps out of service.", "policy", "phase"
         )
+        self.repairs_failed = self.gauge(
+            "repairs_failed",
+            "Failed repairs, by reason and what they wait for: retry, reboot, vendor or person.",
+            "policy",
+            "reason",
+            "waits_for",
+        )
+        self.repair_trouble_seconds = self.gauge(
+            "repair_trouble_seconds",
+            "The longest time for which a repair has waited for retries or for a reboot.",
+            "policy",
+        )
+        self.reboots_halted = self.gauge(
+            "reboots_halted", "1 while too many nodes are out after requests for reboots, else 0."
+        )
         self.repairs_waiting = self.gauge(
             "repairs_waiting", "Failed devices that the brake of a policy holds back.", "policy"
         )

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from dra_core.control import repair_steps
-from dra_core.control.device_repair import DeviceRepair, Outcome
+from dra_core.control.device_repair import RETRY_LABEL, DeviceRepair, Outcome
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import POLICY_LABEL, Selector
 from dra_core.control.repair import Policy
@@ -84,6 +84,8 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
     if not record.reason and record.phase != Outcome.FAILED:
         return repair
     reason = next((item for item in Reason if item.value == record.reason), Reason.UNKNOWN)
+    if label_of(record.data, RETRY_LABEL):
+        return repair_steps.postpone(repair, "the repair was restored from a backup", now, reason)
     why = f"the repair was given up before a restore ({reason.value})"
     repair = replace(repair, reason=reason, give_up_message=why)
     return repair_steps.give_up(repair, why, now) if record.phase == Outcome.FAILED else repair

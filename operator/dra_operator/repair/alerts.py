@@ -31,6 +31,8 @@ class Alerts:
     symptoms: list[Symptom] = field(default_factory=list)
     #: The name of a firing or pending alert for each device of its card.
     active: dict[DeviceId, str] = field(default_factory=dict)
+    #: It says nothing of the card.
+    blind_alert: str = ""
     #: Why alerts are not known.
     problems: list[str] = field(default_factory=list)
     #: About alerts that name no single card, and cards that are not monitored.
@@ -41,7 +43,8 @@ class Alerts:
     def obstacle(self, devices: Collection[DeviceId], since: datetime) -> Wait | None:
         """Returns None if Prometheus has found after ``since`` that no alert names the devices."""
         for device in sorted(self.active.keys() & devices):
-            return Wait(f"stays out while it has the alert {self.active[device]}")
+            text = f"stays out while it has the alert {self.active[device]}"
+            return Wait(text, blames_card=self.active[device] != self.blind_alert)
         if self.problems or self.time < since:
             why = next(iter(self.problems), f"waits for an evaluation after {times.text(since)}")
             return Wait(f"stays out until its alerts are known: {why}")
@@ -53,6 +56,7 @@ def read(answer: Answer, fleet: Fleet) -> Alerts:
     problems = filter(None, map(answer.problem, names))
     evaluated = min(answer.evaluated.get(name, answer.time) for name in names)
     result = Alerts(min(answer.time, evaluated), problems=list(dict.fromkeys(problems)))
+    result.blind_alert = fleet.spec.blind_alert
     for alert, pattern, cards in _placed(answer, fleet.spec.alerts, fleet):
         if len(cards) == 1:
             (card,) = cards

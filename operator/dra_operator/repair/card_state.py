@@ -17,7 +17,7 @@ from dra_core.control.repair import Spec
 from dra_core.control.repair_progress import Repair, repair_name
 from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import DeviceTaint, Effect
+from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint, Effect
 from dra_core.pools.cards import Card, spelling
 from dra_core.pools.taints import EffectiveTaint, single_device
 from dra_core.wire import JSON
@@ -27,8 +27,8 @@ from dra_operator.cache.pools import PoolState
 
 #: Keys of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
-#: A NoExecute taint by which a driver only says which of its layouts cannot be used now.
-NO_FAULT: Final = "gpu.amd.com/memory-partition-conflict"
+#: By these taints a driver only says which layouts cannot be used now, or that it is unregistered.
+NO_FAULTS: Final = ("gpu.amd.com/memory-partition-conflict", UNREGISTERED_KEY)
 _CORDONED: Final = maintenance.Phase.CORDONED.value
 
 
@@ -226,11 +226,13 @@ class CardState:
     def broken(self, spec: Spec) -> Wait | None:
         """Returns None if the card is published, and no source calls it broken."""
         if not (self.own and self.state.pool.is_complete):
-            return Wait("stays out until the driver publishes the device", retry=True)
+            text = "stays out until the driver publishes the device"
+            return Wait(text, blames_card=True, reset_may_help=True)
         if item := next(self._faults(spec), None):
-            return Wait(f"stays out while it has the taint {item.taint}, from {item.source}")
+            text = f"stays out while it has the taint {item.taint}, from {item.source}"
+            return Wait(text, blames_card=True)
         if spec.unhealthy and self.published & self.state.unhealthy.keys():
-            return Wait("stays out while the status of a pod calls it Unhealthy")
+            return Wait("stays out while the status of a pod calls it Unhealthy", blames_card=True)
         return None
 
     def fault_taints(self, spec: Spec) -> list[EffectiveTaint]:
@@ -245,7 +247,7 @@ class CardState:
                 spec.is_fault(taint)
                 or (spec.has_key(taint.key) and effect is not Effect.NONE)
                 or taint.key.endswith(_DRIVER_FAULTS)
-                or (evicts and taint.key != NO_FAULT)
+                or (evicts and taint.key not in NO_FAULTS)
             ):
                 yield item
 

@@ -87,11 +87,10 @@ class RepairClient:
     def all_nodes(self) -> Iterator[JSON]:
         return list_objects(self._api, f"{CORE}/nodes", "Node", SMALL_PAGES)
 
-    def set_node_condition(self, node: JSON, condition: JSON) -> None:
+    def set_node_condition(self, name: str, version: str, condition: JSON) -> None:
         """Raises ApiConflict if the node has changed since it was read, as by a reboot."""
-        metadata = {"resourceVersion": node["metadata"]["resourceVersion"]}
-        body = {"metadata": metadata, "status": {"conditions": [condition]}}
-        path = f"{CORE}/nodes/{node['metadata']['name']}/status"
+        body = {"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}}
+        path = f"{CORE}/nodes/{name}/status"
         self._api.request("PATCH", path, None, body, content=STRATEGIC)
 
     def device_repairs(self, label_selector: str) -> Iterator[DeviceRepair]:

@@ -116,13 +116,16 @@ class RepairController:
         self._is_leading = False
         for name in self._runners:
             gauges.remove(self._dependencies.metrics, name)
+        self._dependencies.metrics.reboots_halted.set(0)
         self._runners.clear()
         self._deleted_at.clear()
 
     def _add_runner(self, name: str) -> PolicyRunner:
         self._deleted_at.pop(name, None)
         if name not in self._runners:
-            self._runners[name] = PolicyRunner(name, self._dependencies, self._history)
+            self._runners[name] = PolicyRunner(
+                name, self._dependencies, self._history, lambda: self._reboots.line
+            )
         return self._runners[name]
 
     def _reconcile(self, key: str) -> float | None:
@@ -137,7 +140,7 @@ class RepairController:
         seconds = runner.step()
         with self._store.lock:
             if self._runners.get(key) is runner:
-                gauges.export(self._dependencies.metrics, key, runner.plan)
+                gauges.export(self._dependencies.metrics, key, runner.plan, self._clock.now())
         return seconds
 
     def _retire(self, name: str) -> float | None:
@@ -160,6 +163,7 @@ class RepairController:
 
     def _request_reboots(self) -> float:
         self._reboots.reconcile()
+        self._dependencies.metrics.reboots_halted.set(self._reboots.line.is_halted)
         return _POLL_SECONDS
 
     def _sweep(self) -> float:

@@ -29,7 +29,9 @@ def released(observed: Observed, ended: Iterable[Repair]) -> set[str]:
             if _is_over(repair, fleet, [latch.card], latch.latest):
                 names.add(latch.name)
         for cordon in known.wiped:
-            moments = [symptom.since for symptom in cordon.symptoms(observed.spec)]
+            # A driver overwrites a fault with a later event under the same key.
+            taints = [taint for taint in cordon.taints if observed.spec.has_key(taint.key)]
+            moments = [taint.time_added or times.FIRST for taint in taints]
             if moments and _is_over(repair, fleet, cordon.card, max(moments)):
                 names.add(cordon.name)
     return names
@@ -86,8 +88,9 @@ def details(observed: Observed, plan: Plan) -> Iterator[str]:
     if known.unrecorded:
         more = counted(known.unrecorded, "further fault")
         yield f"{more} cannot be latched, since the limit is {len(known.items)}"
+    in_line = {fault.target.selectors for fault in observed.faults}
     for latch in without_repair(observed, plan):
-        if not fleet.selected(fleet.among([latch.card])):
+        if latch.holds not in in_line and not fleet.selected(fleet.among([latch.card])):
             yield (
                 f"{latch.device}: has a fault, but is not published or not selected; "
                 f"{_how_to_dismiss(latch, policy)}"

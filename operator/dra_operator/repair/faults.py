@@ -115,6 +115,12 @@ class Fault:
         return bool(boot_id and boots) and boots.isdisjoint({"", boot_id})
 
 
+def has_had_reboot(symptoms: Iterable[Symptom], boot_id: str) -> bool:
+    """Returns whether a fault that needs a reboot is on record from before this boot."""
+    boots = {item.boot_id for item in symptoms if item.needs is Remedy.REBOOT}
+    return bool(boot_id and boots - {"", boot_id})
+
+
 def faults_of(symptoms: Iterable[Symptom], fleet: Fleet, now: datetime) -> list[Fault]:
     """Returns one fault for each group, the oldest first."""
     by_group: dict[frozenset[DeviceId], list[Symptom]] = {}

@@ -12,6 +12,7 @@ from dra_core import times
 from dra_core.control import device_repair, repair_pods
 from dra_core.control.device_repair import CARD_LABEL, STATE_LABEL, DeviceRepair, Outcome, State
 from dra_core.control.maintenance import POLICY_LABEL
+from dra_core.control.repair import DAY
 from dra_core.control.repair_progress import Repair, repair_name
 from dra_core.errors import ApiConflict, ApiError
 from dra_core.wire import JSON
@@ -23,7 +24,6 @@ from dra_operator.repair.record_status import Report
 
 _log = structlog.get_logger(__name__)
 
-DAY: Final = 86400
 #: Seconds for which a restored record waits for its maintenance, which may be restored later.
 _RESTORE_GRACE: Final = 120
 #: The most records that one call deletes.

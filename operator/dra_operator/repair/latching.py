@@ -13,6 +13,7 @@ from dra_core.control.latches import LATCHES_MAX, Latch
 from dra_core.control.maintenance import POLICY_LABEL, Selector
 from dra_core.control.repair import NODE_GRACE, Policy, Spec
 from dra_core.control.repair_progress import maintenance_name
+from dra_core.control.repair_states import Remedy
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.cards import spelling
@@ -20,7 +21,7 @@ from dra_core.wire import JSON
 from dra_core.wire.metadata import label_of
 from dra_core.wire.pods import is_deleting
 from dra_operator.cache.pools import Pool
-from dra_operator.repair.faults import Symptom, Target
+from dra_operator.repair.faults import Fault, Symptom, Target
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.nodes import NodeState
 
@@ -60,6 +61,28 @@ class Latches:
                 uuid = card[0].uuid
                 is_replaced = _differ(uuid, fleet.cards(device.pool_id)[device].uuid)
                 yield symptom._replace(device=device, replaced_uuid=uuid if is_replaced else "")
+
+    def of_unpublished_cards(
+        self, fleet: Fleet, node_of: Callable[[str], NodeState], now: datetime
+    ) -> Iterator[Fault]:
+        """A lost card can take its slices with it, and needs its reboot all the more."""
+        for latch in self.items:
+            if latch.needs is not Remedy.REBOOT or fleet.among([latch.card]):
+                continue
+            if not any(item.has_names_of(latch.device) for item in fleet.spec.selectors):
+                continue
+            if not latch.boot_id or latch.boot_id != node_of(latch.node).boot_id:
+                continue
+            device = latch.device
+            uuid = latch.card.uuid
+            names = frozenset({device} - fleet.cards(device.pool_id).keys())
+            yield Fault(
+                target=Target(device, names, latch.holds, uuid, latch.node, runs_pods=False),
+                first=_symptom(latch),
+                symptoms=(_symptom(latch),),
+                failed={fleet.card_key(device, uuid): latch.since},
+                due_in=(latch.since - now).total_seconds() + fleet.spec.min_fault_seconds,
+            )
 
 
 def new_latch(target: Target, symptom: Symptom, now: datetime) -> Latch:

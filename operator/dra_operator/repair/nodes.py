@@ -4,22 +4,34 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Final, Generic, Self, TypeVar
 
+from dra_core import times
 from dra_core.control import pauses
+from dra_core.control.repair_states import REBOOT_CONDITION
 from dra_core.errors import ApiForbidden, InvalidValue, counted
 from dra_core.model.claims import AllocationResult
 from dra_core.model.taints import DeviceTaint
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON
 from dra_core.wire.metadata import label_of
-from dra_core.wire.pods import claim_names, has_condition, has_ended, is_deleting, status_of
+from dra_core.wire.pods import (
+    claim_names,
+    condition_of,
+    has_condition,
+    has_ended,
+    is_deleting,
+    status_of,
+)
 from dra_operator.process.interfaces import Clock
 from dra_operator.repair.client import RepairClient
 from dra_operator.repair.dependencies import Dependencies, RepairSettings
 
 T = TypeVar("T")
 
+#: Seconds in which a node that is back reports its pods, and a driver publishes its cards.
+CATCH_UP: Final = 60
 #: Seconds for which an answer holds at least. With more nodes it holds longer, so that they
 #: cause about one request a second.
 _RECHECK: Final = 3
@@ -37,6 +49,20 @@ class NodeState:
     boot_id: str = ""
     has_topology_label: bool = False
     pod_slots: int = 0
+    #: None if the node is not ready.
+    ready_since: datetime | None = times.FIRST
+    is_cordoned: bool = False
+    reboot_condition: JSON = field(default_factory=dict)
+    resource_version: str = ""
+
+    @property
+    def is_out(self) -> bool:
+        return self.ready_since is None or self.is_cordoned
+
+    def is_steady(self, now: datetime, since: datetime = times.FIRST) -> bool:
+        """Returns whether the status of its pods that were created at ``since`` can be believed."""
+        latest = max(since, times.add_seconds(now, -CATCH_UP))
+        return self.ready_since is not None and self.ready_since <= latest
 
     @classmethod
     def of(cls, node: Mapping[str, Any]) -> Self:
@@ -46,6 +72,10 @@ class NodeState:
             boot_id=status.get("nodeInfo", {}).get("bootID", ""),
             has_topology_label=bool(label_of(node, pauses.TOPOLOGY_KEY)),
             pod_slots=Quantity.parse(status.get("allocatable", {}).get("pods", "0")).value(),
+            ready_since=ready_since(node) if condition_of(node, "Ready") else times.FIRST,
+            is_cordoned=bool(node.get("spec", {}).get("unschedulable")),
+            reboot_condition=condition_of(node, REBOOT_CONDITION),
+            resource_version=node["metadata"].get("resourceVersion", ""),
         )
 
 
@@ -81,6 +111,14 @@ def is_ready(pod: JSON) -> bool:
     return has_condition(pod, "Ready") and not is_deleting(pod)
 
 
+def ready_since(item: Mapping[str, Any]) -> datetime | None:
+    """For a pod or a node. Returns None if it is not ready."""
+    if not has_condition(item, "Ready"):
+        return None
+    text = condition_of(item, "Ready").get("lastTransitionTime")
+    return times.parse(text) if text else times.FIRST
+
+
 def read_node(client: RepairClient, name: str) -> NodeState:
     """Raises ApiError."""
     if not name:
@@ -113,9 +151,8 @@ def read_pods(dependencies: Dependencies, node: str) -> NodePods:
 
 def _reduced(pod: JSON) -> JSON:
     """The pods of hundreds of nodes can be kept at a time."""
-    times = "creationTimestamp", "deletionTimestamp"
     kept = {
-        "metadata": ("namespace", "name", "uid", "ownerReferences", *times),
+        "metadata": ("namespace", "name", "uid", "ownerReferences", "deletionTimestamp"),
         "spec": ("nodeName", "resourceClaims"),
         "status": ("conditions", "resourceClaimStatuses"),
     }
@@ -133,6 +170,12 @@ class Polled(Generic[T]):
         self._clock = clock
         #: With the monotonic time of the request.
         self._known: dict[str, tuple[float, T]] = {}
+
+    def last(self, name: str) -> T | None:
+        return self._known[name][1] if name in self._known else None
+
+    def forget(self, name: str) -> None:
+        self._known.pop(name, None)
 
     def recent(self, name: str) -> T:
         if name in self._known:

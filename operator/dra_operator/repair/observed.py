@@ -7,13 +7,16 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Generic, TypeVar
 
+from dra_core import times
 from dra_core.control import repair_pods
 from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.repair import Policy, Spec
 from dra_core.control.repair_progress import Repair
 from dra_core.errors import ApiError
+from dra_core.model.devices import DeviceId
 from dra_core.model.requests import DeviceClass
 from dra_core.model.usage import ClaimInUse
+from dra_core.pools.taints import EffectiveTaint
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended
 from dra_operator.cache.pools import Pool, PoolState
@@ -24,6 +27,7 @@ from dra_operator.repair.faults import Fault, Symptom, Target
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.latching import Latches
 from dra_operator.repair.nodes import NodePods, NodeState
+from dra_operator.repair.reboot_line import RebootLine
 
 T = TypeVar("T")
 
@@ -83,7 +87,9 @@ class Observed:
     pools: Mapping[Pool, PoolState]
     #: All of them, by name.
     maintenances: Mapping[str, JSON]
-    #: Those of the other policies, and those that have moved earlier in this step.
+    taints: Sequence[tuple[DeviceId, EffectiveTaint]]
+    other_policies: Sequence[Policy]
+    #: Those of other policies, even deleted ones, and those that have moved earlier in this step.
     other_repairs: Sequence[Repair]
     #: The repairs that must not move, since their slices are not known to be the server's.
     unconfirmed: frozenset[str]
@@ -113,6 +119,7 @@ class Observed:
     node_pods: Answers[NodePods]
     #: By ``namespace/name``: the pods whose status can say that a fault has gone.
     workloads: Answers[JSON | None]
+    reboots: RebootLine
 
     # -- for new repairs
     setup: Setup = Setup()
@@ -121,6 +128,11 @@ class Observed:
     @property
     def spec(self) -> Spec:
         return self.fleet.spec
+
+    @property
+    def oldest_return(self) -> datetime:
+        """A fault is a relapse if its card has returned after this time."""
+        return times.add_seconds(self.now, -self.spec.relapse_window - self.spec.min_fault_seconds)
 
     def card_of(self, repair: Repair) -> CardState:
         return CardState(repair, self.pools[repair.device.pool_id], self.maintenances, self.now)

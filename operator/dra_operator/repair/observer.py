@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import datetime
 from functools import cache, partial
 
 from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.latches import Latch
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.control.repair import Policy, Spec
-from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_progress import PodProgress, Repair, Restart
 from dra_core.control.repair_states import Phase
 from dra_core.errors import InvalidObject, InvalidValue
 from dra_core.model.devices import DeviceId
@@ -27,6 +28,7 @@ from dra_operator.repair.history import History
 from dra_operator.repair.latching import LatchReader
 from dra_operator.repair.moved_cards import MovedCards
 from dra_operator.repair.observed import Answers, Observed
+from dra_operator.repair.reboot_line import RebootLine
 from dra_operator.repair.recent_faults import RecentFaults
 from dra_operator.repair.sources import DeviceTaints, Sources
 
@@ -63,7 +65,14 @@ class Reads:
 class Observer:
     """Serves the policies of one name. Methods raise ApiError, or InvalidValue for a mistake."""
 
-    def __init__(self, name: str, dependencies: Dependencies, history: History) -> None:
+    def __init__(
+        self,
+        name: str,
+        dependencies: Dependencies,
+        history: History,
+        reboots: Callable[[], RebootLine],
+    ) -> None:
+        self._reboots = reboots
         self._dependencies = dependencies
         self._client = dependencies.client
         self._store = dependencies.store
@@ -123,6 +132,7 @@ class Observer:
         records = {item.name: item for item in reads.records() if item.policy == policy.name}
         repairs = [repair for repair in policy.repairs if repair.is_open]
         other_repairs = [repair for other in watched.policies for repair in other.repairs]
+        other_repairs += _without_policy(reads.records(), [policy, *watched.policies])
         pods = reads.pods()
 
         fleet, taints, unhealthy = self._read_store(layouts, _drivers(policy, spec, records))
@@ -138,9 +148,10 @@ class Observer:
         self._moved_cards.refresh()
         symptoms += [*alerts.symptoms, *latches.symptoms(fleet), *self._moved_cards.symptoms(fleet)]
         faults = faults_of(symptoms, fleet, self._dependencies.clock.now())
+        faults += latches.of_unpublished_cards(fleet, self.nodes.recent, now)
 
         specs = [spec, *(other.spec for other in watched.policies if other.spec)]
-        warnings = [*alerts.problems, *fleet.warnings(), *alerts.warnings[:5]]
+        warnings = [*alerts.problems, *fleet.warnings()]
         warnings += sources.unmatched(fleet, taints, specs)
         if error := self._history.errors.get(policy.name):
             warnings.append(error)
@@ -154,6 +165,8 @@ class Observer:
             pools = {pool: cluster.state_of(fleet.pool(pool)) for pool in wanted}
 
         moving = {item.node for item in repairs if item.name in (watched.confirmations or ())}
+        busy = moving | {repair.node for repair in stopping}
+        awaiting = [repair for repair in repairs if _awaits_driver(repair, spec, now)]
         node_names = [repair.node for repair in repairs]
         node_names += adoption.nodes_of_unpublished(policy, watched.maintenances, fleet).values()
         jobs = [pod_runs.job_of(repair, spec) for repair in repairs if not repair.pod.uid]
@@ -164,6 +177,8 @@ class Observer:
             fleet=fleet,
             pools=pools,
             maintenances=watched.maintenances,
+            taints=taints,
+            other_policies=watched.policies,
             other_repairs=other_repairs,
             unconfirmed=frozenset(_unconfirmed(repairs, watched, fleet)),
             alerts=alerts,
@@ -183,7 +198,11 @@ class Observer:
                 lambda name: reads.node(name) if name in moving else self.nodes.recent(name),
                 node_names,
             ),
-            node_pods=Answers(reads.node_pods, (repair.node for repair in stopping)),
+            node_pods=Answers(
+                lambda name: reads.node_pods(name) if name in busy else self.node_pods.recent(name),
+                (repair.node for repair in (*stopping, *awaiting)),
+            ),
+            reboots=self._reboots(),
             workloads=Answers(reads.workload, _witnesses(repairs, pools)),
         )
 
@@ -219,6 +238,16 @@ def _drivers(policy: Policy, spec: Spec, records: Mapping[str, DeviceRepair]) ->
     drivers |= {record.device.driver for record in records.values()}
     drivers |= {repair.device.driver for repair in policy.repairs}
     return drivers | {latch.device.driver for latch in policy.latched}
+
+
+def _without_policy(
+    records: Iterable[DeviceRepair], policies: Iterable[Policy]
+) -> Iterator[Repair]:
+    """Their cards can still be lost. But nothing would ever end their restart or their pod."""
+    names = {policy.name for policy in policies}
+    for record in records:
+        if record.policy not in names and (repair := record.progress):
+            yield replace(repair, restart=Restart(), pod=PodProgress())
 
 
 def _places(repair: Repair, fleet: Fleet) -> list[_Place]:
@@ -269,8 +298,14 @@ def _may_stop_driver(repair: Repair, spec: Spec) -> bool:
     return spec.replaces_driver_pod and repair.phase in (Phase.REPAIRING, Phase.RESTARTING)
 
 
+def _awaits_driver(repair: Repair, spec: Spec, now: datetime) -> bool:
+    """Returns whether it matters that the driver is ready."""
+    awaits_card = repair.phase in (Phase.TESTING, Phase.RECOVERING) and not repair.pod.uid
+    return spec.replaces_driver_pod and (awaits_card or repair.is_due(now))
+
+
 def _may_have_claim(repair: Repair) -> bool:
-    return repair.phase is Phase.TESTING
+    return repair.phase is Phase.TESTING or repair.is_postponed
 
 
 def _needs_classes(repair: Repair) -> bool:

@@ -6,10 +6,8 @@ when its repair leaves the pod of the phase Repairing, for whatever reason.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from datetime import datetime
-from typing import Final
 
 from dra_core import times
 from dra_core.control import pauses, repair_pods, repair_steps
@@ -23,16 +21,12 @@ from dra_core.errors import counted
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
-from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import claim_names, has_ended, is_deleting, phase_of
 from dra_operator.repair import pod_results, restarts
 from dra_operator.repair.actions import CreatePod, DeletePod, EvictClient, Step
 from dra_operator.repair.card_state import CardState
 from dra_operator.repair.nodes import NodePods, TaintedResults, is_ready
 from dra_operator.repair.observed import Observed
-
-#: Seconds after its time limit and grace period at which a reset counts as hanging.
-_HANGS_AFTER: Final = 30
 
 
 class Pauses:
@@ -66,7 +60,8 @@ class Pauses:
         # The driver is the last, since it unprepares the claims of the others.
         driver = pause.clients[-1]
         others = [name for name in self._clients if name != driver]
-        step = self._keep_off(job) or self._evict(others)
+        step = self._keep_off(job) or restarts.count_stop(self._repair, self._now)
+        step = step or self._evict(others)
         # The driver can add a taint until it has stopped.
         cordoning = restarts.cordon_neighbours(self._observed, card)
         if step and cordoning:
@@ -133,6 +128,10 @@ class Pauses:
         needed = counted(slots, "spare slot")
         return f"node {name} runs {used} of {node.pod_slots} pods; it needs {needed}"
 
+    def has_stopped_driver(self) -> bool:
+        pause = self._repair.pause
+        return pause is not None and all(map(is_deleting, self._on_node.of(pause.clients[-1])))
+
     def why_missed(self) -> str:
         """Returns why the reset must not start in this pause any more, or ""."""
         repair = self._repair
@@ -191,7 +190,7 @@ class Pauses:
             if not has_timed_out:
                 return replace(repair, message=text)
             why = f"after {self._spec.wait_timeout} s: {text}"
-            return repair_steps.give_up(over, why, self._now, Reason.RESTART_FAILED)
+            return repair_steps.postpone(over, why, self._now, Reason.RESTART_FAILED)
         if repair.phase is Phase.RESTARTING:
             return repair_steps.after_restart(over, self._spec, self._now)
         return over
@@ -203,16 +202,6 @@ class Pauses:
             if repair_pods.repair_of(pod) == self._repair.name
             if repair_pods.role_of(pod) == role and not is_deleting(pod)
         ]
-
-
-def hanging_resets(pods: Mapping[str, JSON], now: datetime) -> Iterator[JSON]:
-    """Yields the resets that the kubelet cannot end, and that keep the clients off their node."""
-    for pod in pods.values():
-        if repair_pods.role_of(pod) == Role.REPAIR and pauses.keeps_clients_off(pod):
-            spec = pod["spec"]
-            limit = spec["activeDeadlineSeconds"] + spec.get("terminationGracePeriodSeconds", 0)
-            if now >= times.add_seconds(created_at(pod), limit + _HANGS_AFTER):
-                yield pod
 
 
 def why_stranded(driver: str, clients: Iterable[str], on_node: NodePods) -> str:

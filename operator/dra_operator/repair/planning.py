@@ -4,20 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
 
-from dra_core import times
-from dra_core.control import repair_pods, repair_sources
+from dra_core.control import pauses, repair_pods, repair_sources
 from dra_core.control.mass_faults import MassFault
 from dra_core.control.repair import LABEL, RETURNED_MAX
+from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase
 from dra_core.wire.metadata import label_of
-from dra_operator.repair import adoption, cordons
+from dra_operator.repair import adoption, cordons, pod_results, restarts
 from dra_operator.repair.actions import CreatePod, Step
 from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
-from dra_operator.repair.pausing import hanging_resets
 from dra_operator.repair.reconciler import RepairReconciler
 from dra_operator.repair.starter import RepairStarter
 from dra_operator.repair.status import Plan
@@ -25,7 +23,7 @@ from dra_operator.repair.status import Plan
 
 def adopted(observed: Observed) -> list[Repair]:
     """Returns the repairs that the step begins with."""
-    returns = adoption.returns(observed.returned, _oldest_return(observed))
+    returns = adoption.returns(observed.returned, observed.oldest_return)
     return [*adoption.repairs(observed), *returns]
 
 
@@ -78,10 +76,11 @@ def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
         daemon_sets=tuple(_stopped_daemon_sets(observed)),
         moved=tuple(observed.moved),
         hanging=tuple(_hanging(observed)),
+        reboots=_reboots(observed, repairs),
         alerts_error=next(iter(observed.alerts.problems), ""),
     )
     plan = plan.with_details(*_details(observed, inherited), *cordons.details(observed, plan))
-    plan = RepairStarter(observed).start(plan.with_details(*observed.setup.warnings))
+    plan = RepairStarter(observed).start(plan)
     plan = plan.with_details(*cordons.without_source(observed, plan))
     return replace(plan, to_cordon=cordons.to_cordon(observed, plan))
 
@@ -114,9 +113,16 @@ def _mass_fault(observed: Observed) -> MassFault:
     return before.next(observed.mass_fault_messages, faulty, observed.policy.confirmed)
 
 
+def _reboots(observed: Observed, repairs: Sequence[Repair]) -> dict[str, str]:
+    nodes = {repair.node for repair in repairs if repair.asks_for_reboot}
+    return {node: text for node, text in observed.reboots.messages.items() if node in nodes}
+
+
 def _details(observed: Observed, inherited: Sequence[str]) -> Iterator[str]:
     yield from map(": ".join, repair_sources.keys_with_star(observed.spec.taints))
     yield from observed.warnings
+    yield from observed.setup.warnings
+    yield from observed.alerts.warnings[:5]
     names = (repair.node for repair in observed.policy.repairs if repair.node)
     if any(observed.nodes.get(name, NodeState(exists=True)).exists is None for name in names):
         yield "not allowed to get Nodes, so a deleted one is not noticed"
@@ -127,26 +133,29 @@ def _details(observed: Observed, inherited: Sequence[str]) -> Iterator[str]:
         )
 
 
-def _oldest_return(observed: Observed) -> datetime:
-    spec = observed.spec
-    return times.add_seconds(observed.now, -spec.relapse_window - spec.min_fault_seconds)
-
-
 def _without_old_returns(repairs: Sequence[Repair], observed: Observed) -> tuple[Repair, ...]:
-    """Each return is stored at least once, so that it is reported."""
-    oldest = _oldest_return(observed)
+    """Each return is stored at least once, so that it is reported. Its stops count for a day."""
+    oldest = observed.oldest_return
     returned = [
         repair
         for repair in repairs
-        if not repair.is_open and (repair.since > oldest or repair.name in observed.records)
+        if not repair.is_open
+        if repair.since > oldest
+        or repair.name in observed.records
+        or restarts.recent_stops(repair, observed.now)
     ]
     returned.sort(key=lambda repair: repair.since)
     return *(repair for repair in repairs if repair.is_open), *returned[-RETURNED_MAX:]
 
 
 def _hanging(observed: Observed) -> Iterator[str]:
-    for pod in hanging_resets(observed.pods, observed.now):
-        if label_of(pod, LABEL) == observed.policy.name:
+    """Yields the resets that the kubelet cannot end, and that keep the clients off their node."""
+    for pod in observed.pods.values():
+        if label_of(pod, LABEL) != observed.policy.name or repair_pods.role_of(pod) != Role.REPAIR:
+            continue
+        node = observed.nodes.get(repair_pods.target_node(pod), NodeState())
+        is_overdue = node.is_steady(observed.now) and observed.now >= pod_results.killed_at(pod)
+        if is_overdue and pauses.keeps_clients_off(pod):
             yield (
                 f"the reset {pod['metadata']['name']} hangs, and keeps the driver and its clients "
                 f"off node {repair_pods.target_node(pod)}; reboot that node"

@@ -10,10 +10,24 @@ from dra_core.control import repair_pods
 from dra_core.errors import printable
 from dra_core.model.health import HEALTHY, UNHEALTHY
 from dra_core.wire import JSON, reduced
-from dra_core.wire.pods import container_states, phase_of, status_of
+from dra_core.wire.metadata import created_at
+from dra_core.wire.pods import (
+    container_states,
+    has_condition,
+    has_ended,
+    is_deleting,
+    phase_of,
+    status_of,
+)
 
 #: Characters of a pod's last words that are kept.
 _WORDS_MAX: Final = 300
+#: What containerd and the kubelet call a container that has not started, or whose end they missed.
+_NO_RESULT: Final = ("StartError", "Unknown", "ContainerStatusUnknown")
+#: What the kubelet calls a container that waits, but not for an error.
+STARTING: Final = ("", "ContainerCreating", "PodInitializing")
+#: Seconds after its time limit and grace period at which a pod counts as hanging.
+_HANGS_AFTER: Final = 30
 
 
 def reported_fault(pod: JSON, claim: str) -> str | None:
@@ -29,6 +43,50 @@ def has_started(pod: JSON) -> bool:
     """The phase is still Pending while init containers run."""
     states = container_states(pod)
     return phase_of(pod) != "Pending" or any(s.keys() & {"running", "terminated"} for s in states)
+
+
+def is_running(pod: JSON) -> bool:
+    states = container_states(pod)
+    if has_ended(pod):
+        return False
+    return any("running" in state for state in states) if states else phase_of(pod) == "Running"
+
+
+def startup_seconds(pod: JSON) -> float | None:
+    """Returns how long its node took to start the first container, by the node's own clock."""
+    states = (details for state in container_states(pod) for details in state.values())
+    started = (item for item in states if item.get("reason") not in _NO_RESULT)
+    starts = [item["startedAt"] for item in started if item.get("startedAt")]
+    admitted = status_of(pod).get("startTime")
+    if not (starts and admitted):
+        return None
+    return (min(map(times.parse, starts)) - times.parse(admitted)).total_seconds()
+
+
+def is_disrupted(pod: JSON) -> bool:
+    return is_deleting(pod) or has_condition(pod, "DisruptionTarget")
+
+
+def has_failed_by_itself(pod: JSON) -> bool:
+    """For a Failed pod: whether a container of the template ran, and nobody has stopped it."""
+    end = _decisive_end(pod)
+    if is_disrupted(pod) or status_of(pod).get("reason"):
+        return False
+    return end.get("reason") not in _NO_RESULT and end.get("isOwn", True)
+
+
+def is_past_deadline(pod: JSON) -> bool:
+    """Returns whether the kubelet has ended the pod at its time limit."""
+    return status_of(pod).get("reason") == "DeadlineExceeded" and not is_disrupted(pod)
+
+
+def killed_at(pod: JSON) -> datetime:
+    """Returns when the kubelet must have ended it."""
+    spec = pod["spec"]
+    admitted = status_of(pod).get("startTime")
+    since = max(created_at(pod), times.parse(admitted) if admitted else times.FIRST)
+    limit = spec["activeDeadlineSeconds"] + spec.get("terminationGracePeriodSeconds", 0)
+    return times.add_seconds(since, limit + _HANGS_AFTER)
 
 
 def describe(pod: JSON) -> str:
@@ -71,9 +129,11 @@ def last_words(pod: JSON) -> str:
     return f"…{text}" if len(message) > _WORDS_MAX else text
 
 
-def finished_at(pod: JSON) -> datetime | None:
+def ended_between(pod: JSON, earliest: datetime, now: datetime) -> datetime:
+    """Returns when it ended. The clock of the node may be wrong."""
     texts = filter(None, (end.get("finishedAt") for end in _ends(pod)))
-    return max(map(times.parse, texts), default=None)
+    finished = max(map(times.parse, texts), default=now)
+    return min(max(finished, earliest), now)
 
 
 def _decisive_end(pod: JSON) -> JSON:

@@ -12,15 +12,19 @@ from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase, Reason
 from dra_core.control.repair_steps import PodEnd, Wait
 from dra_core.wire import JSON
+from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
 from dra_operator.repair import jobs, pod_results, restarts
 from dra_operator.repair.actions import DeleteClaim, DeletePod, Step
 from dra_operator.repair.card_state import CardState
+from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.pausing import Pauses
 
 #: Seconds that the kubelet gets to end a pod at its time limit. That keeps its log.
 _GRACE: Final = 10
+#: Seconds that it takes to kill a pod that was deleted by force.
+_KILL: Final = 60
 #: Seconds for which a probe waits for an Unhealthy device, as long as repeated tests do.
 _PROBE_SECONDS: Final = repair_steps.RETESTS * repair_steps.RETEST_PAUSE
 
@@ -38,6 +42,18 @@ def _probe_job(repair: Repair, spec: Spec) -> Job | None:
     if job is None:
         return None
     return replace(job, device_class=job.device_class or repair.device.driver)
+
+
+def hanging_reset(observed: Observed, repair: Repair) -> JSON | None:
+    """Returns its reset if that has started, and a node that is ready cannot kill it."""
+    pod = observed.pods.get(repair.reset_name)
+    if pod is None or not pod_results.is_running(pod):
+        return None
+    node = observed.nodes.get(repair.node, NodeState(ready_since=None))
+    is_same_boot = repair.reboot.pod_boot_id in ("", node.boot_id)
+    if not (is_same_boot and node.is_steady(observed.now, created_at(pod))):
+        return None
+    return pod if observed.now >= pod_results.killed_at(pod) else None
 
 
 class PodRun:
@@ -78,9 +94,44 @@ class PodRun:
                 return Step(followed)
             if not has_ended(self._pod):
                 return self._await(self._pod)
-        if step := self._delete_claim():
-            return step
-        return Step(repair_steps.after_pod(self._repair, self._spec, self._end(), self._now))
+        elif self._may_still_reset:
+            text = f"pod {self._name} was deleted, and may still be resetting"
+            return Step(Wait(text, pauses_timeout=True))
+        return self._delete_claim() or Step(self._after_end())
+
+    @property
+    def _node(self) -> NodeState:
+        return self._observed.nodes[self._repair.node]
+
+    @property
+    def _has_rebooted(self) -> bool:
+        boot_id = self._node.boot_id
+        return bool(boot_id) and self._repair.reboot.pod_boot_id not in ("", boot_id)
+
+    @property
+    def _may_have_run(self) -> bool:
+        """A node can go down before it has reported that the pod runs."""
+        return self._repair.pod.pending_reason in pod_results.STARTING
+
+    @property
+    def _may_still_reset(self) -> bool:
+        """For a pod that is gone. Nothing tells whether somebody has deleted it by force."""
+        pod = self._repair.pod
+        is_own_deletion = pod.rerun_reason or pod.has_overrun
+        if self._is_test or is_own_deletion or self._has_rebooted or not self._may_have_run:
+            return False
+        since = pod.started_at or self._repair.since
+        return self._now < times.add_seconds(since, self._time_limit + _KILL)
+
+    def _after_end(self) -> Repair | Wait:
+        repair = self._repair
+        end = self._end()
+        is_node_down = self._has_rebooted or self._node.ready_since is None
+        if end.failure and is_node_down and self._may_have_run and not repair.pod.rerun_reason:
+            end = end._replace(blames_card=False)  # its boot ID stays, so that a crash is counted
+        else:
+            repair = repair.with_reboot(pod_boot_id="")
+        return repair_steps.after_pod(repair, self._spec, end, self._now)
 
     def _delete_claim(self) -> Step | None:
         if self._name not in self._observed.claims:
@@ -93,23 +144,35 @@ class PodRun:
         job = self._job
         if job is None:  # the policy was changed
             return Step(repair.enter(Phase.DRAINING, self._now))
-        if why := self._pauses.why_missed():
-            return Step(repair_steps.retry(repair, self._spec, why, self._now, Reason.PAUSE_FAILED))
+        if why := self._pauses.why_missed() or self._why_not_reset():
+            reason = Reason.PAUSE_FAILED if self._needs_pause else None
+            return Step(repair_steps.postpone(repair, why, self._now, reason))
         if obstacle := self._obstacle():
             return Step(obstacle)
         # A claim without its pod, from before a restart, may ask for a name of that time.
         return self._delete_claim() or self._create(job)
 
+    @property
+    def _needs_pause(self) -> bool:
+        return bool(self._repair.pause) or (self._spec.pause_clients and not self._is_test)
+
+    def _why_not_reset(self) -> str:
+        """A reset is of no use without the restart that follows it."""
+        if self._is_test or not (self._spec.replaces_driver_pod or self._repair.pause):
+            return ""
+        if self._pauses.has_stopped_driver():
+            return ""
+        return restarts.why_not_stop(self._observed, self._repair)
+
     def _create(self, job: Job) -> Step:
         repair = self._repair
         card = self._card
-        needs_pause = repair.pause or (self._spec.pause_clients and not self._is_test)
-        if needs_pause and (unfinished := self._pauses.establish(card, job)):
+        if self._needs_pause and (unfinished := self._pauses.establish(card, job)):
             return unfinished
         if card.replacement or card.as_published() != repair:
             return Step(Wait("the slices of the card are changing"))
         creation = jobs.create(self._observed, job, card)
-        if needs_pause:
+        if self._needs_pause:
             self._pauses.adapt_reset(creation.body)
         return Step(repair, [creation])
 
@@ -120,7 +183,8 @@ class PodRun:
         if wait := self._card.obstacle():
             return wait
         if self._is_test and not self._card.own:
-            return Wait("the driver does not publish the device", retry=True)
+            text = "the driver does not publish the device"
+            return Wait(text, blames_card=True, reset_may_help=True, reason=Reason.NOT_RECOVERED)
         if self._spec.by_card and not self._is_test and (others := self._card.uncertain):
             return Wait(
                 f"no reset starts, since the driver does not say whether {min(others).device} is "
@@ -130,6 +194,8 @@ class PodRun:
 
     def started(self, pod: JSON) -> Repair:
         repair = self._repair.with_pod(uid=pod["metadata"]["uid"])
+        if self._node.ready_since:
+            repair = repair.with_reboot(pod_boot_id=self._node.boot_id)
         return replace(repair, since=self._now, waiting_since=self._now, message="")
 
     def _follow(self, pod: JSON) -> Repair:
@@ -141,15 +207,32 @@ class PodRun:
         if fault is not None:
             is_healthy = not (fault or repair.pod.rerun_reason)
             repair = repair.with_pod(unhealthy=fault).with_attempt(is_healthy=is_healthy)
+        return self._follow_time(repair, pod)
+
+    def _follow_time(self, repair: Repair, pod: JSON) -> Repair:
         is_waiting = not (pod_results.has_started(pod) or is_deleting(pod))
         if is_waiting and not repair.waiting_since:  # after a dry run its time begins anew
             return replace(repair, since=self._now, waiting_since=self._now)
+        if repair.waiting_since == repair.since and not is_waiting and self._is_late:
+            return replace(repair, waiting_since=None)  # no operator has seen that wait end
+        if not pod_results.is_running(pod) or is_deleting(pod):
+            return repair
+        if not repair.pod.started_at:
+            return repair.with_pod(started_at=self._now)
+        if self._is_late and self._is_reported and not self._has_rebooted:
+            return repair.with_pod(has_overrun=True)
         return repair
+
+    @property
+    def _is_reported(self) -> bool:
+        return self._node.is_steady(self._now, self._repair.since)
 
     def _await(self, pod: JSON) -> Step:
         repair = self._repair
         if is_deleting(pod):
             return Step(Wait(f"pod {self._name} is terminating{self._was_pending}"))
+        if not (self._is_reported or repair.pod.rerun_reason):  # deleting would lose its result
+            return Step(Wait(f"node {repair.node} does not report on pod {self._name}"))
         is_over = self._is_late or repair.pod.rerun_reason or self._has_probed
         is_waiting = not (is_over or pod_results.has_started(pod))
         repair = replace(
@@ -176,7 +259,8 @@ class PodRun:
 
     @property
     def _is_late(self) -> bool:
-        return self._now >= times.add_seconds(self._repair.since, self._time_limit + _GRACE)
+        since = self._repair.pod.started_at or self._repair.since
+        return self._now >= times.add_seconds(since, self._time_limit + _GRACE)
 
     @property
     def _was_pending(self) -> str:
@@ -185,15 +269,28 @@ class PodRun:
 
     def _end(self) -> PodEnd:
         pod = self._pod
-        if pod is None:
-            gone = f"did not end within {self._time_limit} s" if self._is_late else "was deleted"
-            return PodEnd(self._now, f"pod {self._name} {gone}{self._was_pending}")
-        if phase_of(pod) == "Failed":
+        has_overrun = self._repair.pod.has_overrun
+        if pod and phase_of(pod) == "Failed":
             failure = f"pod {self._name} {pod_results.describe(pod)}{self._was_pending}"
-            return PodEnd(self._now, failure, pod_results.verdict_code(pod))
-        # The clock of the node may be wrong.
-        finished = max(pod_results.finished_at(pod) or self._now, self._repair.since)
-        return PodEnd(min(finished, self._now))
+            is_own = has_overrun or pod_results.has_failed_by_itself(pod) or self._had_its_time(pod)
+            return PodEnd(self._now, failure, pod_results.verdict_code(pod), blames_card=is_own)
+        # A test that is told to stop may end with 0.
+        if pod and not (self._is_test and pod_results.is_disrupted(pod)):
+            return PodEnd(pod_results.ended_between(pod, self._repair.since, self._now))
+        gone = "was deleted"
+        if has_overrun or self._was_pending:
+            gone = f"did not end within {self._time_limit} s{self._was_pending}"
+        return PodEnd(self._now, f"pod {self._name} {gone}", blames_card=has_overrun)
+
+    def _had_its_time(self, pod: JSON) -> bool:
+        """The kubelet's time limit includes pulling the image, which is no overrun."""
+        progress = self._repair.pod
+        startup = pod_results.startup_seconds(pod)
+        if startup is None and progress.started_at:
+            startup = (progress.started_at - self._repair.since).total_seconds()
+        if startup is None or progress.pending_reason not in pod_results.STARTING:
+            return False
+        return pod_results.is_past_deadline(pod) and startup <= max(_GRACE, self._time_limit / 10)
 
     def _rerun_reason(self, pod: JSON) -> str:
         """Returns why a pod must not start after all, or why a test says nothing of the card."""

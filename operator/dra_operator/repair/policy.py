@@ -9,7 +9,7 @@ instances cannot both start a repair in the last free place. The DeviceRepairs f
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -26,6 +26,7 @@ from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
 from dra_operator.repair.observed import Observed, Setup
 from dra_operator.repair.observer import Observer, Reads
+from dra_operator.repair.reboot_line import RebootLine
 from dra_operator.repair.reconciler import RepairReconciler
 from dra_operator.repair.reporting import Reporter
 from dra_operator.repair.setup_checks import SetupChecks
@@ -45,12 +46,18 @@ _AT_REST: Final = (Phase.RECOVERING, Phase.FAILED, Phase.RETURNED)
 class PolicyRunner:
     """Serves the policies of one name, so it outlives one that is recreated. Not thread-safe."""
 
-    def __init__(self, name: str, dependencies: Dependencies, history: History) -> None:
+    def __init__(
+        self,
+        name: str,
+        dependencies: Dependencies,
+        history: History,
+        reboots: Callable[[], RebootLine],
+    ) -> None:
         self._name = name
         self._dependencies = dependencies
         self._client = dependencies.client
         self._history = history
-        self._observer = Observer(name, dependencies, history)
+        self._observer = Observer(name, dependencies, history, reboots)
         self._checks = SetupChecks(dependencies, history)
         #: Since when a request has failed in each step, and whether one has in the latest.
         self._failing_since: float | None = None

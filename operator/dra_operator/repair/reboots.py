@@ -1,103 +1,131 @@
-"""Keeps the condition DeviceNeedsReboot on the nodes whose repairs ask for it, across policies.
+"""Writes the condition DeviceNeedsReboot as :mod:`~dra_operator.repair.reboot_line` decides.
 
 Node remediation acts on the condition. The operator reboots nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 
 import structlog
 
 from dra_core import times
 from dra_core.control.repair import Policy
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, Reason
-from dra_core.wire import JSON
+from dra_core.control.repair_states import REBOOT_CONDITION
+from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound
 from dra_core.wire.metadata import next_condition
-from dra_core.wire.pods import has_condition
 from dra_operator.cache.custom_objects import CustomObject, policies_of
+from dra_operator.repair import reboot_line
 from dra_operator.repair.dependencies import Dependencies
-from dra_operator.repair.nodes import NodeState
+from dra_operator.repair.nodes import NodeState, Polled
+from dra_operator.repair.reboot_line import ConditionChange, RebootLine, RequestState, state_of
 from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
 
-CONDITION: Final = "DeviceNeedsReboot"
-
-
-def needs_reboot(repair: Repair) -> bool:
-    return repair.is_out and repair.phase is Phase.FAILED and repair.reason is Reason.NEEDS_REBOOT
-
-
-def requests(policies: Iterable[Policy]) -> dict[str, list[Repair]]:
-    """Returns the repairs that ask for a reboot of each node, the longest waiting first."""
-    asking = [
-        repair
-        for policy in policies
-        if policy.is_active
-        for repair in policy.repairs
-        if needs_reboot(repair) and repair.reboot.boot_id
-        if not policy.mass_fault.concerns(repair.device.driver)
-    ]
-    by_node: dict[str, list[Repair]] = {}
-    for repair in sorted(asking, key=lambda repair: repair.since):
-        by_node.setdefault(repair.node, []).append(repair)
-    return by_node
-
 
 class RebootRequests:
-    """Serves one term as the leader."""
+    """Serves one term as the leader. Methods raise ApiError."""
 
     def __init__(self, dependencies: Dependencies) -> None:
         self._dependencies = dependencies
         self._client = dependencies.client
-        #: The nodes that may have the condition. None until all were listed.
-        self._flagged: set[str] | None = None
+        self._nodes = Polled(self._read_node, dependencies.clock)
+        self._has_listed = False
+        #: The nodes whose condition may be unsettled.
+        self._unsettled: set[str] = set()
+        self._refused_at: dict[str, datetime] = {}
+        self.line = RebootLine()
 
     def reconcile(self) -> None:
-        """Raises ApiError."""
         limit = self._dependencies.settings.max_rebooting_nodes
         if limit is None:
             return
-        if self._flagged is None:
-            nodes = self._client.all_nodes()
-            self._flagged = {n["metadata"]["name"] for n in nodes if has_condition(n, CONDITION)}
-        flagged = self._flagged
+        if not self._has_listed:
+            for node in self._client.all_nodes():
+                self._track(node["metadata"]["name"], NodeState.of(node))
+            self._has_listed = True
         with self._dependencies.store.lock:
             stored = self._dependencies.store.policies.all()
-        if not flagged and not requests(policies_of(stored)):
-            return
-        wanted = requests(policies_of(map(CustomObject.of, self._client.policies())))
-        for name in dict.fromkeys([*sorted(flagged), *wanted]):
-            if name in flagged or len(flagged) < limit:
-                flagged.add(name)  # also if the answer to the write is lost
-                if not self._update(name, wanted.get(name, ())):
-                    flagged.discard(name)
+        nodes, line = self._decide(policies_of(stored), self._recent_node, limit)
+        if line.changes:
+            nodes, line = self._decide(self._read_policies(), self._nodes.fresh, limit)
+        self._apply(line.changes, nodes, limit)
+        self.line = line
 
-    def _update(self, name: str, repairs: Iterable[Repair]) -> bool:
-        """Returns whether the node has the condition now."""
-        node = self._client.node(name)
-        if node is None:
-            return False
-        repair = next(
-            (item for item in repairs if item.reboot.boot_id == NodeState.of(node).boot_id), None
-        )
-        is_wanted = repair is not None
-        if is_wanted != has_condition(node, CONDITION):
-            self._write(node, repair)
-        return is_wanted
-
-    def _write(self, node: JSON, repair: Repair | None) -> None:
+    def _decide(
+        self, policies: Sequence[Policy], read: Callable[[str], NodeState], limit: int
+    ) -> tuple[Mapping[str, NodeState], RebootLine]:
+        names = self._unsettled | {wish.repair.node for wish in reboot_line.wishes(policies)}
+        nodes = {name: read(name) for name in sorted(names)}
+        self._refused_at = {name: at for name, at in self._refused_at.items() if name in names}
         now = self._dependencies.clock.now()
-        message = "no repair asks for a reboot"
-        if repair:
-            message = truncate(f"DeviceRepair {repair.name} of {repair.title}: {repair.fault.text}")
-        reason = "ResetCannotCure" if repair else "NoRebootNeeded"
+        return nodes, reboot_line.decide(policies, nodes, self._refused_at, limit, now)
+
+    def _read_policies(self) -> list[Policy]:
+        try:
+            return policies_of(map(CustomObject.of, self._client.policies()))
+        except (ApiForbidden, ApiNotFound):
+            return []  # a policy that cannot be read is paused
+
+    def _read_node(self, name: str) -> NodeState:
+        node = self._client.node(name)
+        state = NodeState(exists=False) if node is None else NodeState.of(node)
+        self._track(name, state)
+        return state
+
+    def _recent_node(self, name: str) -> NodeState:
+        """A request that outlasted its reboot could cause a second one."""
+        last = self._nodes.last(name)
+        if last and state_of(last) is RequestState.ASKED:
+            return self._nodes.fresh(name)
+        return self._nodes.recent(name)
+
+    def _track(self, name: str, node: NodeState) -> None:
+        if state_of(node) is RequestState.SETTLED:
+            self._unsettled.discard(name)
+        else:
+            self._unsettled.add(name)
+
+    def _apply(
+        self, changes: Sequence[ConditionChange], nodes: Mapping[str, NodeState], limit: int
+    ) -> None:
+        """A node that cannot be written stops no other, and counts as asked if it may be."""
+        asked = {name for name, node in nodes.items() if state_of(node) is RequestState.ASKED}
+        errors = []
+        for change in changes:
+            is_request = change.state is RequestState.ASKED
+            if not self._dependencies.may_write() or (is_request and len(asked) >= limit):
+                continue
+            if is_request:
+                asked.add(change.node)
+            try:
+                self._write(change, nodes[change.node])
+            except ApiError as error:
+                errors.append(error)
+                if not isinstance(error, ApiConflict):
+                    self._refused_at[change.node] = self._dependencies.clock.now()
+                continue
+            if not is_request:
+                asked.discard(change.node)
+        if errors:
+            raise errors[0]
+
+    def _write(self, change: ConditionChange, node: NodeState) -> None:
+        self._unsettled.add(change.node)  # also if the answer is lost
+        self._nodes.forget(change.node)
+        now = self._dependencies.clock.now()
+        message = truncate(change.message)
         condition = next_condition(
-            {}, CONDITION, now, is_true=repair is not None, reason=reason, message=message
+            {"conditions": filter(None, [node.reboot_condition])},
+            REBOOT_CONDITION,
+            now,
+            is_true=change.state is RequestState.ASKED,
+            reason=change.state.value,
+            message=message,
         )
-        self._client.set_node_condition(node, condition | {"lastHeartbeatTime": times.text(now)})
-        name = node["metadata"]["name"]
-        _log.info("node condition changed", node=name, status=condition["status"], reason=message)
+        condition["lastHeartbeatTime"] = times.text(now)
+        self._client.set_node_condition(change.node, node.resource_version, condition)
+        status = condition["status"]
+        _log.info("node condition changed", node=change.node, status=status, reason=message)

@@ -16,13 +16,13 @@ from dra_core.control import repair_steps
 from dra_core.control.maintenance import Maintenance, Selector
 from dra_core.control.repair import NODE_GRACE, maintenance_of, supplement_of
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, Remedy, Trigger
+from dra_core.control.repair_states import Mode, Phase, Reason, Remedy, Trigger
 from dra_core.control.repair_steps import Wait
 from dra_core.errors import ApiError, InvalidValue
 from dra_core.model.health import HEALTHY
 from dra_core.wire import JSON, reduced
 from dra_core.wire.pods import has_ended, is_deleting
-from dra_operator.repair import restarts
+from dra_operator.repair import lost_cards, pod_runs, restarts, retries
 from dra_operator.repair.actions import (
     Action,
     CreateMaintenance,
@@ -30,7 +30,8 @@ from dra_operator.repair.actions import (
     DeletePod,
     Step,
 )
-from dra_operator.repair.faults import Symptom
+from dra_operator.repair.faults import Symptom, has_had_reboot
+from dra_operator.repair.nodes import CATCH_UP, NodeState, ready_since
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.pausing import Pauses
 from dra_operator.repair.pod_runs import PodRun
@@ -78,13 +79,47 @@ class RepairReconciler:
         if self._is_handover_stuck:  # the two repairs would wait for each other
             wait = _UNPUBLISHED
             is_held = False
-        if is_held or restarts.other_pause(self._observed, repair):
+        if is_held:
             wait = wait._replace(pauses_timeout=True)
+        elif self._is_node_stuck:  # the pods of other repairs may never end there
+            waits_for_workloads = wait.pauses_timeout and repair.phase is Phase.DRAINING
+            wait = wait._replace(pauses_timeout=waits_for_workloads)
+        elif restarts.other_pause(self._observed, repair):
+            wait = wait._replace(pauses_timeout=True)
+        if wait.blames_card and not self._is_driver_ready:
+            wait = wait._replace(blames_card=False)
         after = repair_steps.after_wait(repair, self._spec, wait, self._now)
         has_timed_out = after.phase is not repair.phase
         if has_timed_out and repair.maintenance_uid and not self._has_maintenance:
             return None
         return after
+
+    @property
+    def _node(self) -> NodeState:
+        return self._observed.nodes.get(self._repair.node, NodeState())
+
+    @property
+    def _has_lost_card(self) -> bool:
+        boot_id = self._node.boot_id
+        return bool(lost_cards.why_driver_must_stay(self._observed, self._repair, boot_id))
+
+    @property
+    def _is_node_stuck(self) -> bool:
+        return self._node.ready_since is None or self._has_lost_card
+
+    @property
+    def _is_driver_ready(self) -> bool:
+        """Whether it has had the time to publish the card as it is."""
+        if not self._node.is_steady(self._now, self._repair.since):
+            return False
+        if not self._spec.replaces_driver_pod:  # so its pod is not known
+            return self._card.state.pool.is_complete
+        try:
+            since = ready_since(self._observed.driver_pod(self._repair))
+        except (ApiError, InvalidValue):
+            return False
+        latest = max(self._repair.since, times.add_seconds(self._now, -CATCH_UP))
+        return since is not None and since <= latest
 
     @property
     def _takes_over(self) -> bool:
@@ -115,7 +150,7 @@ class RepairReconciler:
     def _follow_changes(self) -> Step | None:
         if step := self._follow_card():
             return step
-        for follow in (self._follow_boot, self._follow_faults):
+        for follow in (self._follow_boot, self._follow_faults, self._follow_reset):
             followed = follow()
             if followed != self._repair:
                 return Step(followed)
@@ -123,6 +158,8 @@ class RepairReconciler:
 
     def _step_of_phase(self) -> Step:
         repair = self._repair
+        if repair.is_postponed:
+            return retries.while_postponed(self._observed, repair)
         if repair.phase is Phase.FAILED:
             return Step(repair)
         if repair.give_up_message and repair.phase is not Phase.DRAINING and not self._run.has_pod:
@@ -229,17 +266,35 @@ class RepairReconciler:
         return None if published == repair else Step(published)
 
     def _follow_boot(self) -> Repair:
+        """Until the node has slices, it may be a new machine with other cards."""
         repair = self._repair
-        if (
-            repair.reboot.boot_id and not self._card.cards
-        ):  # it may be a new machine, with other cards
-            return repair
-        boot_id = self._observed.nodes[repair.node].boot_id
+        boot_id = self._node.boot_id
+        has_booted = bool(repair.reboot.boot_id) and boot_id not in ("", repair.reboot.boot_id)
+        if has_booted and not self._card.cards:
+            if repair.phase is not Phase.FAILED or repair.reason is not Reason.NEEDS_REBOOT:
+                return repair
+            since = repair.waiting_since or self._now
+            if self._now < times.add_seconds(since, self._spec.wait_timeout):
+                text = f"node {repair.node} has rebooted, and publishes no card yet"
+                return replace(repair, message=text, waiting_since=since)
         return repair_steps.after_boot(repair, self._spec, boot_id, self._now)
+
+    def _follow_reset(self) -> Repair:
+        repair = self._repair
+        awaits_reset = repair.phase is Phase.REPAIRING or repair.is_postponed
+        if awaits_reset and pod_runs.hanging_reset(self._observed, repair):
+            evidence = f"pod {repair.reset_name} cannot be killed"
+            return repair_steps.beyond_reset(repair, Remedy.REBOOT, evidence, self._now)
+        return repair
 
     def _follow_faults(self) -> Repair:
         repair = self._repair
-        for symptom in self._symptoms():
+        symptoms = list(self._symptoms())
+        if repair.reason is not Reason.NEEDS_REBOOT and has_had_reboot(
+            symptoms, self._node.boot_id
+        ):
+            repair = repair.with_reboot(has_happened=True)
+        for symptom in symptoms:
             if symptom.is_latched and repair.fault.trigger is Trigger.FAULT:
                 repair = replace(repair.with_fault(is_latched=True), revocable=False)
             # A person overrules what is on record, but no source that still condemns the card.
@@ -260,6 +315,10 @@ class RepairReconciler:
         for symptom in self._observed.symptoms:
             if symptom.device in devices and not symptom.replaced_uuid:
                 yield symptom
+        if not self._card.published:
+            for fault in self._observed.faults:
+                if fault.target.selectors[0] in self._repair.selectors:
+                    yield from fault.symptoms
 
     # -- the phases without a pod
 
@@ -267,9 +326,14 @@ class RepairReconciler:
         repair = self._repair
         if repair.revocable and (step := self._call_off()):
             return step
-        if obstacle := self._card.obstacle():
+        card = self._card
+        # No pod will start on such a card, so devices that may be part of it do not matter.
+        is_gone = repair.give_up_message and not (card.published or card.state.uses(card.devices))
+        if obstacle := card.other_holder() if is_gone else card.obstacle():
             return Step(obstacle)
-        is_tainted = bool(self._card.fault_taints(self._spec))
+        is_tainted = bool(card.fault_taints(self._spec))
+        if repair.mode is Mode.TEST_ONLY and self._has_lost_card:
+            is_tainted = False  # no restart may lift the taint, so the test goes ahead with it
         after = repair_steps.after_drain(repair, self._spec, self._now, has_fault_taint=is_tainted)
         return Step(after)
 

@@ -6,6 +6,7 @@ import enum
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import Final
 
 from dra_core import times
 from dra_core.control import device_repair, repair_pods, repair_steps
@@ -19,6 +20,9 @@ from dra_core.wire.pods import condition_of, phase_of
 from dra_operator.maintenance.status import EVICTED_MAX
 from dra_operator.repair import pod_results
 from dra_service.kube.events import truncate
+
+#: Of one attempt, whose retries can go on for weeks.
+_RUNS_MAX: Final = 20
 
 
 class Ending(enum.StrEnum):
@@ -154,7 +158,11 @@ def _attempts(before: Iterable[JSON], pods: Mapping[str, JSON]) -> list[JSON]:
         number = repair_pods.variable(pod, "REPAIR_ATTEMPT")
         if number.isdecimal():  # the pods of a pause have none
             runs.setdefault(int(number), {})[pod["metadata"]["name"]] = _run(pod)
-    return [{"number": number, "pods": list(runs[number].values())} for number in sorted(runs)]
+    return [{"number": number, "pods": _latest(runs[number].values())} for number in sorted(runs)]
+
+
+def _latest(runs: Iterable[JSON]) -> list[JSON]:
+    return sorted(runs, key=lambda run: str(run.get("startTime")))[-_RUNS_MAX:]
 
 
 def _run(pod: JSON) -> JSON:
@@ -188,7 +196,12 @@ def labels(record: DeviceRepair) -> dict[str, str]:
         ending = condition_of(record.data, "OutOfService").get("reason")
         is_gone = ending in (Ending.REPLACED, Ending.NODE_DELETED)
         state = State.CARD_GONE if is_gone else State.CLOSED
-    return device_repair.labels_of(record.spec) | {
+    progress = record.progress
+    derived = device_repair.labels_of(record.spec)
+    if progress and progress.node:  # a person's request need not name it
+        derived[device_repair.NODE_LABEL] = device_repair.label_value(progress.node)
+    return derived | {
+        device_repair.RETRY_LABEL: "true" if progress and progress.is_postponed else "",
         device_repair.STATE_LABEL: state.value,
         device_repair.OUTCOME_LABEL: record.phase if record.phase in tuple(Outcome) else "",
         device_repair.REASON_LABEL: record.reason,

@@ -8,23 +8,66 @@ driver's pod until a new one is ready, no other restart and no pod of a repair b
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from datetime import datetime
+from typing import Final
 
 from dra_core import times
-from dra_core.control import latches, pauses, repair_pods
+from dra_core.control import latches, pauses, repair_pods, repair_steps
 from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.maintenance import TAINT_KEY, Selector
+from dra_core.control.repair import DAY
 from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Repair, maintenance_name
+from dra_core.control.repair_states import Phase
 from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.cards import Card
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, is_deleting
+from dra_operator.repair import lost_cards
 from dra_operator.repair.actions import CreateMaintenance, EvictClient, Step
-from dra_operator.repair.card_state import NO_FAULT, CardState
+from dra_operator.repair.card_state import NO_FAULTS, CardState
 from dra_operator.repair.nodes import is_ready
 from dra_operator.repair.observed import Observed
+
+#: How often the retries of all repairs may stop the clients of one node in a day.
+_RETRY_STOPS_MAX: Final = 3
+
+
+def why_not_stop(observed: Observed, repair: Repair) -> str:
+    """Returns why no pause or restart may begin or go on. Raises ApiError and InvalidValue."""
+    node = observed.nodes[repair.node]
+    if why := lost_cards.why_driver_must_stay(observed, repair, node.boot_id):
+        return why
+    # The rest is checked once, when it is this repair's turn.
+    if repair.restart.driver_pod_uid or other_restart(observed, repair):
+        return ""
+    if lost_cards.has_rebooted_for_card(observed, repair):
+        driver = observed.driver_pod(repair)
+        if not is_ready(driver):
+            return f"the driver's pod {driver['metadata']['name']} is not ready after the reboot"
+    if not repair.retry.count:
+        return ""
+    if node.is_cordoned:
+        return f"node {repair.node} is cordoned"
+    repairs = (repair, *observed.neighbours(repair))
+    stops = {stop for item in repairs for stop in recent_stops(item, observed.now)}
+    text = f"retries have stopped the clients of node {repair.node} {len(stops)} times in a day"
+    return text if len(stops) >= _RETRY_STOPS_MAX else ""
+
+
+def recent_stops(repair: Repair, now: datetime) -> list[datetime]:
+    return [stop for stop in repair.retry.stops if stop > times.add_seconds(now, -DAY)]
+
+
+def count_stop(repair: Repair, now: datetime) -> Step | None:
+    """A retry stores its stop before it evicts the first client."""
+    stops = recent_stops(repair, now)
+    if not repair.retry.count or any(stop >= repair.since for stop in stops):
+        return None
+    return Step(repair.with_retry(stops=(*stops, now)))
+
 
 # -- one at a time on a node, across policies
 
@@ -52,6 +95,9 @@ def running_pod(observed: Observed, repair: Repair, roles: Collection[Role]) -> 
         if repair_pods.role_of(pod) in roles:
             text = f"waits until pod {pod['metadata']['name']} has ended"
             return Wait(text, pauses_timeout=not is_deleting(pod))
+    for other in observed.neighbours(repair):  # a pod that was deleted by force may still run
+        if other.phase is Phase.REPAIRING and other.pod.uid:
+            return Wait(f"waits until pod {other.pod_name} has ended", pauses_timeout=True)
     return None
 
 
@@ -74,12 +120,15 @@ def restart(observed: Observed, card: CardState) -> Step | None:
         return None if is_ready(pod) else Step(Wait(f"the driver's new pod {name} is not ready"))
     if wait := other_restart(observed, repair) or running_pod(observed, repair, [Role.REPAIR]):
         return Step(wait)
+    if not is_deleting(pod) and (why := why_not_stop(observed, repair)):
+        return Step(repair_steps.postpone(repair, why, observed.now))
     # The old pod can add a taint until it has stopped.
     cordoning = cordon_neighbours(observed, card)
     if not repair.restart.driver_pod_uid:
         return Step(repair.with_restart(driver_pod_uid=uid), cordoning.actions if cordoning else ())
     evictions = [] if is_deleting(pod) else [EvictClient(pod)]
-    return cordoning or Step(Wait(f"the driver's pod {name} is terminating"), evictions)
+    stopping = Step(Wait(f"the driver's pod {name} is terminating"), evictions)
+    return cordoning or count_stop(repair, observed.now) or stopping
 
 
 def cordon_neighbours(observed: Observed, own: CardState) -> Step | None:
@@ -121,7 +170,7 @@ def _tainted(observed: Observed, repair: Repair) -> Iterator[tuple[Card, list[De
                 str(item.taint): item.taint
                 for device in sorted(card.devices)
                 for item in pool.taints.get(device.device, ())
-                if item.taint.known_effect is not Effect.NONE and item.taint.key != NO_FAULT
+                if item.taint.known_effect is not Effect.NONE and item.taint.key not in NO_FAULTS
             }
             if taints and card.node == repair.node:
                 yield card, list(taints.values())

@@ -20,7 +20,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_core.pools.taints import EffectiveTaint
 from dra_operator.repair import alerts, latching
-from dra_operator.repair.card_state import NO_FAULT
+from dra_operator.repair.card_state import NO_FAULTS
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.faults import Symptom, Target
 from dra_operator.repair.fleet import Fleet, Layouts
@@ -131,7 +131,7 @@ def unmatched(fleet: Fleet, taints: DeviceTaints, specs: Sequence[Spec]) -> Iter
     by_taint: dict[str, set[Selector]] = {}
     for device, item in taints:
         taint = item.taint
-        is_of_driver = item.source.kind == "ResourceSlice" and taint.key != NO_FAULT
+        is_of_driver = item.source.kind == "ResourceSlice" and taint.key not in NO_FAULTS
         if not is_of_driver or taint.known_effect is Effect.NONE:
             continue
         if not any(spec.is_fault(taint) for spec in specs) and fleet.is_selected(device):

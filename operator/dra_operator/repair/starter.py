@@ -1,4 +1,4 @@
-"""Decides which cards get a repair now: replacements, then requests of people, then faults."""
+"""Decides which cards get a repair now: replacements, requests of people, retries, then faults."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ from dra_core.control import repair_steps
 from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import DEVICES_MAX
+from dra_core.control.repair import DAY
 from dra_core.control.repair_progress import Cause, Repair, maintenance_name
 from dra_core.control.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
 from dra_core.errors import counted
+from dra_operator.repair import lost_cards, retries
 from dra_operator.repair.card_state import holders
-from dra_operator.repair.faults import Fault, Target
-from dra_operator.repair.history import DAY
+from dra_operator.repair.faults import Fault, Target, has_had_reboot
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.record_status import Report
 from dra_operator.repair.status import Plan
@@ -43,7 +44,9 @@ class RepairStarter:
         for record in sorted(self._observed.records.values(), key=lambda item: item.time):
             if record.is_request and record.name not in started:
                 plan = self._admit_request(plan, record)
-        return plan if plan.refusal else self._admit_faults(plan)
+        return (
+            plan if plan.refusal else self._admit_faults(retries.resume_due(self._observed, plan))
+        )
 
     def _new_repair(self, target: Target, cause: Cause) -> Repair:
         policy = self._observed.policy
@@ -125,10 +128,20 @@ class RepairStarter:
             self._new_repair(target, Cause(record.fault, Trigger.MANUAL, from_pods=from_pods)),
             name=record.name,
             mode=record.mode,
-            # If it fails, the verdict stands, and no reboot returns the card.
-            reason=holder.reason if holder and holder.reason in PERMANENT else None,
         )
+        if holder and holder.reason in (*PERMANENT, Reason.NEEDS_REBOOT):
+            # If it fails, the verdict stands, and so does the request for a reboot.
+            repair = replace(repair, reason=holder.reason, reboot=holder.reboot)
+        if why := self._why_driver_must_stay(repair, target):
+            return plan.with_answer(record, Report(Outcome.REFUSED, f"{why}; reboot it first"))
         return plan.with_successor(holder, repair) if holder else plan.with_repair(repair)
+
+    def _why_driver_must_stay(self, repair: Repair, target: Target) -> str:
+        is_tainted = bool(self._observed.card_of(repair).fault_taints(self._spec))
+        if not repair_steps.stops_driver_next(repair, self._spec, has_fault_taint=is_tainted):
+            return ""
+        boot_id = self._inspections[target].boot_id
+        return lost_cards.why_driver_must_stay(self._observed, repair, boot_id)
 
     def _why_invalid(self, record: DeviceRepair) -> str:
         if record.mode is Mode.TEST_ONLY and not self._spec.test:
@@ -156,9 +169,11 @@ class RepairStarter:
     def _admit_faults(self, plan: Plan) -> Plan:
         # The faults of a repair that has just ended were read before it did.
         known = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
-        in_repair = self._fleet.among({item for repair in known for item in repair.selectors})
+        selectors = {item for repair in known for item in repair.selectors}
+        in_repair = self._fleet.among(selectors)
         for fault in self._observed.faults:
-            if fault.has_lasted and in_repair.isdisjoint(fault.target.group):
+            is_held = fault.target.selectors[0] in selectors or in_repair & fault.target.group
+            if fault.has_lasted and not is_held:
                 plan = self._admit_fault(plan, fault)
         return plan
 
@@ -170,7 +185,8 @@ class RepairStarter:
             return plan.with_details(f"{fault.device}: {why}: {fault.first.text}")
         if fault.target not in self._inspections:
             return self._inspect_first(plan, fault.target)
-        returned = (repair for repair in plan.repairs if not repair.is_open)
+        oldest = self._observed.oldest_return
+        returned = (r for r in plan.repairs if not r.is_open and r.since > oldest)
         earlier = [repair for repair in returned if fault.target.is_card_of(repair, self._fleet)]
         repair = self._repair_of(fault, earlier)
         runs_pods = not repair.give_up_message
@@ -182,7 +198,7 @@ class RepairStarter:
             plan = replace(plan, previewed=plan.previewed + 1)
             why = repair.give_up_message or fault.first.text
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
-        kept = tuple(item for item in plan.repairs if item not in earlier)
+        kept = tuple(item for item in plan.repairs if item not in earlier or item.retry.stops)
         return replace(plan, repairs=kept).with_repair(repair)
 
     def _repair_of(self, fault: Fault, earlier: Sequence[Repair]) -> Repair:
@@ -197,7 +213,7 @@ class RepairStarter:
         repair = self._new_repair(fault.target, cause)
         rebooted = fault.is_before_boot(repair.reboot.boot_id)
         repair = replace(
-            repair.with_reboot(has_happened=rebooted),
+            repair.with_reboot(has_happened=has_had_reboot(fault.symptoms, repair.reboot.boot_id)),
             revocable=not fault.is_latched,
             mode=Mode.TEST_FIRST if rebooted and self._spec.retest_after_reboot else Mode.RESET,
         )

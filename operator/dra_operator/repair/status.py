@@ -51,6 +51,8 @@ class Plan:
     #: Messages about broken cards that another node publishes, and about resets that hang.
     moved: tuple[str, ...] = ()
     hanging: tuple[str, ...] = ()
+    #: What becomes of the requests of its repairs, by node.
+    reboots: Mapping[str, str] = field(default_factory=dict)
     alerts_error: str = ""
     #: Those whose pod a repair stops, each with its driver.
     daemon_sets: tuple[tuple[str, str], ...] = ()
@@ -137,7 +139,8 @@ def _details(plan: Plan) -> list[str]:
         for repair in plan.repairs
         if repair.is_open and repair.node_deleted
     ]
-    return [*plan.hanging, *plan.moved, *plan.details, *without_node]
+    reboots = list(plan.reboots.values())[: MAX_DETAILS // 2]
+    return [*plan.hanging, *plan.moved, *reboots, *plan.details, *without_node]
 
 
 def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
@@ -156,6 +159,8 @@ def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
         )
         if plan.failed:
             text += f"; {plan.failed} given up, and maxFailed sets aside {plan.failed_limit}"
+        if draining := [item for item in plan.out if item.phase is Phase.DRAINING and item.message]:
+            text += f"; {draining[0].device} is Draining: {draining[0].message}"
         return text
     if plan.paused:
         return f"{counted(plan.paused, 'repair')} paused"

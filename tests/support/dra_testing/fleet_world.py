@@ -1,13 +1,14 @@
 """Nodes as NVIDIA's users run them: DaemonSets keep each card open, and some cards are dead.
 
 No reset works while a client runs. The scheduler honours the anti-affinity of a pause, the kubelet
-its deadlines, and the slices vanish 30 s after the driver has stopped.
+its deadlines, and the slices vanish 30 s after the driver has stopped. The driver does not start
+beside a lost card. A node that is down reports nothing.
 """
 
 from datetime import timedelta
 
 from dra_core.control import pauses
-from dra_core.control.repair_pods import role_of
+from dra_core.control.repair_pods import role_of, target_node
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.process.resources import CLAIMS
@@ -17,6 +18,8 @@ from dra_testing.repair_world import copied, workload
 
 CLIENTS = ("exporter", "agent", "plugin")
 NEEDS_REBOOT, NEEDS_REPLACEMENT = 75, 76
+HOUR = 3600
+DAY = 24 * HOUR
 
 
 class FleetWorld(NvidiaWorld):
@@ -29,6 +32,18 @@ class FleetWorld(NvidiaWorld):
         #: Cards that only a reboot cures, and those that nothing does.
         self.wedged, self.dead = set(), set()
         self.hanging = set()
+        #: Cards that have fallen off the bus, and those that will in their reset.
+        self.lost = set()
+        self.lost_by_reset = set()
+        #: Nodes that are cut off or without power, and those that are cordoned.
+        self.down = set()
+        self.cordoned = set()
+        self._ready_since = {}
+        #: Pairs of a node and a client that does not become ready.
+        self.crashing = set()
+        self.has_registry = True
+        self.reset_seconds = 0
+        self.test_seconds = 0
         self.conditions, self.reboot_requests = {}, []
         self.max_rebooting_nodes = max_rebooting_nodes
         self.pod_slots = 110
@@ -61,6 +76,21 @@ class FleetWorld(NvidiaWorld):
             self.seconds += 19
             self.run(1, job)
 
+    def wait(self, seconds, job=None):
+        """Steps are a second apart while something changes, and further apart otherwise."""
+        end = self.seconds + seconds
+        gap = 1
+        while self.seconds < end:
+            before = next(self._numbers)
+            self.seconds += min(gap, end - self.seconds) - 1
+            self.run(1, job)
+            gap = 1 if next(self._numbers) != before + 1 else min(gap * 2, 1800)
+
+    def metric(self, name, **labels):
+        """The sum of its series with these labels."""
+        (family,) = getattr(self.metrics, name).collect()
+        return sum(item.value for item in family.samples if item.labels.items() >= labels.items())
+
     def until(self, condition, job=None):
         for _ in range(250):
             if condition():
@@ -75,12 +105,25 @@ class FleetWorld(NvidiaWorld):
 
     # -- hardware
 
+    def xid(self, card, *numbers):
+        if 79 in numbers:
+            self.lost.add(card)
+        super().xid(card, *numbers)
+
     def works(self, name):
         card = self.reset_by.get(name)
-        if card is None:
-            return super().works(name)
-        if card in self.hanging:
+        age = (self.now() - created_at(self.jobs[name])).total_seconds()
+        if card in self.hanging or age < (self.reset_seconds if card else self.test_seconds):
             return None
+        if card:
+            return self._reset(name, card)
+        return "Failed" if self.tested.get(name) in self.dead else super().works(name)
+
+    def _reset(self, name, card):
+        if card in self.lost_by_reset:
+            self.lost.add(card)
+        if card in self.lost:
+            return NEEDS_REBOOT, "the GPU has fallen off the bus"
         if card in self.dead:
             return NEEDS_REPLACEMENT, "row remapping has failed"
         if self.clients_on(card.node):
@@ -93,12 +136,46 @@ class FleetWorld(NvidiaWorld):
         self.boots[node] += 1
         for card in (card for card in self.cards if card.node == node):
             card.taint = None
-            for cards in (self.broken, self.wedged, self.hanging):
+            for cards in (self.broken, self.wedged, self.hanging, self.lost, self.lost_by_reset):
                 cards.discard(card)
         for name, pod in self.jobs.items():
             card = self.reset_by.get(name) or self.tested.get(name)
             if card and card.node == node and not has_ended(pod):
-                pod["status"] = {"phase": "Failed"}
+                state = {"terminated": {"exitCode": 255, "reason": "Unknown"}}
+                container = {"name": pod["spec"]["containers"][0]["name"], "state": state}
+                pod["status"] = {"phase": "Failed", "containerStatuses": [container]}
+
+    def boot(self, node):
+        """A reboot in which the kubelet deletes the slices, and the clients take their time."""
+        self.down.discard(node)
+        self.reboot(node)
+        self._ready_since[node] = self.now().isoformat()
+        self._wiped.add(node)
+        self.pods_on = {name: use for name, use in self.pods_on.items() if use[0] != node}
+        for name in self.clients_on(node):
+            self.clients[node, name]["status"].pop("conditions", None)
+            self._changed[node, name] = self.seconds
+
+    def delete_pods_on(self, node):
+        """As kubectl drain --force does."""
+        for pod in self.jobs.values():
+            if target_node(pod) == node:
+                pod["metadata"]["deletionTimestamp"] = "now"
+
+    def add_node(self, node, cards):
+        self.nodes.add(node)
+        self.boots.setdefault(node, 1)
+        self.cards += cards
+        for name in CLIENTS:
+            self._add_client(node, name, self.seconds - 100)
+        self._restart_drivers()
+
+    def forget_node(self, node):
+        self.delete_node(node)
+        self.cards = [card for card in self.cards if card.node != node]
+        for name in CLIENTS:
+            self.clients.pop((node, name), None)
+            del self._changed[node, name]
 
     def asking(self):
         return sorted(node for node, item in self.conditions.items() if item["status"] == "True")
@@ -107,6 +184,12 @@ class FleetWorld(NvidiaWorld):
 
     def clients_on(self, node):
         return [name for name in CLIENTS if (node, name) in self.clients]
+
+    def is_monitored(self, node):
+        """Whether its driver could report a fault now."""
+        driver = self.clients.get((node, "plugin"))
+        is_running = driver and "conditions" in driver["status"] and not is_deleting(driver)
+        return bool(is_running) and node not in self.down
 
     def live(self, role):
         return [pod for pod in self.jobs.values() if role_of(pod) == role and not has_ended(pod)]
@@ -123,17 +206,29 @@ class FleetWorld(NvidiaWorld):
         for node, name in self._changed:
             pod = self.clients.get((node, name))
             age = self.seconds - self._changed[node, name]
-            if pod is None:
+            if node in self.down:
+                self._ready_since[node] = self.now().isoformat()
+            elif pod is None:
                 self._schedule_client(node, name, age)
             elif is_deleting(pod):
                 if age >= self.stop_seconds:
                     del self.clients[node, name]
+                    next(self._numbers)
             elif age >= self.start_seconds and "conditions" not in pod["status"]:
-                pod["status"]["conditions"] = [{"type": "Ready", "status": "True"}]
-                if name == "plugin":
-                    self._wiped.discard(node)
-                    for card in (card for card in self.cards if card.node == node):
-                        card.taint = None
+                self._start_client(node, name, age)
+
+    def _start_client(self, node, name, age):
+        cards = [card for card in self.cards if card.node == node and name == "plugin"]
+        if (node, name) in self.crashing or self.lost.intersection(cards):
+            if name == "plugin" and age >= 30:
+                self._wiped.add(node)
+            return
+        ready = {"type": "Ready", "status": "True", "lastTransitionTime": self.now().isoformat()}
+        self.clients[node, name]["status"]["conditions"] = [ready]
+        next(self._numbers)
+        for card in cards:
+            self._wiped.discard(node)
+            card.taint = None
 
     def _schedule_client(self, node, name, age):
         bound = (pod for pod in self.jobs.values() if pod["spec"].get("nodeName") == node)
@@ -155,19 +250,33 @@ class FleetWorld(NvidiaWorld):
             found[CLAIMS, "all"] = claim
         return found
 
+    def _start(self, name, pod):
+        node = target_node(pod)
+        lacks_driver = name in self.claims and node in self._wiped
+        if self.has_registry and node not in self.down and not lacks_driver:
+            super()._start(name, pod)
+
     def _run_pod(self, name, pod, job):
+        if target_node(pod) in self.down:
+            return
         deadline = created_at(pod) + timedelta(seconds=pod["spec"]["activeDeadlineSeconds"])
         is_sleeper = role_of(pod) in ("gate", "holder")
         if self.reset_by.get(name) in self.hanging and not has_ended(pod):
             return
         if is_deleting(pod) or has_ended(pod):
             super()._run_pod(name, pod, job)
-        elif self.now() >= deadline:
+            return
+        if not is_sleeper:  # it may have ended while its node was cut off
+            super()._run_pod(name, pod, job)
+        if has_ended(pod):
+            return
+        if self.now() >= deadline:
             pod["status"] = {"phase": "Failed", "reason": "DeadlineExceeded"}
+        elif pod["status"]["phase"] == "Pending" and not self.has_registry:
+            state = {"waiting": {"reason": "ImagePullBackOff"}}
+            pod["status"]["containerStatuses"] = [{"state": state}]
         elif is_sleeper:
             pod["status"] = {"phase": "Running"}
-        else:
-            super()._run_pod(name, pod, job)
 
     # -- the client of the controller
 
@@ -206,6 +315,8 @@ class FleetWorld(NvidiaWorld):
                 is_faulty = card.taint and card.taint["effect"] != "None"
                 if card.node == node and is_faulty and not self._is_held(card):
                     self.violations.append(f"the restart frees {card.names}")
+                if card.node == node and card in self.lost and card.taint:
+                    self.violations.append(f"the driver was stopped beside the lost {card.names}")
             self.clients[node, name]["metadata"]["deletionTimestamp"] = "now"
             self._changed[node, name] = self.seconds
             self.stopped.append((name, self.clients_on(node)))
@@ -214,17 +325,18 @@ class FleetWorld(NvidiaWorld):
         if node := super().node(name):
             node["metadata"]["labels"] = {pauses.TOPOLOGY_KEY: name}
             node["status"]["allocatable"] = {"pods": str(self.pod_slots)}
-            node["status"]["conditions"] = (
-                [self.conditions[name]] if name in self.conditions else []
-            )
+            node["spec"] = {"unschedulable": name in self.cordoned}
+            ready = {"type": "Ready", "status": "Unknown" if name in self.down else "True"}
+            ready["lastTransitionTime"] = self._ready_since.get(name, "2025-01-01T00:00:00Z")
+            node["status"]["conditions"] = list(filter(None, [ready, self.conditions.get(name)]))
         return node
 
     def all_nodes(self):
         return [self.node(name) for name in self.nodes]
 
-    def set_node_condition(self, node, condition):
+    def set_node_condition(self, name, _version, condition):
         with self._request():
-            name = node["metadata"]["name"]
+            next(self._numbers)
             self.conditions[name] = condition
             if condition["status"] == "True":
                 self.reboot_requests.append((condition["message"].split()[1], self.boots[name]))

@@ -310,6 +310,21 @@ def test_doctor_names_a_policy_that_is_not_ready(tmp_path):
     assert (found["code"], found["text"]) == ("policy-not-ready", "is not ready: no PodTemplate")
 
 
+def test_doctor_asks_for_no_command_where_a_repair_goes_on_by_itself(tmp_path):
+    repair = {"driver": "gpu.example.com", "pool": "n", "device": "gpu-0", "node": "n"}
+    repair |= {"maintenance": "repair-1", "phase": "Failed", "reason": "RepairFailed"}
+    repair |= {
+        "fault": "Xid 48",
+        "since": "2026-01-01T00:00:00Z",
+        "retryAt": "2026-01-01T00:01:00Z",
+    }
+    status = {"repairs": [repair]}
+    policy = resource("DeviceRepairPolicy", "a", {}, "dragoman.internal/v1alpha1", status=status)
+    file = write(tmp_path / "f.yaml", resource_slice("n", {"name": "gpu-0"}), policy)
+    (finding,) = dra("doctor", "-f", file, "-o", "json").json()["findings"]
+    assert finding["fix"].startswith("mend the cause if it lasts")
+
+
 def test_doctor_and_devices_show_a_failed_card_that_is_not_published(tmp_path):
     device = {"driver": "gpu.example.com", "pool": "n", "device": "gpu-1"}
     repair = device | {"maintenance": "repair-1", "phase": "Failed", "reason": "NeedsReboot"}

@@ -7,14 +7,20 @@ from collections import Counter
 import pytest
 
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
-from dra_testing.fleet_world import CLIENTS, FleetWorld
+from dra_testing.fleet_world import CLIENTS, DAY, HOUR, FleetWorld
 from dra_testing.soak import FACTOR
+
+
+def seeded(number):
+    seed = os.environ["DRAGOMAN_SEED"]
+    print(f"to repeat: DRAGOMAN_SEED={seed} DRAGOMAN_SOAK={FACTOR}, case [{number}]")  # noqa: T201
+    return random.Random(f"{seed}-{number}")
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("number", range(4 * FACTOR))
 def test_a_fleet_with_a_past_keeps_the_rules(number):
-    rng = random.Random(f"{os.environ['DRAGOMAN_SEED']}-{number}")
+    rng = seeded(number)
     limits = {"maxUnavailable": rng.choice([1, 2]), "maxFailed": rng.choice([1, 4])}
     world = FleetWorld(2, nodes=("a", "b"), relapseWindow="0s", **limits)
     condemned = set()
@@ -87,3 +93,80 @@ def happen(world, rng):  # noqa: C901 - one case for each thing that can happen
             if rng.random() < 0.5:
                 world.expire_watch(plural)
             world.lagging.clear()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("number", range(2 * FACTOR))
+def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(number):
+    """Each card has one fault. Node "dead" never comes back from its reboot."""
+    rng = seeded(number)
+    limits = {"maxUnavailable": rng.choice([1, 3]), "maxFailed": 6, "attempts": 1}
+    world = FleetWorld(2, nodes=("a", "b", "dead"), **limits)
+    world.reset_seconds = world.test_seconds = 4
+    sound = rng.sample(world.cards, len(world.cards))
+    for _ in range(30):
+        if sound and rng.random() < 0.4 and world.is_monitored(sound[-1].node):
+            card = sound.pop()
+            world.schedule(card)
+            kinds = world.dead, world.wedged, world.hanging, world.lost_by_reset, set(), set()
+            rng.choice(kinds).add(card)
+            world.xid(card, rng.choice([48, 48, 79]))
+            world.run(2)
+        world.run(rng.randrange(12))
+        trouble(world, rng)
+        assert not world.violations
+
+    end_trouble(world)
+    for seconds in (*[HOUR / 4] * 24, DAY, *[HOUR / 4] * 12):
+        remediate(world)
+        world.wait(int(seconds))
+        if not misjudged(world):
+            break
+    assert not misjudged(world), world.status
+    assert set(Counter(name for name, _ in set(world.reboot_requests)).values()) <= {1}
+    assert not world.violations
+
+
+def misjudged(world):
+    living = (card for card in world.cards if card.node not in world.down)
+    return [card for card in living if world._is_held(card) != (card in world.dead)]
+
+
+def remediate(world):
+    for node in world.asking():
+        if node == "dead":
+            world.down.add(node)
+        else:
+            world.boot(node)
+
+
+def end_trouble(world):
+    world.has_registry = True
+    world.down &= {"dead"}
+    world.crashing.clear()
+    world.cordoned.clear()
+
+
+def trouble(world, rng):
+    node = rng.choice("ab")
+    match rng.randrange(13):
+        case 0:
+            world.has_registry = False
+        case 1:
+            world.down.add(node)
+        case 2:
+            world.crashing.add((node, rng.choice(CLIENTS)))
+        case 3:
+            world.cordoned.add(node)
+            world.delete_pods_on(node)
+        case 4:
+            world.is_operator_up = False
+            world.wait(rng.choice([20, HOUR]))
+            world.is_operator_up = True
+            world.restart()
+        case 5 | 6:
+            world.wait(rng.choice([400, HOUR]))
+        case 7:
+            remediate(world)
+        case 8 | 9 | 10:
+            end_trouble(world)

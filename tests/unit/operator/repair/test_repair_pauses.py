@@ -75,7 +75,7 @@ def test_a_reset_that_hangs_keeps_the_clients_off_and_raises_the_alert():
     world.hanging.add(world.cards[0])
     world.until(lambda: world.resets)
     world.skip(2400)
-    assert world.outcomes() == ["Failed RepairFailed"]
+    assert world.outcomes() == ["Failed NeedsReboot"]
     assert (world.clients_on("node"), world.live("holder"), world.live("gate")) == ([], [], [])
     assert 'repair_resets_hanging{policy="p"} 1.0' in world.metrics.text()
     assert [call.args[2] for call in world.events.record.call_args_list].count(
@@ -149,6 +149,7 @@ def test_an_interrupted_pause_lets_the_clients_back(how):
         world.seconds += 1
         world.step()
     else:
+        world.cordoned.add("node")  # or it would be retried
         world.skip(420)
     world.run(20)
     assert is_whole(world)

@@ -362,14 +362,14 @@ def test_a_verdict_survives_a_rollback_and_the_broken_uuid_is_taken_back():
 def test_a_test_alone_returns_a_failed_card_that_was_mended(dry_run):
     world = FleetWorld(maxFailed=0)
     card = world.cards[0]
-    world.xid(card, 79)
+    world.xid(card, 79, 45)
     world.settle("Failed NeedsReboot")
     world.change(dryRun=dry_run)
     world.request(card, testOnly=True, ignoreDryRun=dry_run)
-    world.settle("Failed NeedsReboot", "Failed TestFailed")
+    world.settle("Failed NeedsReboot", "Failed NeedsReboot")
     world.broken.clear()
     world.request(card, testOnly=True, ignoreDryRun=dry_run)
-    world.settle("Failed NeedsReboot", "Failed TestFailed", "Returned")
+    world.settle("Failed NeedsReboot", "Failed NeedsReboot", "Returned")
     assert (world.resets, world.drains, world.asking()) == ([], {}, [])
 
 

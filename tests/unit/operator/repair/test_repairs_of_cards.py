@@ -557,7 +557,7 @@ def test_a_harmless_taint_that_overwrites_the_fault_is_no_recovery():
 
 
 @pytest.mark.parametrize(("state", "pods"), [("running", 1), ("waiting", 9)])
-def test_a_card_that_changes_under_each_pod_does_not_repeat_it_for_ever(state, pods):
+def test_a_card_that_changes_under_each_pod_ends_the_repetitions(state, pods):
     """An init container that resets the card runs while the phase is Pending."""
     world = CardWorld("static", attempts=1)
     (card,) = world.cards
@@ -568,6 +568,8 @@ def test_a_card_that_changes_under_each_pod_does_not_repeat_it_for_ever(state, p
             if "initContainerStatuses" not in pod["status"]:
                 pod["status"]["initContainerStatuses"] = [{"state": {state: {}}}]
                 card.partitions = 5 - card.partitions
+        if world.status.get("failed"):
+            break
     assert world.repair()["phase"] == "Failed"
     assert sum(item["kind"] == "Pod" for item in world.created) == pods
 

@@ -1,0 +1,284 @@
+"""``make bench NAME=year``: how the faults of a year end, under the recipe nvidia-taints-paused.
+
+The real drain and repair controllers run on a fake clock, in the tests' cluster in memory. Only
+nodes with a fault are published, so the recipe's shares are given as numbers.
+GPUS sets the size of the fleet, and DRAGOMAN_SEED the faults.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import logging
+import os
+import random
+import sys
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import structlog
+
+ROOT = Path(__file__).resolve().parents[1]
+sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+
+from dra_core.control.repair_progress import Repair  # noqa: E402
+from dra_operator.repair import gauges  # noqa: E402
+from dra_operator.repair.status import Plan  # noqa: E402
+from dra_testing.card_world import Card  # noqa: E402
+from dra_testing.fleet_world import DAY, HOUR, FleetWorld  # noqa: E402
+
+GPUS = int(os.environ.get("GPUS") or 16_000)
+CARDS = 8
+YEAR = 365 * DAY
+#: Seconds. A node boots; a new part comes, on average; a person answers an alert.
+BOOT = 660
+NEW_PART = 10 * DAY
+PERSON = 8 * HOUR
+RESET = 60
+TEST = 30
+#: The trace of github.com/stepfun-ai/InfiniteHBD-Trace, in GPUs times seconds.
+TRACE = 3200 * 348 * DAY
+HANGS = 119
+LOST = 79
+
+
+class Kind(NamedTuple):
+    in_trace: int
+    #: 0 if no source reports it.
+    xid: int
+    needs_part: bool = False
+
+
+#: The trace names neither Xids nor cures, so these classes are model-labelled.
+KINDS = (
+    Kind(32, 0),
+    Kind(28, LOST),
+    Kind(18, LOST, needs_part=True),
+    Kind(4, HANGS),
+    Kind(5, HANGS, needs_part=True),
+    Kind(46, 48),
+    Kind(25, 48, needs_part=True),
+)
+
+
+@dataclass(eq=False)
+class Fault:
+    kind: Kind
+    card: Card
+    began: int
+    #: Seconds until its new part is there.
+    part_takes: int
+    waits_for: str = ""
+    waits_since: int = 0
+    #: "person", "vendor" or "returned".
+    end: str = ""
+
+
+class Year:
+    def __init__(self, rng: random.Random) -> None:
+        self.rng = rng
+        limits = {"maxUnavailable": GPUS * 2 // 100, "maxFailed": GPUS * 5 // 100}
+        self.world = FleetWorld(CARDS, nodes=("idle",), **limits)
+        self.world.reset_seconds = RESET
+        self.world.test_seconds = TEST
+        self.world.stop_seconds = 10
+        self.world.start_seconds = 30
+        self.events: list[tuple[int, int, Callable[[], object]]] = []
+        self.order = itertools.count()
+        self.hardware: dict[str, list[Card]] = {}
+        self.faults: list[Fault] = []
+        self.open: dict[tuple[str, str], Fault] = {}
+        self.booting: set[str] = set()
+        self.answered: set[tuple[str, str]] = set()
+        self.counts: Counter[str] = Counter()
+        self.lost_seconds: Counter[str] = Counter()
+        for kind in KINDS:
+            for _ in range(round(kind.in_trace * GPUS * YEAR / TRACE)):
+                self.later(rng.randrange(YEAR), partial(self.fail, kind))
+
+    def later(self, seconds: int, event: Callable[[], object]) -> None:
+        heapq.heappush(self.events, (self.world.seconds + seconds, next(self.order), event))
+
+    # -- what happens
+
+    def fail(self, kind: Kind) -> None:
+        world = self.world
+        if not kind.xid:
+            self.counts["unreported"] += 1
+            return
+        node = f"node-{self.rng.randrange(GPUS // CARDS)}"
+        cards = self.hardware.setdefault(node, [Card(node, n, n) for n in range(CARDS)])
+        if node not in world.nodes:
+            world.add_node(node, cards)
+        card = self.rng.choice(cards)
+        place = node, f"gpu-{card.minor}"
+        if place in self.open or not world.is_monitored(node):
+            self.fail(kind)  # another card, since this one is out already
+            return
+        fault = Fault(
+            kind, card, world.seconds, DAY + int(self.rng.expovariate(1 / (NEW_PART - DAY)))
+        )
+        self.faults.append(fault)
+        self.open[place] = fault
+        world.schedule(card)
+        if kind.xid == HANGS:
+            world.hanging.add(card)
+        if kind.needs_part:
+            world.dead.add(card)
+            self.later(fault.part_takes, partial(self.swap, fault))
+        world.xid(card, kind.xid)
+        if self.counts["troubles"] <= world.seconds // (7 * DAY):
+            self.counts["troubles"] += 1
+            self.later(self.rng.randrange(3 * RESET), partial(self.trouble, node))
+
+    def trouble(self, node: str) -> None:
+        """Each week's trouble meets a repair that is under way."""
+        world = self.world
+        seconds = self.rng.randrange(HOUR // 4, 2 * HOUR)
+        kind = self.rng.choice(["has_registry", "is_operator_up", "down", "cordoned", "crashing"])
+        if kind in ("has_registry", "is_operator_up"):
+            setattr(world, kind, False)
+            self.later(seconds, partial(setattr, world, kind, True))
+            self.later(seconds, world.restart)
+            return
+        item = (node, "exporter") if kind == "crashing" else node
+        getattr(world, kind).add(item)
+        self.later(seconds, partial(getattr(world, kind).discard, item))
+        if kind == "cordoned":
+            world.delete_pods_on(node)
+
+    def reboot(self, node: str, meanwhile: Callable[[], object] = bool) -> None:
+        def power_on() -> None:
+            meanwhile()
+            for card in self.world.lost & self.world.dead:
+                card.published &= card.node != node
+            self.booting.discard(node)
+            self.world.boot(node)
+
+        self.booting.add(node)
+        self.world.down.add(node)
+        self.later(BOOT, power_on)
+
+    def swap(self, fault: Fault) -> None:
+        card = fault.card
+
+        def replace() -> None:
+            if card in self.world.cards:
+                self.hardware[card.node][card.slot] = self.world.replace(card)
+
+        if fault in self.open.values():
+            # Nobody would have ordered the part for a card that was not set aside.
+            fault.end = fault.end or "person"
+            self.reboot(card.node, replace)
+
+    # -- what the operator makes of it
+
+    @property
+    def plan(self) -> Plan:
+        runner = self.world.controller._runners.get("p")
+        return runner.plan if runner else Plan()
+
+    def judge(self) -> None:
+        """A person is needed when an alert other than that for the vendor would fire."""
+        world = self.world
+        awaited = {_place(repair): what for repair, what in gauges.waits_for(self.plan).items()}
+        held = {_place(repair) for repair in self.plan.repairs if repair.is_open}
+        for place, fault in list(self.open.items()):
+            if fault.waits_for != awaited.get(place, ""):
+                fault.waits_for = awaited.get(place, "")
+                fault.waits_since = world.seconds
+            is_called = fault.waits_for in ("person", "vendor")
+            is_called &= world.seconds > fault.waits_since + 600
+            if place not in held and not (fault.card.taint and fault.card in world.cards):
+                if fault.card in world.cards:
+                    assert fault.card not in world.broken | world.dead, f"{fault} has returned"
+                fault.end = fault.end or "returned"
+                del self.open[place]
+            elif fault.waits_for == "vendor" and fault.kind.needs_part:
+                fault.end = fault.end or "vendor"
+            elif not fault.end and (is_called or world.seconds > fault.began + DAY):
+                fault.end = "person"
+                self.later(PERSON, partial(self.swap, fault))
+
+    def account(self, seconds: int) -> None:
+        """A node without its driver starts no pod, so all its cards count."""
+        for node, cards in Counter(node for node, _ in self.open).items():
+            self.lost_seconds["card"] += seconds * (
+                cards if self.world.is_monitored(node) else CARDS
+            )
+            self.lost_seconds["node"] += seconds * CARDS
+
+    def run(self) -> None:
+        world = self.world
+        gap = 1
+        while self.events or self.open:
+            seconds = max(1, min(gap, self.events[0][0] - world.seconds)) if self.events else gap
+            self.account(seconds)
+            world.seconds += seconds - 1
+            writes = next(world._numbers)
+            while self.events and self.events[0][0] <= world.seconds + 1:
+                heapq.heappop(self.events)[2]()
+                writes = -1
+            world.run(1)
+            is_quiet = next(world._numbers) == writes + 1
+            self.tidy()
+            is_busy = any(fault.waits_for != "vendor" for fault in self.open.values())
+            gap = min(gap * 3, 300) if is_quiet else 3
+            if gap > 100 and not is_busy:
+                gap = YEAR
+            if sys.stderr.isatty():
+                print(f"day {world.seconds // DAY}", end="\r", file=sys.stderr)
+            assert world.seconds < 2 * YEAR, f"these never end: {self.open}"
+
+    def tidy(self) -> None:
+        world = self.world
+        assert not world.violations, world.violations
+        for node in set(world.asking()) - self.booting:
+            request = node, world.conditions[node]["lastTransitionTime"]
+            if request not in self.answered:  # without the operator it outlasts its reboot
+                self.answered.add(request)
+                self.reboot(node)
+        self.judge()
+        for node in world.nodes - {node for node, _ in self.open} - self.booting - {"idle"}:
+            world.forget_node(node)
+        world.created.clear()
+        world.events.reset_mock()
+
+
+def _place(repair: Repair) -> tuple[str, str]:
+    return repair.node, repair.device.device
+
+
+def main() -> None:
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
+    year = Year(random.Random(os.environ.get("DRAGOMAN_SEED", "1")))
+    year.run()
+    reboots = Counter(repair for repair, _ in set(year.world.reboot_requests))
+    assert set(reboots.values()) <= {1}, "a fault has asked for two reboots"
+    counts = year.counts
+    total = len(year.faults)
+    ends = Counter(fault.end for fault in year.faults)
+    print(
+        f"{GPUS} GPUs: {total} faults that a source reports, {counts['unreported']} that none does"
+    )
+    print(f"{counts['troubles']} troubles of the cluster, {len(year.answered)} reboots asked for")
+    print(f"ended without a person: {1 - ends['person'] / total:.1%}")
+    print(f"  returned: {ends['returned'] / total:.1%}")
+    print(f"  set aside for the vendor: {ends['vendor'] / total:.1%}")
+    waits = sum(fault.part_takes for fault in year.faults if fault.kind.needs_part)
+    reference = CARDS * (waits + total * (BOOT + TEST))
+    print("GPU-hours lost:")
+    for name, seconds in (
+        ("draining and rebooting whole nodes", reference),
+        ("dragoman, jobs of one GPU", year.lost_seconds["card"]),
+        ("dragoman, jobs that fill a node", year.lost_seconds["node"]),
+    ):
+        print(f"  {name}: {seconds / HOUR:,.0f} ({seconds / reference:.2f})")
+
+
+if __name__ == "__main__":
+    main()

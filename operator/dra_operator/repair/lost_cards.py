@@ -1,0 +1,48 @@
+"""Says when the driver of a node must not be stopped, because it might not start again.
+
+NVIDIA's cannot list its devices while one is lost, so the sound cards of the node would vanish too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Reason, Remedy
+from dra_core.model.devices import DeviceId
+from dra_operator.repair.observed import Observed
+
+
+def why_driver_must_stay(observed: Observed, repair: Repair, boot_id: str) -> str:
+    """Any policy's word counts, also that of a dry run. ``boot_id`` is the node's present one."""
+    for device, lost_in in _lost(observed, repair):
+        if not (boot_id and lost_in) or lost_in == boot_id:
+            return (
+                f"the driver is not stopped before node {repair.node} reboots for {device.device}"
+            )
+    return ""
+
+
+def has_rebooted_for_card(observed: Observed, repair: Repair) -> bool:
+    """Returns whether only a ready driver can show that the node's last boot has helped."""
+    repairs = (repair, *observed.neighbours(repair))
+    if any(item.is_open and item.reboot.has_happened for item in repairs):
+        return True
+    return any(_lost(observed, repair))
+
+
+def _lost(observed: Observed, repair: Repair) -> Iterator[tuple[DeviceId, str]]:
+    """Yields each card of the node that has needed a reboot, with the boot ID if it is known."""
+    for other in (repair, *observed.neighbours(repair)):
+        if other.is_open and (other.reason is Reason.NEEDS_REBOOT or other.reboot.is_needed):
+            yield other.device, other.reboot.boot_id
+    others = (latch for policy in observed.other_policies for latch in policy.latched)
+    for latch in (*observed.latches.items, *others):
+        if latch.node == repair.node and latch.needs is Remedy.REBOOT:
+            yield latch.device, latch.boot_id
+    specs = [observed.spec, *(policy.spec for policy in observed.other_policies if policy.spec)]
+    for device, item in observed.taints:
+        card = observed.fleet.cards(device.pool_id).get(device)
+        is_on_node = card is not None and card.node == repair.node
+        if is_on_node and any(spec.needs(item.taint) is Remedy.REBOOT for spec in specs):
+            yield device, ""

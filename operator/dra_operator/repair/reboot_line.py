@@ -1,0 +1,156 @@
+"""Decides which nodes have the condition DeviceNeedsReboot, across policies.
+
+The conditions are the whole state, so a new leader goes on from them. The reason of one that is
+False says whether its node may still go down for our request.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from dra_core import times
+from dra_core.control.repair import DAY, Policy
+from dra_core.control.repair_progress import Repair
+from dra_core.errors import counted, listed
+from dra_operator.repair.nodes import NodeState
+
+#: How many nodes beyond ``maxNodes`` may be down or cordoned after our requests.
+_SPARE: Final = 2
+
+
+class RequestState(enum.StrEnum):
+    """The reason of the condition. It is True only while the node is asked."""
+
+    ASKED = "ResetCannotCure"
+    GAVE_WAY = "GaveWay"
+    WITHDRAWN = "Withdrawn"
+    #: And the node is not yet ready and uncordoned.
+    REBOOTED = "Rebooted"
+    SETTLED = "NoRebootNeeded"
+
+
+class Wish(NamedTuple):
+    repair: Repair
+    #: ``waitTimeout`` of its policy.
+    timeout: int
+
+
+class ConditionChange(NamedTuple):
+    node: str
+    state: RequestState
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class RebootLine:
+    #: In this order, no more nodes than the limit are asked at any moment.
+    changes: Sequence[ConditionChange] = ()
+    #: For each node that is asked or waits.
+    messages: Mapping[str, str] = field(default_factory=dict)
+    #: Whether so many of the nodes that were asked are out that no further one is.
+    is_halted: bool = False
+
+
+def wishes(policies: Iterable[Policy]) -> Iterator[Wish]:
+    """Dry runs and mass faults suppress every ground."""
+    for policy in policies:
+        for repair in policy.repairs:
+            is_allowed = policy.is_active and not policy.mass_fault.concerns(repair.device.driver)
+            if policy.spec and is_allowed and repair.asks_for_reboot:
+                yield Wish(repair, policy.spec.wait_timeout)
+
+
+def state_of(node: NodeState) -> RequestState:
+    if node.reboot_condition.get("status") == "True":
+        return RequestState.ASKED
+    for state in (RequestState.GAVE_WAY, RequestState.WITHDRAWN, RequestState.REBOOTED):
+        if node.reboot_condition.get("reason") == state:
+            return state
+    return RequestState.SETTLED
+
+
+def decide(
+    policies: Sequence[Policy],
+    nodes: Mapping[str, NodeState],
+    refused_at: Mapping[str, datetime],
+    limit: int,
+    now: datetime,
+) -> RebootLine:
+    """``nodes`` has those with a wish or an unsettled condition, ``refused_at`` failed writes."""
+    wanted: dict[str, Wish] = {}
+    for wish in sorted(wishes(policies), key=lambda wish: wish.repair.since):
+        if wish.repair.reboot.boot_id == nodes[wish.repair.node].boot_id:
+            wanted.setdefault(wish.repair.node, wish)
+    repairs = [repair for policy in policies for repair in policy.repairs]
+    changes = []
+    for name in sorted(nodes.keys() - wanted.keys()):
+        state = _without_wish(nodes[name], [r for r in repairs if r.node == name], now)
+        if state is not state_of(nodes[name]):
+            changes.append(ConditionChange(name, state, "no repair asks for a reboot"))
+
+    def place(name: str) -> datetime:
+        """A node that has given way, or could not be asked, is at the end of the line."""
+        moments = wanted[name].repair.since, _since(nodes[name]), refused_at.get(name, times.FIRST)
+        return max(moments)
+
+    line = sorted(wanted, key=place)
+    asked = [name for name in line if state_of(nodes[name]) is RequestState.ASKED]
+    waiting = [name for name in line if name not in asked]
+    overdue = [n for n in asked if now >= times.add_seconds(_since(nodes[n]), wanted[n].timeout)]
+    unsettled = (name for name in nodes if state_of(nodes[name]) is not RequestState.SETTLED)
+    out = {name for name in unsettled if nodes[name].is_out}
+    for name in waiting:
+        if len(out) >= limit + _SPARE or len(asked) - len(overdue) >= limit:
+            break
+        while len(asked) >= limit:
+            first = overdue.pop(0)
+            asked.remove(first)
+            text = f"unanswered after {wanted[first].timeout} s; node {name} is asked first"
+            changes.append(ConditionChange(first, RequestState.GAVE_WAY, text))
+        asked.append(name)
+        changes.append(_request(wanted[name].repair))
+        if nodes[name].is_out:
+            out.add(name)
+    is_halted = len(out) >= limit + _SPARE
+    return RebootLine(changes, _messages(line, asked, sorted(out), is_halted), is_halted)
+
+
+def _since(node: NodeState) -> datetime:
+    text = node.reboot_condition.get("lastTransitionTime")
+    return times.parse(text) if text else times.FIRST
+
+
+def _request(repair: Repair) -> ConditionChange:
+    text = f"DeviceRepair {repair.name} of {repair.title}: {repair.fault.text}"
+    return ConditionChange(repair.node, RequestState.ASKED, text)
+
+
+def _without_wish(node: NodeState, repairs: Iterable[Repair], now: datetime) -> RequestState:
+    """Node remediation can act on a request for some time after it was withdrawn."""
+    state = state_of(node)
+    if state is RequestState.SETTLED:
+        return state
+    if state is RequestState.REBOOTED or any(_shows_reboot(item, node) for item in repairs):
+        return RequestState.REBOOTED if node.is_out else RequestState.SETTLED
+    is_forgotten = state is not RequestState.ASKED and now >= times.add_seconds(_since(node), DAY)
+    return RequestState.SETTLED if is_forgotten and not node.is_out else RequestState.WITHDRAWN
+
+
+def _shows_reboot(repair: Repair, node: NodeState) -> bool:
+    if repair.asks_for_reboot:
+        return repair.reboot.boot_id != node.boot_id
+    return repair.reboot.has_happened and repair.since >= _since(node)
+
+
+def _messages(
+    line: Iterable[str], asked: Sequence[str], out: Sequence[str], is_halted: bool
+) -> dict[str, str]:
+    why = f"the request for {listed(sorted(asked))} is open"
+    if is_halted:
+        why = f"{counted(len(out), 'node')} that were asked are down or cordoned: {listed(out)}"
+    messages = {name: f"node {name} waits for its turn to reboot, since {why}" for name in line}
+    return messages | {name: f"node {name} is asked to reboot" for name in asked}

@@ -1,0 +1,135 @@
+"""No driver is stopped that could not start again, and a lost card asks for its reboot."""
+
+import pytest
+
+from dra_testing.card_world import XID
+from dra_testing.fleet_world import HOUR, FleetWorld
+from dra_testing.repair_world import copied
+
+
+@pytest.mark.parametrize("is_cured_by_boot", [True, False])
+@pytest.mark.parametrize("max_nodes", [None, 1])
+def test_the_neighbour_of_a_lost_card_is_drained_and_waits_for_the_boot(
+    max_nodes, is_cured_by_boot
+):
+    world = FleetWorld(3, maxFailed=2, max_rebooting_nodes=max_nodes)
+    lost, faulty, _ = world.cards
+    pod = world.schedule(faulty)
+    world.xid(lost, 79)
+    world.xid(faulty, 74)
+    world.wait(3 * HOUR)
+    assert world.outcomes() == ["Failed NeedsReboot", "Failed PauseFailed"]
+    assert (world.stopped, world.evictions) == ([], [pod])
+    assert world.metric("repairs_failed", waits_for="reboot" if max_nodes else "person") == 1
+    world.boot("node")
+    if not is_cured_by_boot:
+        world.broken.add(faulty)
+    world.settle("Returned", "Returned")
+    assert world.resets == ([] if is_cured_by_boot else [faulty])
+
+
+@pytest.mark.parametrize("pause", [True, False])
+@pytest.mark.parametrize("kept", ["repairs", "latched", "only its taint"])
+def test_the_lost_card_of_another_policy_counts_too(kept, pause):
+    world = FleetWorld(pauseClients=pause)
+    world.xid(world.cards[0], *(79, 45) if kept in ("repairs", "latched") else (79,))
+    world.settle("Failed NeedsReboot")
+    other = copied(world.policy)
+    world.other_policies.append(other | {"status": {kept: other["status"].get(kept)}})
+    del world.policy["status"]
+    world.records.clear()
+    world.drains.clear()
+    world.change(when={"taints": [{"key": XID, "values": ["74"]}], "for": "0s"})
+    world.restart()
+    world.xid(world.cards[1], 74)
+    world.wait(HOUR)
+    assert (world.stopped, world.resets) == ([], [])
+    assert "not stopped before node node reboots for gpu-0" in world.repair()["message"]
+
+
+def test_a_lost_card_that_may_ask_for_no_reboot_keeps_the_driver_too():
+    world = FleetWorld()
+    world.xid(world.cards[0], 48)
+    world.settle("Returned")
+    world.xid(world.cards[0], 79, 45)
+    world.run(2)
+    world.xid(world.cards[1], 48)
+    world.settle("Returned", "Failed Relapse", "Failed PauseFailed")
+    assert len(world.stopped) == 3
+
+
+def test_a_card_that_is_lost_in_mid_pause_saves_the_driver():
+    world = FleetWorld()
+    world.xid(world.cards[0], 48)
+    world.until(lambda: world.stopped)
+    world.xid(world.cards[1], 79)
+    world.settle("Failed PauseFailed", "Failed NeedsReboot")
+    assert "plugin" not in [name for name, _ in world.stopped]
+
+
+@pytest.mark.parametrize("ground", ["hanging", "lost_by_reset"])
+def test_a_reset_that_hangs_or_loses_its_card_asks_for_a_reboot(ground):
+    world = FleetWorld(maxUnavailable=2)
+    getattr(world, ground).add(world.cards[0])
+    for card in world.cards:
+        world.xid(card, 119)
+    world.wait(600)
+    assert world.outcomes() == ["Failed NeedsReboot", "Failed PauseFailed"]
+    assert world.asking() == ["node"]
+    world.boot("node")
+    world.settle("Returned", "Returned")
+    assert (len(world.reboot_requests), len(world.resets)) == (1, 1)
+
+
+def test_a_dry_run_asks_for_no_reboot_of_a_reset_that_hangs():
+    world = FleetWorld()
+    world.hanging.add(world.cards[0])
+    world.xid(world.cards[0], 119)
+    world.until(lambda: world.resets)
+    world.change(dryRun=True)
+    world.wait(HOUR)
+    assert not world.conditions
+
+
+def test_a_lost_card_whose_slices_go_before_its_repair_asks_for_the_reboot():
+    world = FleetWorld(maxUnavailable=0)
+    world.schedule(world.cards[1])
+    world.xid(world.cards[0], 79)
+    world.run(9)
+    world._wiped.add("node")
+    world.run(5)
+    assert "dismiss" not in str(world.status["details"])
+    world.change(maxUnavailable=1)
+    world.settle("Failed NeedsReboot")
+    assert (world.asking(), "dismiss" in str(world.status["details"])) == (["node"], False)
+    world.boot("node")
+    world.settle("Returned")
+
+
+@pytest.mark.parametrize(
+    ("xids", "outcome"), [((79,), "Refused"), ((79, 45), "Failed NeedsReboot")]
+)
+def test_a_test_by_hand_leaves_the_request_and_the_driver_alone(xids, outcome):
+    world = FleetWorld()
+    world.xid(world.cards[0], *xids)
+    world.settle("Failed NeedsReboot")
+    assert "reboot node node" in world.repair()["message"]
+    world.request(world.cards[0], testOnly=True)
+    world.settle("Failed NeedsReboot", outcome)
+    assert (world.asking(), len(world.reboot_requests), world.stopped) == (["node"], 1, [])
+    world.boot("node")
+    world.wait(HOUR)
+    assert not world.drains
+
+
+def test_a_node_without_slices_after_its_reboot_needs_no_second_one():
+    world = FleetWorld()
+    world.xid(world.cards[0], 79)
+    world.until(world.asking)
+    world.crashing.add(("node", "plugin"))
+    world.boot("node")
+    world.wait(3 * HOUR)
+    assert "the driver does not publish the device" in world.repair()["message"]
+    world.crashing.clear()
+    world.settle("Returned")
+    assert len(world.reboot_requests) == 1
