@@ -10,7 +10,7 @@ from dra_core.control.crd_fields import POLICY
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField
-from dra_core.model.taints import DeviceTaint
+from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,9 @@ class TaintPattern:
         )
 
     def has_key(self, key: str) -> bool:
-        return key.startswith(self.key) and key != TAINT_KEY if self.is_prefix else key == self.key
+        if not self.is_prefix:
+            return key == self.key
+        return key.startswith(self.key) and key not in (TAINT_KEY, UNREGISTERED_KEY)
 
     def matches(self, taint: DeviceTaint) -> bool:
         return (

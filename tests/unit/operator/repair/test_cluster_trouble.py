@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 
 from dra_core.control.repair_pods import role_of
+from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.wire.metadata import created_at
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 
@@ -267,3 +268,13 @@ def test_the_pods_tolerate_any_taint_of_their_node_and_a_request_gets_its_label(
     for role in ("repair", "test"):
         assert {"operator": "Exists"} in created(world, role)[0]["spec"]["tolerations"]
     assert world.records[name]["metadata"]["labels"]["dragoman.internal/node"] == "node"
+
+
+def test_an_unregistered_driver_is_no_fault_and_invites_no_policy():
+    world = FleetWorld(
+        when={"taints": [{"keyPrefix": "dra", "effects": ["NoSchedule"]}], "for": "0s"}
+    )
+    world.fail(world.cards[0], key=UNREGISTERED_KEY, value="")
+    world.run(10)
+    assert not world.drains
+    assert UNREGISTERED_KEY not in str(world.status)
