@@ -88,6 +88,10 @@ class Fleet:
     def pool(self, pool: Pool) -> StoredPool:
         return self._pools.get(pool) or StoredPool(pool)
 
+    def with_pools(self, pools: Iterable[StoredPool]) -> Fleet:
+        """Returns a fleet of these pools alone."""
+        return Fleet(self._layouts, pools)
+
     def pools_near(self, repair: Repair) -> list[StoredPool]:
         """Returns those of its driver that its node may be able to use."""
         pools = self._pools.values()

@@ -22,6 +22,8 @@ def export(metrics: Metrics, policy: str, plan: Plan, now: datetime) -> None:
     metrics.repair_resets_hanging.labels(policy).set(len(plan.hanging))
     beginnings = [repair.retry.trouble_since or now for repair in plan.out]
     beginnings += [repair.since for repair in plan.out if _awaits_reboot(repair, plan)]
+    if not plan.dry_run:
+        beginnings += plan.blocked_since
     longest = now - min(beginnings, default=now)
     metrics.repair_trouble_seconds.labels(policy).set(longest.total_seconds())
 

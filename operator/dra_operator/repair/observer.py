@@ -301,7 +301,9 @@ def _may_stop_driver(repair: Repair, spec: Spec) -> bool:
 def _awaits_driver(repair: Repair, spec: Spec, now: datetime) -> bool:
     """Returns whether it matters that the driver is ready."""
     awaits_card = repair.phase in (Phase.TESTING, Phase.RECOVERING) and not repair.pod.uid
-    return spec.replaces_driver_pod and (awaits_card or repair.is_due(now))
+    return spec.replaces_driver_pod and (
+        awaits_card or repair.pod.has_overrun or repair.is_due(now)
+    )
 
 
 def _may_have_claim(repair: Repair) -> bool:

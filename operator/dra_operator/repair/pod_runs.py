@@ -9,7 +9,7 @@ from dra_core import times
 from dra_core.control import repair_steps
 from dra_core.control.repair import Job, Spec
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, Reason
+from dra_core.control.repair_states import Mode, Phase, Reason, Remedy
 from dra_core.control.repair_steps import PodEnd, Wait
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at
@@ -25,6 +25,8 @@ from dra_operator.repair.pausing import Pauses
 _GRACE: Final = 10
 #: Seconds that it takes to kill a pod that was deleted by force.
 _KILL: Final = 60
+#: Seconds in which Kubernetes has noticed a node that went down as a pod started.
+_SLOW_START: Final = 120
 #: Seconds for which a probe waits for an Unhealthy device, as long as repeated tests do.
 _PROBE_SECONDS: Final = repair_steps.RETESTS * repair_steps.RETEST_PAUSE
 
@@ -126,6 +128,11 @@ class PodRun:
     def _after_end(self) -> Repair | Wait:
         repair = self._repair
         end = self._end()
+        if self._has_rebooted and self._spec.exit_codes.get(end.exit_code) is Remedy.REBOOT:
+            end = end._replace(exit_code=0)  # it has had that reboot
+            repair = replace(repair.with_reboot(has_happened=True), mode=Mode.TEST_FIRST)
+        if self._pod and not end.failure and pod_results.is_disrupted(self._pod):
+            repair = replace(repair, mode=Mode.TEST_FIRST)  # the reset may have stopped halfway
         is_node_down = self._has_rebooted or self._node.ready_since is None
         if end.failure and is_node_down and self._may_have_run and not repair.pod.rerun_reason:
             end = end._replace(blames_card=False)  # its boot ID stays, so that a crash is counted
@@ -230,17 +237,26 @@ class PodRun:
     def _await(self, pod: JSON) -> Step:
         repair = self._repair
         if is_deleting(pod):
-            return Step(Wait(f"pod {self._name} is terminating{self._was_pending}"))
+            text = f"pod {self._name} is terminating{self._was_pending}"
+            return Step(Wait(text, blames_card=self._is_test and repair.pod.has_overrun))
         if not (self._is_reported or repair.pod.rerun_reason):  # deleting would lose its result
             return Step(Wait(f"node {repair.node} does not report on pod {self._name}"))
         is_over = self._is_late or repair.pod.rerun_reason or self._has_probed
         is_waiting = not (is_over or pod_results.has_started(pod))
         repair = replace(
-            repair.with_pod(pending_reason=pod_results.pending_reason(pod)),
+            repair.with_pod(pending_reason=self._pending_reason(pod)),
             message=f"pod {self._name} {pod_results.describe(pod)}",
             waiting_since=repair.waiting_since if is_waiting else None,
         )
         return Step(repair, [DeletePod(self._name)] if is_over else ())
+
+    def _pending_reason(self, pod: JSON) -> str:
+        """A test that a ready node has not started for long is no longer about to start."""
+        reason = pod_results.pending_reason(pod)
+        is_slow = self._is_test and self._now >= times.add_seconds(self._repair.since, _SLOW_START)
+        if is_slow and reason and reason in pod_results.STARTING:
+            return f"{reason} for over {_SLOW_START} s"
+        return reason
 
     @property
     def _has_probed(self) -> bool:

@@ -150,7 +150,7 @@ class RepairReconciler:
     def _follow_changes(self) -> Step | None:
         if step := self._follow_card():
             return step
-        for follow in (self._follow_boot, self._follow_faults, self._follow_reset):
+        for follow in (self._follow_boot, self._follow_faults, self._follow_reset, self._give_up):
             followed = follow()
             if followed != self._repair:
                 return Step(followed)
@@ -162,8 +162,6 @@ class RepairReconciler:
             return retries.while_postponed(self._observed, repair)
         if repair.phase is Phase.FAILED:
             return Step(repair)
-        if repair.give_up_message and repair.phase is not Phase.DRAINING and not self._run.has_pod:
-            return Step(repair_steps.give_up(repair, repair.give_up_message, self._now))
         steps = {
             Phase.DRAINING: self._drain,
             Phase.REPAIRING: self._run.step,
@@ -277,7 +275,19 @@ class RepairReconciler:
             if self._now < times.add_seconds(since, self._spec.wait_timeout):
                 text = f"node {repair.node} has rebooted, and publishes no card yet"
                 return replace(repair, message=text, waiting_since=since)
-        return repair_steps.after_boot(repair, self._spec, boot_id, self._now)
+        after = repair_steps.after_boot(repair, self._spec, boot_id, self._now)
+        if after.phase is not repair.phase and self._has_forgone_reset():
+            return replace(after, mode=Mode.TEST_FIRST)
+        return after
+
+    def _has_forgone_reset(self) -> bool:
+        """Returns whether the card has a further fault, whose reset gave way to the reboot."""
+        repair = self._repair
+        if repair.reason is not Reason.NEEDS_REBOOT or repair.reboot.is_needed:
+            return False
+        symptoms = list(self._symptoms())
+        for_reboot = {item.text for item in symptoms if item.needs is Remedy.REBOOT}
+        return any(item.text not in for_reboot for item in symptoms)
 
     def _follow_reset(self) -> Repair:
         repair = self._repair
@@ -285,6 +295,14 @@ class RepairReconciler:
         if awaits_reset and pod_runs.hanging_reset(self._observed, repair):
             evidence = f"pod {repair.reset_name} cannot be killed"
             return repair_steps.beyond_reset(repair, Remedy.REBOOT, evidence, self._now)
+        return retries.with_late_result(self._observed, repair) if repair.is_postponed else repair
+
+    def _give_up(self) -> Repair:
+        """A verdict waits for the drain and for a pod, but not for clients that may never start."""
+        repair = self._repair
+        is_due = repair.phase not in (Phase.DRAINING, Phase.FAILED) and not self._run.has_pod
+        if repair.give_up_message and is_due:
+            return repair_steps.give_up(repair, repair.give_up_message, self._now)
         return repair
 
     def _follow_faults(self) -> Repair:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dra_core.control import repair_pods, repair_steps
 from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Remedy
 from dra_core.errors import ApiError, InvalidValue
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
@@ -17,7 +18,7 @@ from dra_operator.repair.status import Plan
 def while_postponed(observed: Observed, repair: Repair) -> Step:
     """Raises ApiError."""
     node = observed.nodes[repair.node]
-    followed = _with_late_result(observed, repair)
+    followed = with_late_result(observed, repair)
     if followed == repair:
         followed = repair_steps.after_crash(repair, node.boot_id, observed.now)
     # A node that was cut off may yet report that the reset has succeeded.
@@ -26,14 +27,17 @@ def while_postponed(observed: Observed, repair: Repair) -> Step:
     return Step(repair, _leftovers(observed, repair))
 
 
-def _with_late_result(observed: Observed, repair: Repair) -> Repair:
+def with_late_result(observed: Observed, repair: Repair) -> Repair:
     pod = observed.pods.get(repair.reset_name)
     if pod is None or not has_ended(pod) or repair.attempt.repaired_at:
         return repair
     if phase_of(pod) == "Succeeded":
         ended_at = pod_results.ended_between(pod, created_at(pod), observed.now)
         return repair_steps.with_reset_done(repair, ended_at)
-    if remedy := observed.spec.exit_codes.get(pod_results.verdict_code(pod)):
+    remedy = observed.spec.exit_codes.get(pod_results.verdict_code(pod))
+    if remedy is Remedy.REBOOT and repair.reboot.pod_boot_id != observed.nodes[repair.node].boot_id:
+        return repair
+    if remedy:
         evidence = f"pod {repair.reset_name} {pod_results.describe(pod)}"
         return repair_steps.beyond_reset(repair, remedy, evidence, observed.now)
     return repair

@@ -19,6 +19,7 @@ from dra_core.errors import counted, printable
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_core.pools.taints import EffectiveTaint
+from dra_operator.cache.pools import Pool, StoredPool
 from dra_operator.repair import alerts, latching
 from dra_operator.repair.card_state import NO_FAULTS
 from dra_operator.repair.dependencies import Dependencies
@@ -51,6 +52,8 @@ class Sources:
         #: Alerts that named no card while a driver was stopped, and until when they are kept.
         self._unplaced: list[Alert] = []
         self._unplaced_until = float("-inf")
+        #: The pools with an open repair, as they were last published.
+        self._last_pools: dict[Pool, StoredPool] = {}
 
     def _note(self, fleet: Fleet, symptom: Symptom) -> None:
         if fleet.is_selected(symptom.device):
@@ -109,6 +112,7 @@ class Sources:
         if any(repair.restart.driver_pod_uid for repair in (*repairs, *other_repairs)):
             self._unplaced_until = self._clock.monotonic() + _REPUBLISH
         self._place_late(fleet, present.unplaced)
+        self._place_lost(fleet, present.unplaced, (*repairs, *other_repairs))
         symptoms = [item for item in present.symptoms if not _is_repaired(item, fleet, repairs)]
         for symptom in symptoms:
             self._note(fleet, symptom)
@@ -124,6 +128,20 @@ class Sources:
         self._unplaced = late.unplaced
         for symptom in late.symptoms:
             self._note(fleet, symptom)
+
+    def _place_lost(
+        self, fleet: Fleet, unplaced: Sequence[Alert], repairs: Iterable[Repair]
+    ) -> None:
+        """Beside a lost card, a driver that a repair has stopped publishes nothing ever again."""
+        earlier = self._last_pools
+        self._last_pools = {}
+        for name in {repair.device.pool_id for repair in repairs if repair.is_open}:
+            pool = fleet.pool(name)
+            self._last_pools[name] = pool if pool.is_complete else earlier.get(name, pool)
+        last = fleet.with_pools(self._last_pools.values())
+        for symptom in alerts.read(Answer(alerts=tuple(unplaced)), last).symptoms:
+            if symptom.needs is Remedy.REBOOT:
+                self._note(last, symptom)
 
 
 def unmatched(fleet: Fleet, taints: DeviceTaints, specs: Sequence[Spec]) -> Iterator[str]:

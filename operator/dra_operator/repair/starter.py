@@ -181,7 +181,7 @@ class RepairStarter:
         if why := self._why_left_alone(fault.target):
             return plan.with_details(f"{fault.device}: {why}")
         if why := plan.why_held_back():
-            plan = replace(plan, waiting=plan.waiting + 1)
+            plan = replace(self._ask_by_neighbour(plan, fault), waiting=plan.waiting + 1)
             return plan.with_details(f"{fault.device}: {why}: {fault.first.text}")
         if fault.target not in self._inspections:
             return self._inspect_first(plan, fault.target)
@@ -191,6 +191,7 @@ class RepairStarter:
         repair = self._repair_of(fault, earlier)
         runs_pods = not repair.give_up_message
         if runs_pods and (why := self._inspections[fault.target].problem):
+            plan = replace(plan, blocked_since=(*plan.blocked_since, fault.first.since))
             return plan.with_details(f"{fault.device}: not drained: {why}")
         if plan.dry_run:
             others = len(fault.target.group) - 1
@@ -200,6 +201,21 @@ class RepairStarter:
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
         kept = tuple(item for item in plan.repairs if item not in earlier or item.retry.stops)
         return replace(plan, repairs=kept).with_repair(repair)
+
+    def _ask_by_neighbour(self, plan: Plan, fault: Fault) -> Plan:
+        """A repair that waits for a lost card's reboot may have the place which that card needs."""
+        lost = [item for item in fault.symptoms if item.needs is Remedy.REBOOT]
+        if not lost or plan.dry_run or plan.mass_fault.holds:
+            return plan
+        neighbours = [repair for repair in plan.out if repair.node == fault.target.node]
+        if any(repair.reason is Reason.NEEDS_REBOOT for repair in neighbours):
+            return plan
+        evidence = f"{fault.device.device} has the {lost[0].text}"
+        for repair in neighbours:
+            if repair.is_postponed and not has_had_reboot(lost, repair.reboot.boot_id):
+                now = self._observed.now
+                return plan.with_repair(repair_steps.escalate(repair, Remedy.REBOOT, evidence, now))
+        return plan
 
     def _repair_of(self, fault: Fault, earlier: Sequence[Repair]) -> Repair:
         if fault.first.replaced_uuid:
@@ -219,10 +235,26 @@ class RepairStarter:
         )
         if verdict := self._verdict(fault.target, earlier):
             reason, message = verdict
+            if self._is_of_whole_node(fault):  # that ends the reboots, but condemns no card
+                reason = Reason.NO_REMEDY
+                message += "; all cards of the node have it, so mend and reboot the node"
+                repair = repair.with_reboot(has_happened=True)
             repair = replace(repair, reason=reason, give_up_message=message, revocable=False)
         for symptom in fault.symptoms:
             repair = repair_steps.escalate(repair, symptom.needs, symptom.text, repair.since)
         return repair
+
+    def _is_of_whole_node(self, fault: Fault) -> bool:
+        """A driver that has lost one card may say so of all, without telling which."""
+        if any(item.needs is not Remedy.REBOOT for item in fault.symptoms):
+            return False
+        cards = self._fleet.cards(fault.device.pool_id)
+        selected = {card for device, card in cards.items() if self._fleet.is_selected(device)}
+        for text in {item.text for item in fault.symptoms}:
+            alike = (item for item in self._observed.symptoms if item.text == text)
+            if selected - {cards.get(item.device) for item in alike}:
+                return False
+        return len(selected) > 1
 
     def _verdict(self, target: Target, earlier: Sequence[Repair]) -> tuple[Reason, str] | None:
         """Returns why the card's past keeps it out. The test of a sound card is no such past."""

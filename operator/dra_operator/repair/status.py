@@ -39,6 +39,8 @@ class Plan:
     failed_limit: int = 0
     #: Failed devices that the brake or a mass fault holds back.
     waiting: int = 0
+    #: The beginning of each fault whose repair could not run, and so has not begun.
+    blocked_since: tuple[datetime, ...] = ()
     #: Devices that an earlier policy of this name has left out of service, without a record.
     inherited: int = 0
     #: Repairs that would have begun without the dry run, or may once their card is inspected.

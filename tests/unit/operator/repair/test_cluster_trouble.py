@@ -278,3 +278,66 @@ def test_an_unregistered_driver_is_no_fault_and_invites_no_policy():
     world.run(10)
     assert not world.drains
     assert UNREGISTERED_KEY not in str(world.status)
+
+
+def test_overrun_of_test_that_cannot_be_killed_is_the_cards_result():
+    world = FleetWorld(attempts=1)
+    world.xid(world.cards[0], 48)
+    world.until(lambda: world.tested)
+    run = world._run_pod
+    world._run_pod = lambda name, *rest: None if name in world.tested else run(name, *rest)
+    world.wait(DAY)
+    assert world.metric("repairs_failed", waits_for="vendor") == 1
+
+
+def test_an_evicted_reset_that_ends_with_0_uses_up_no_attempt():
+    world = FleetWorld(attempts=1)
+    world.xid(world.cards[0], 48)
+    world.until(lambda: world.resets)
+    pod = world.live("repair")[0]
+    world._end(pod["metadata"]["name"], "Succeeded")
+    pod["status"]["conditions"] = [{"type": "DisruptionTarget", "status": "True"}]
+    world.wait(HOUR)
+    assert world.outcomes() == ["Returned"]
+
+
+def test_missing_driver_pod_for_two_days_alerts():
+    world = FleetWorld()
+    del world.clients["node", "plugin"], world._changed["node", "plugin"]
+    world.xid(world.cards[0], 48)
+    world.wait(2 * DAY)
+    assert world.metric("repair_trouble_seconds") > DAY
+
+
+def test_boots_under_a_test_that_never_started_condemn_no_card():
+    world = FleetWorld()
+    world.xid(world.cards[0], 48)
+    world.until(lambda: world.live("test"))
+    start = world._start
+    world._start = lambda *_: None
+    for _ in range(2):
+        world.until(lambda: world.live("test"))
+        state = {"waiting": {"reason": "ContainerCreating"}}
+        world.live("test")[0]["status"]["containerStatuses"] = [{"state": state}]
+        world.wait(300)
+        world.boot("node")
+        world.jobs.clear()
+        world.run(5)
+    world._start = start
+    world.wait(HOUR)
+    assert world.outcomes() == ["Returned"]
+
+
+def test_late_result_of_a_reset_whose_pod_is_then_deleted_counts():
+    world = FleetWorld()
+    world.xid(world.cards[0], 48)
+    world.until(lambda: world.resets)
+    world.down.add("node")
+    world.until(lambda: world.skip(100) or world.repair()["phase"] == "Failed")
+    world.crashing.add(("node", "exporter"))
+    world.down.clear()
+    world.wait(200)
+    world.jobs.clear()
+    world.crashing.clear()
+    world.wait(HOUR)
+    assert len(world.resets) == 1

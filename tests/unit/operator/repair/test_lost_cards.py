@@ -133,3 +133,132 @@ def test_a_node_without_slices_after_its_reboot_needs_no_second_one():
     world.crashing.clear()
     world.settle("Returned")
     assert len(world.reboot_requests) == 1
+
+
+LOST = "gpu.nvidia.com/gpu-lost"
+
+
+def lose_with_alert(world, card):
+    world.lost.add(card)
+    world.broken.add(card)
+    world.alert(card, needs="reboot")
+
+
+def with_gpu_lost(cards=3, **spec):
+    world = FleetWorld(cards, **{"maxUnavailable": 8, "maxFailed": 8} | spec)
+    when = copied(world.policy["spec"]["when"])
+    when["taints"].append({"key": LOST, "effects": ["NoSchedule"], "needs": "Reboot"})
+    world.change(when=when)
+    world.run(1)
+    return world
+
+
+def gpu_lost(world, card):
+    world.lost.add(card)
+    for other in world.cards:
+        if other.node == card.node:
+            world.fail(other, key=LOST, value="")
+    world.wait(60)
+
+
+@pytest.mark.parametrize("which", [0, 1])
+def test_alert_of_lost_card_without_slices_asks(which):
+    world = FleetWorld(recipe="nvidia-alerts", maxUnavailable=2)
+    world.reset_seconds = 40
+    world.alert(world.cards[0])
+    world.until(lambda: world.outcomes() == ["Restarting"])
+    lose_with_alert(world, world.cards[which])
+    world.wait(120)
+    assert world.asking()
+    world.alerts.clear()
+    world.boot("node")
+    world.wait(HOUR)
+    assert not world.drains
+
+
+@pytest.mark.parametrize("max_failed", [0, 1])
+def test_neighbour_does_not_keep_the_lost_card_from_asking(max_failed):
+    world = FleetWorld(2, nodes=("a", "b"), maxUnavailable=1, maxFailed=max_failed)
+    if max_failed:
+        world.dead.add(world.cards[2])
+        world.xid(world.cards[2], 48)
+        world.wait(100)
+    world.xid(world.cards[0], 74)
+    world.run(1)
+    world.xid(world.cards[1], 79)
+    world.wait(HOUR)
+    assert world.asking() == ["a"]
+    world.boot("a")
+    world.broken.add(world.cards[0])
+    world.wait(HOUR)
+    assert world.outcomes().count("Returned") == 2
+    assert len(world.reboot_requests) == 1
+
+
+def test_gpu_lost_neighbour_is_reset_if_its_test_fails():
+    world = with_gpu_lost()
+    world.xid(world.cards[1], 74)
+    gpu_lost(world, world.cards[0])
+    world.boot("node")
+    world.broken.add(world.cards[1])
+    world.wait(HOUR)
+    assert not world.drains
+
+
+@pytest.mark.parametrize(("times", "gap"), [(2, 600), (3, 2 * HOUR)])
+def test_gpu_lost_condemns_no_sound_card(times, gap):
+    world = with_gpu_lost()
+    for _ in range(times):
+        gpu_lost(world, world.cards[0])
+        world.boot("node")
+        world.wait(gap)
+    assert world.held() == set()
+    assert len(world.reboot_requests) == times - 1
+
+
+def test_card_lost_in_reset_asks_though_its_node_was_cut_off():
+    world = FleetWorld()
+    world.lost_by_reset.add(world.cards[0])
+    world.xid(world.cards[0], 119)
+    world.until(lambda: world.resets)
+    world.down.add("node")
+    world.wait(HOUR)
+    world.down.clear()
+    world.wait(600)
+    assert world.asking()
+
+
+@pytest.mark.parametrize("absent", ["operator", "dry run", "node"])
+@pytest.mark.parametrize("pause", [True, False])
+def test_late_exit_code_from_before_the_boot_asks_for_none(absent, pause):
+    world = FleetWorld(pauseClients=pause)
+    world.xid(world.cards[0], 119)
+    world.until(lambda: world.resets)
+    name = world.live("repair")[0]["metadata"]["name"]
+    world.is_operator_up = absent != "operator"
+    world.change(dryRun=absent == "dry run")
+    if absent == "node":
+        world.down.add("node")
+        world.wait(2 * HOUR)
+    world._end(name, (75, "the GPU has fallen off the bus"))
+    world.boot("node")
+    world.wait(100)
+    world.is_operator_up = True
+    world.change(dryRun=False)
+    world.restart()
+    world.wait(HOUR)
+    assert (world.outcomes(), world.asking()) == (["Returned"], [])
+
+
+@pytest.mark.parametrize("lingers", [30, 300])
+def test_late_end_of_alert_after_the_boot(lingers):
+    world = FleetWorld(recipe="nvidia-alerts", maxFailed=2)
+    lose_with_alert(world, world.cards[0])
+    world.alert(world.cards[1])
+    world.wait(100)
+    world.boot("node")
+    world.broken.add(world.cards[1])
+    world.wait(lingers)
+    world.alerts.clear()
+    world.wait(HOUR)
+    assert (world.outcomes(), len(world.reboot_requests)) == (["Returned"] * 2, 1)
