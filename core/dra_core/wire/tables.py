@@ -160,8 +160,12 @@ def _codec(hint: Any, shape: shapes.Shape, *, shares: bool) -> Codec[Any]:
     return _record(hint, shape, shares=shares)
 
 
-@functools.cache
 def _record(model: type, struct: shapes.Struct, *, shares: bool = False) -> Record[Any]:
+    return _cached_record(model, struct, shares=shares)  # an omitted default would be another key
+
+
+@functools.cache
+def _cached_record(model: type, struct: shapes.Struct, *, shares: bool) -> Record[Any]:
     known = {name.lower(): (name, field.shape) for name, field in struct.fields.items()}
     known["metadata"] = "metadata", types.OBJECT_META
     if model is claims.DeviceStatus:  # its design document has this field, but no server
