@@ -1,6 +1,7 @@
 """Runs the programs of an earlier commit with this environment's packages."""
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
+LAST_RELEASE = "9d686d99"
 #: The commit to compare with: `make bench AGAINST=…`.
 COMMIT = os.environ.get("AGAINST") or "338e6bd"
 _SOURCES = ("cli", "core", "driver", "operator", "protos", "sandbox", "service")
@@ -26,11 +28,18 @@ def unpack(folder):
     return Path(folder)
 
 
+def is_in_history(commit):
+    if not shutil.which("git"):
+        return False
+    command = ["git", "cat-file", "-e", commit]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
+
+
 def unpack_or_skip(commit, folder):
     """Writes the whole tree of a commit into ``folder``. Without that commit the test skips."""
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
+    if not is_in_history(commit):
         pytest.skip(f"needs commit {commit} in the history; run git fetch --unshallow")
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True)
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
 
 

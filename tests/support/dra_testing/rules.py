@@ -1,8 +1,8 @@
 """A pytest plugin that divides the tests into suites and checks that a suite leaves out no test.
 
 ``--suite=NAME`` runs one of them, as its make target does. On a machine that can run everything
-(Linux, root, Go) the run then fails if a test is skipped, deselected or expected to fail. On other
-machines the skipped tests are listed with their reasons.
+(Linux, root, Go, git history) the run then fails if a test is skipped, deselected or expected to
+fail. On other machines the skipped tests are listed with their reasons.
 
 With several workers (pytest-xdist), one worker runs all tests of a file, and one worker runs all
 tests on the real node. The workers send what the plugin needs as part of their test reports.
@@ -22,6 +22,7 @@ from typing import Any
 
 import pytest
 
+from dra_testing import earlier_release
 from dra_testing.soak import FACTOR
 from testcluster import versions
 
@@ -56,7 +57,9 @@ class _Run:
 
 def full_machine() -> bool:
     """Whether everything can run here."""
-    return sys.platform == "linux" and os.geteuid() == 0 and shutil.which("go") is not None
+    if sys.platform != "linux" or os.geteuid() != 0 or shutil.which("go") is None:
+        return False
+    return earlier_release.is_in_history(earlier_release.LAST_RELEASE)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
