@@ -136,7 +136,7 @@ surface: venv  ## Add new public names to tests/data/public-surface.txt, which g
 	@PYTHONPATH=tools:tests/cluster:tests/support $(PY) -m dra_testing.public_surface
 
 .PHONY: schema
-schema: venv  ## Generate the schema of resource.k8s.io and docs/supported-fields.md from core/recorded
+schema: venv  ## Generate the schema of resource.k8s.io and docs/reference/supported-fields.md from core/recorded
 	@$(PY) core/generate_schema.py
 	@PYTHONPATH=tests/support $(PY) -m dra_testing.supported_fields
 

@@ -1,7 +1,7 @@
 """Settings of Sphinx for ``make docs``.
 
 The pages are plain Markdown for reading in the repository. The site gets its navigation from the
-links in ``docs/README.md``, and keeps the paths of the repository, so that all links stay the same.
+``README.md`` of each folder, and keeps the paths of the repository, so all links stay the same.
 """
 
 import re
@@ -46,12 +46,11 @@ def adapt(_, name, source):
 
     text = LINK.sub(link, source[0])
     if name == root_doc:
-        text += toctree("", "* [All pages](docs/README.md)", "")
         for section in (ROOT / "docs" / "README.md").read_text().split("\n## ")[1:]:
             text += toctree(section.partition("\n")[0], section, "docs/")
-    elif name == "docs/adr/README":
+    elif re.fullmatch(r"docs/\w+/README", name):
         text += toctree("", text, "")
-    elif not name.startswith("docs/"):
+    elif name == "docs/README" or not name.startswith("docs/"):
         text = f"---\norphan: true\n---\n{text}"
     source[0] = text
 

@@ -468,9 +468,9 @@ spec:
                   than 300 are left out.
                 x-kubernetes-int-or-string: true
               maxUnavailable:
-                description: 'The brake: how many of the selected devices may be out
-                  of service, as a number or as a share such as 10%. The default is
-                  1, and no more than 100 are.'
+                description: How many of the selected devices may be out of service,
+                  as a number or as a share such as 10%. The default is 1, and no
+                  more than 100 are.
                 x-kubernetes-int-or-string: true
               pauseClients:
                 description: Whether the driver and its other clients leave the node
@@ -1038,7 +1038,7 @@ spec:
                       type: string
                     nodeDeletedAt:
                       description: When the Node was found deleted. Since then the
-                        repair does not count for the brake.
+                        repair does not count for maxUnavailable.
                       format: date-time
                       type: string
                     nodeSeen:

@@ -1,4 +1,4 @@
-# docs/install.md in the repository explains how to install, upgrade and uninstall.
+# docs/start/install.md in the repository explains how to install, upgrade and uninstall.
 
 image:
   # One image has the driver and the operator. The nodes must be able to pull it.
@@ -15,7 +15,7 @@ imagePullSecrets: []
 # k0s, k3s, rke2, microk8s, talos, gke or openshift: sets the paths on the nodes, and for OpenShift the SCC and the UIDs.
 distribution: ""
 
-# The devices that profile host offers (docs/host-devices.md). Each set gets the DeviceClass host-NAME, with the
+# The devices that profile host offers (docs/use/host-devices.md). Each set gets the DeviceClass host-NAME, with the
 # extended resource devic.es/NAME or its resourceName. For these four, {} is the built-in definition, and any other
 # replaces it. `enabled: false` turns a set off. So does null, but not in the values of a parent chart or of a GitOps
 # resource, where Helm or kubectl can drop it before this chart sees it.
@@ -63,9 +63,9 @@ driver:
     create: true
     # For example example.com/widget.
     extendedResourceName: ""
-  # Lets the driver set binding conditions of claims on its node (docs/binding.md).
+  # Lets the driver set binding conditions of claims on its node (docs/build/binding.md).
   allowConditions: false
-  # Lets the driver write data about prepared devices into the status of claims on its node (docs/claims.md).
+  # Lets the driver write data about prepared devices into the status of claims on its node (docs/build/claims.md).
   allowDeviceStatus: false
   # Lets the driver publish pools that are not named after its node. It can then evict the pods of other nodes.
   allowOtherPoolNames: false
@@ -103,12 +103,11 @@ operator:
   replicas: 2
   # evict, observe, or auto: evict the pods of tainted devices unless kube-controller-manager does.
   mode: auto
-  # Seconds after which an Event tells why a pod gets no devices; 0: never. Lets the operator list Nodes and
-  # DeviceClasses.
+  # Seconds after which an Event tells why a pod gets no devices; 0: never. Lets the operator list Nodes.
   explainPendingAfter: 0
   # Lets the operator delete any pod, ignoring PodDisruptionBudgets: for deadlines of drains, and for --delete-after.
   allowPodDeletion: false
-  # DeviceRepairPolicies (docs/repair.md). Lets the operator create pods in this one namespace.
+  # DeviceRepairPolicies (docs/operate/repair.md). Lets the operator create pods in this one namespace.
   repair:
     enabled: false
     namespace: dragoman-repair
@@ -126,7 +125,7 @@ operator:
     history:
       days: null
       limit: null
-    # Lets the operator set the Node condition DeviceNeedsReboot (docs/repair-reboots.md).
+    # Lets the operator set the Node condition DeviceNeedsReboot (docs/operate/repair-operations.md).
     reboots:
       enabled: false
       # How many nodes have it at a time. null: 1.
@@ -136,7 +135,7 @@ operator:
       url: ""
       tokenFile: ""
       caFile: ""
-  # Attachers by the name of their driver (docs/binding.md). Lets the operator write the status of these drivers' claims.
+  # Attachers by the name of their driver (docs/build/binding.md). Lets the operator write the status of these drivers' claims.
   attachers: {}
   #   fabric.example.com:
   #     name: fabric

@@ -48,7 +48,7 @@ def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
     wait_for("the devices are offered", slices)
     assert "not-registered" not in doctor()
 
-    page = (REPOSITORY / "docs/upgrade.md").read_text()
+    page = (REPOSITORY / "docs/operate/upgrade.md").read_text()
     which_release = shlex.split(re.search(r"kubectl (exec .* --version)", page)[1])
     assert cluster.kubectl(*which_release).strip() == f"dra, version {dra_core.__version__}"
 
@@ -76,7 +76,7 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
     namespace.apply(claim("c", request("fuse", "host-fuse")), user)
     namespace.running("user", timeout=90.0)
 
-    page = (REPOSITORY / "docs/upgrade.md").read_text()
+    page = (REPOSITORY / "docs/reference/earlier-releases.md").read_text()
     cluster.kubectl(*shlex.split(re.search(r"kubectl (delete daemonset,deployment .*)", page)[1]))
     helm.run(cluster, "rollback", "dragoman", "1", "--wait")
 

@@ -1,4 +1,4 @@
-"""From a device plugin to profile host and back on a real node, as in docs/device-plugins.md.
+"""From a device plugin to profile host and back on a real node, as in docs/use/device-plugins.md.
 
 The kubelet lists a removed plugin for 5 minutes, which cannot be configured.
 """

@@ -1,6 +1,6 @@
 """One story for each version of Kubernetes, and an upgrade: default gates, a real kubelet.
 
-docs/kubernetes-versions.md has a row for each step.
+docs/reference/kubernetes-versions.md has a row for each step.
 """
 
 from __future__ import annotations

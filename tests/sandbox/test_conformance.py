@@ -300,5 +300,5 @@ def test_a_slice_that_the_api_server_refuses_is_named():
 
 
 def test_the_page_has_each_check():
-    page = (ROOT / "docs" / "conformance-checks.md").read_text()
+    page = (ROOT / "docs/reference/conformance-checks.md").read_text()
     assert [check for check in suite.CHECKS if f"| `{check}` |" not in page] == []

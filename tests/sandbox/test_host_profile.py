@@ -194,7 +194,7 @@ def test_pods_leave_an_unplugged_device_and_it_returns_clean(machine: Machine) -
 def test_the_stick_of_the_page_reaches_its_pod_which_leaves_when_another_gets_its_number(
     short_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (Path(__file__).parents[2] / "docs/host-devices.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/use/host-devices.md").read_text()
     files = dict(re.findall(r"```yaml\n# (\S+)\n(.*?)```", page, re.DOTALL))
     (short_path / "pod.yaml").write_text(files["pod.yaml"])
     stick = yaml.safe_load(files["sets.yaml"])["sets"]["stick"]

@@ -3,19 +3,19 @@ dra-driver:
   ClaimOrphaned:
     type: Warning
     object: Node
-    meaning: A claim is still [prepared](../claims.md), although it was deleted or deallocated.
+    meaning: A claim is still [prepared](../build/claims.md), although it was deleted or deallocated.
   ClaimRecordDamaged:
     type: Warning
     object: Node
-    meaning: The record of a [prepared claim](../claims.md#files) was damaged and is being replaced.
+    meaning: The record of a [prepared claim](../build/claims.md#files) was damaged and is being replaced.
   DeviceStatusFailed:
     type: Warning
     object: Node
-    meaning: The API server refuses [the data of a prepared device](../claims.md#data-about-prepared-devices) in the status of its claim, usually for lack of a permission.
+    meaning: The API server refuses [the data of a prepared device](../build/claims.md#data-about-prepared-devices) in the status of its claim, usually for lack of a permission.
   DeviceUnhealthy:
     type: Warning
     object: Node
-    meaning: The driver's `health()` has begun to report a device as [unhealthy](../health.md), or reports another fault of it.
+    meaning: The driver's `health()` has begun to report a device as [unhealthy](../build/health.md), or reports another fault of it.
   DevicesRejected:
     type: Warning
     object: Node
@@ -31,7 +31,7 @@ dra-driver:
   FeatureUnavailable:
     type: Warning
     object: Node
-    meaning: The cluster lacks [a feature](../publishing-rules.md#features-that-the-cluster-lacks) that devices need.
+    meaning: The cluster lacks [a feature](publishing-rules.md#features-that-the-cluster-lacks) that devices need.
   FieldsDropped:
     type: Warning
     object: Node
@@ -39,7 +39,7 @@ dra-driver:
   InvalidHealth:
     type: Warning
     object: Node
-    meaning: The driver's `health()` returns something that is [not valid](../health.md#mistakes-in-a-report). The fault keeps its effect.
+    meaning: The driver's `health()` returns something that is [not valid](../build/health.md#mistakes-in-a-report). The fault keeps its effect.
   InvalidPool:
     type: Warning
     object: Node
@@ -51,7 +51,7 @@ dra-driver:
   NotRegistered:
     type: Warning
     object: Node
-    meaning: No kubelet has [registered the driver](../troubleshooting.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
+    meaning: No kubelet has [registered the driver](../operate/troubleshooting.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
   PoolNameConflict:
     type: Warning
     object: Node
@@ -60,17 +60,17 @@ dra-driver:
     type: Warning
     object: Node
     meaning: >-
-      [Another publisher](../publishing-rules.md#conflicts-between-publishers) writes the same slices, or tried to.
+      [Another publisher](publishing-rules.md#conflicts-between-publishers) writes the same slices, or tried to.
   RemovedDevicesInUse:
     type: Warning
     object: Node
     meaning: >-
-      [Removed devices](../publishing-rules.md#removed-devices-that-are-in-use) stay published, because claims use them.
+      [Removed devices](publishing-rules.md#removed-devices-that-are-in-use) stay published, because claims use them.
 dra-operator:
   DeviceAttachFailed:
     type: Warning
     object: ResourceClaim
-    meaning: The device could not be [attached](../binding.md). The scheduler allocates another one.
+    meaning: The device could not be [attached](../build/binding.md). The scheduler allocates another one.
   DeviceAttached:
     type: Normal
     object: ResourceClaim
@@ -104,11 +104,11 @@ dra-operator:
   RepairBraking:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: More devices have failed than [the brake](../repair.md#the-brake) allows to take out of service.
+    meaning: More devices have failed than [`maxUnavailable`](../operate/repair-operations.md#how-many-cards-are-out-at-once) allows to take out of service.
   RepairHeld:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A [mass fault](../repair.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
+    meaning: A [mass fault](../operate/repair-operations.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
   RepairCardMoved:
     type: Warning
     object: DeviceRepairPolicy
@@ -124,7 +124,7 @@ dra-operator:
   RepairDraining:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A device has failed and is being drained, or a [repair](../repair.md) is tried again.
+    meaning: A device has failed and is being drained, or a [repair](../operate/repair.md) is tried again.
   RepairFailed:
     type: Warning
     object: DeviceRepairPolicy
@@ -152,7 +152,7 @@ dra-operator:
   DeviceMaintenanceEviction:
     type: Normal
     object: Pod
-    meaning: A [drain](../maintenance.md) has evicted the pod.
+    meaning: A [drain](../operate/maintenance.md) has evicted the pod.
   DeviceTaintClaimStillAllocated:
     type: Warning
     object: ResourceClaim
@@ -174,7 +174,7 @@ dra-operator:
   DeviceTaintEvictionHeld:
     type: Warning
     object: DeviceTaintRule
-    meaning: The rule would evict most pods, and is [held](../operator.md#held-rules) until you confirm it.
+    meaning: The rule would evict most pods, and is [held](../operate/operator.md#held-rules) until you confirm it.
   DeviceTaintEvictionStuck:
     type: Warning
     object: Pod
@@ -195,5 +195,5 @@ dra-operator:
     type: Warning
     object: Pod
     meaning: >-
-      The pod is not scheduled because of its devices, with the reason that [`dra explain`](../explain.md) gives. Only
+      The pod is not scheduled because of its devices, with the reason that [`dra explain`](../use/explain.md) gives. Only
       with `--explain-pending-after`.

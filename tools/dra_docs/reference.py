@@ -6,6 +6,7 @@ import itertools
 import json
 import re
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -66,7 +67,10 @@ def _commands() -> str:
             table(header, [row for row in own if not (connects and row in shared)]),
             "It also has the [connection flags](#connection-flags)." if connects else "",
         ]
-    intro = "The commands that read a cluster [connect as kubectl does](../connection.md)."
+    intro = (
+        "The commands that read a cluster "
+        "[connect as kubectl does](command-line.md#connect-to-a-cluster)."
+    )
     return blocks(*parts, "## Connection flags", intro, table(header, shared))
 
 
@@ -141,7 +145,7 @@ def _profiles() -> str:
 def _metrics() -> str:
     intro = (
         "Driver and operator serve these at `/metrics` of their `--http-address`. "
-        "[Monitoring](../monitoring.md) says which ones to watch."
+        "[Monitoring](../operate/monitoring.md) says which ones to watch."
     )
     parts = [intro]
     for program in surface.PROGRAMS:
@@ -152,7 +156,7 @@ def _metrics() -> str:
 
 
 def _chart_values() -> str:
-    intro = "These are the defaults. [Install](../install.md) says how to change them."
+    intro = "These are the defaults. [Install](../start/install.md) says how to change them."
     values = (ROOT / "manifests" / "chart" / "values.yaml").read_text()
     return blocks(intro, fence(values.rstrip(), "yaml"))
 
@@ -172,8 +176,9 @@ def _events() -> str:
 
 def _codes() -> str:
     intro = (
-        "[`dra lint`](../lint.md), [`dra explain`](../explain.md) and [`dra doctor`](../doctor.md) "
-        "give each finding a code. Codes [do not change](../compatibility.md); texts may."
+        "[`dra lint`](../use/lint.md), [`dra explain`](../use/explain.md) and "
+        "[`dra doctor`](../operate/doctor.md) "
+        "give each finding a code. Codes [do not change](compatibility.md); texts may."
     )
     parts = [intro]
     for command, codes in surface.codes().items():
@@ -188,7 +193,7 @@ def _codes() -> str:
 
 
 def _custom_resources() -> str:
-    parts = ["The manifests of the [operator](../operator.md) install these definitions."]
+    parts = ["The manifests of the [operator](../operate/operator.md) install these definitions."]
     for definition in surface.custom_resources():
         spec = definition["spec"]
         for version in spec["versions"]:
@@ -220,9 +225,14 @@ def _fields(schema: Mapping[str, Any], prefix: str) -> Iterator[list[str]]:
         yield from _fields(item, f"{prefix}{name}{'' if item is field else '[]'}.")
 
 
+def written_pages() -> list[Path]:
+    """Returns those that were generated; the folder has others, too."""
+    return [page for page in FOLDER.glob("*.md") if _NOTICE in page.read_text()]
+
+
 def main() -> None:
     generated = pages()
-    for path in FOLDER.glob("*.md"):
+    for path in written_pages():
         path.unlink()
     for name, text in generated.items():
         (FOLDER / name).write_text(text)

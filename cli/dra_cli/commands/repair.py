@@ -81,7 +81,7 @@ def start(
 
     Use it to prove a setup, or with --test-only to return a Failed card that you have mended. CARD
     is a UUID, a PCI address, or one of its devices as for dra drain. PodDisruptionBudgets and the
-    limits of the policy hold.
+    limits of the policy apply.
 
     Names the pods that it will stop, and on a terminal asks first. If you stop the command, the
     repair continues; run it again to follow the repair.
@@ -163,7 +163,7 @@ def _create(client: ApiClient, target: Target, reason: str, flags: dict[str, boo
     try:
         client.request("POST", PATH, None, device_repair.new(name, spec))
     except ApiForbidden as error:
-        advice = "ask an administrator for a role with this permission (docs/repair.md)"
+        advice = "ask an administrator for a role with this permission (docs/operate/repair.md)"
         raise ApiForbidden(f"{error}; {advice}") from error
     return name
 

@@ -111,7 +111,10 @@ def _advice(error: DraError) -> str:
     # Only the server's message tells that it was --as that it refused.
     if status == HTTPStatus.FORBIDDEN and "impersonate" not in str(error):
         if "/devicemaintenances" in path:
-            return "; ask an administrator for a role with this permission (docs/maintenance.md)"
+            return (
+                "; ask an administrator for a role with this permission "
+                "(docs/operate/maintenance.md)"
+            )
         return "; ask an administrator for the role dra-explain (manifests/overlays/explain)"
     if status == HTTPStatus.UNAUTHORIZED:
         return "; the cluster has rejected your credentials: log in again, or check --context"

@@ -75,7 +75,7 @@ class Code(enum.StrEnum):
     OPERATOR_MISSING = "operator-missing"
     #: The operator refuses a DeviceRepairPolicy, or cannot read its alerts.
     POLICY_NOT_READY = "policy-not-ready"
-    #: Failed cards wait for the brake of a DeviceRepairPolicy.
+    #: Failed cards wait for room under maxUnavailable of a DeviceRepairPolicy.
     POLICY_BRAKING = "policy-braking"
     #: A mass fault waits for a person.
     POLICY_HELD = "policy-held"

@@ -101,7 +101,7 @@ spec:
           annotations:
             summary: Repairs of policy {{ $labels.policy }} stay in phase {{ $labels.phase }}.
             description: >-
-              Their devices are out of service, and count towards the brake. `kubectl describe devicerepairpolicy
+              Their devices are out of service, and count towards maxUnavailable. `kubectl describe devicerepairpolicy
               {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon --name` returns a device by hand.
         - alert: DeviceResetHangs
           # A reboot that the operator has asked for gets half an hour.

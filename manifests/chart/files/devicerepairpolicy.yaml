@@ -269,7 +269,7 @@ spec:
                   pattern: ^(100|[0-9]{1,2})%$
                 maxUnavailable:
                   description: >-
-                    The brake: how many of the selected devices may be out of service, as a number or as a share such as 10%. The
+                    How many of the selected devices may be out of service, as a number or as a share such as 10%. The
                     default is 1, and no more than 100 are.
                   x-kubernetes-int-or-string: true
                 maxFailed:
@@ -346,7 +346,7 @@ spec:
                       revocable: {description: Whether the repair is called off if its fault goes., type: boolean}
                       calledOff: {description: Whether it was called off., type: boolean}
                       nodeSeen: {description: Whether the Node has existed during the repair., type: boolean}
-                      nodeDeletedAt: {description: When the Node was found deleted. Since then the repair does not count for the brake., type: string, format: date-time}
+                      nodeDeletedAt: {description: When the Node was found deleted. Since then the repair does not count for maxUnavailable., type: string, format: date-time}
                       bootID: {description: "The boot ID of the node, as last seen.", type: string}
                       rebooted: {description: "Whether the node has rebooted since the card needed that. It then asks for no further reboot.", type: boolean}
                       driverPodUID: {description: The driver's pod that is being replaced. Meanwhile no other repair starts a pod on the node., type: string}

@@ -1,4 +1,4 @@
-# Device sets (docs/host-devices.md) come from one of two ConfigMaps, so that applying again erases none. The driver
+# Device sets (docs/use/host-devices.md) come from one of two ConfigMaps, so that applying again erases none. The driver
 # reads the first that has the key sets.yaml.
 #
 # 1. For sets in your overlay: patch this one, or merge into it with a configMapGenerator. In the cluster its name is

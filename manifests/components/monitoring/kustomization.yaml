@@ -1,5 +1,5 @@
 # Metrics of the operator for the Prometheus Operator: scraping, alerts, and a dashboard that the sidecar of
-# Grafana's Helm chart finds. Add this component to an overlay that has components/operator (docs/operator.md).
+# Grafana's Helm chart finds. Add this component to an overlay that has components/operator (docs/operate/operator.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

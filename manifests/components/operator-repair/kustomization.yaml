@@ -1,4 +1,4 @@
-# DeviceRepairPolicies (docs/repair.md). Lets the operator create pods in the namespace dragoman-repair, and nowhere else.
+# DeviceRepairPolicies (docs/operate/repair.md). Lets the operator create pods in the namespace dragoman-repair, and nowhere else.
 # Add it to your overlay after components/operator.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

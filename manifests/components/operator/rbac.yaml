@@ -33,7 +33,7 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [deviceclasses]
     verbs: [list]
-  # Test rules of mode auto, taints after failed attachments (docs/binding.md) and for maintenance.
+  # Test rules of mode auto, taints after failed attachments (docs/build/binding.md) and for maintenance.
   # admission.yaml limits these verbs to rules of the operator.
   - apiGroups: [resource.k8s.io]
     resources: [devicetaintrules]

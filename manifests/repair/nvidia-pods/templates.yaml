@@ -10,7 +10,7 @@ template:
     containers:
       - name: reset
         image: ubuntu:22.04
-        # Needs the Pod Security level privileged, which you must grant: see docs/repair.md.
+        # Needs the Pod Security level privileged, which you must grant: see docs/operate/repair.md.
         securityContext: {privileged: true}
         command:
           - sh

@@ -1,4 +1,4 @@
-# For dragoman's profile gpu, whose faults are files: see docs/health.md.
+# For dragoman's profile gpu, whose faults are files: see docs/build/health.md.
 # Tried on: a real node. The GPUs are simulated.
 apiVersion: dragoman.internal/v1alpha1
 kind: DeviceRepairPolicy
@@ -30,7 +30,7 @@ template:
         volumeMounts:
           - {name: faults, mountPath: /faults}
     volumes:
-      # Needs the Pod Security level privileged, which you must grant: see docs/repair.md.
+      # Needs the Pod Security level privileged, which you must grant: see docs/operate/repair.md.
       - name: faults
         hostPath: {path: /var/lib/kubelet/plugins/gpu.example.com/gpu-faults}
 ---

@@ -130,7 +130,7 @@ class Metrics(MetricSet):
             "reboots_halted", "1 while too many nodes are out after requests for reboots, else 0."
         )
         self.repairs_waiting = self.gauge(
-            "repairs_waiting", "Failed devices that the brake of a policy holds back.", "policy"
+            "repairs_waiting", "Failed devices that wait for their repair to start.", "policy"
         )
         self.repair_policy_held = self.gauge(
             "repair_policy_held", "1 while a mass fault waits for a person, else 0.", "policy"

@@ -150,7 +150,7 @@ def apply_overlays(cluster, manifests, folder, *overlays, tag, components=()):
 
 def documented(page, pattern):
     """The words that the group of ``pattern`` matches in a page."""
-    (found,) = re.findall(pattern, (REPOSITORY / "docs" / page).read_text())
+    (found,) = re.findall(pattern, (REPOSITORY / page).read_text())
     return found.split()
 
 
@@ -203,7 +203,9 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
         upgrade(cluster, "new", **values)
         check_objects(cluster)
 
-    cluster.kubectl(*documented("upgrade.md", r"kubectl (annotate .*resource-policy.*)"))
+    cluster.kubectl(
+        *documented("docs/reference/earlier-releases.md", r"kubectl (annotate .*resource-policy.*)")
+    )
     helm.run(cluster, "rollback", "dragoman", "1")
     check_objects(cluster)
 
@@ -228,7 +230,9 @@ def test_overlays_are_upgraded_and_moved_to_helm_and_upgraded(cluster, released,
     for name in ("dragoman-operator", "dragoman-publisher"):
         cluster.kubectl("delete", "deployments", "--all", "-n", name)
     upgrade(
-        cluster, "new", *documented("install-gitops.md", r"helm install .* (--take-ownership.*)")
+        cluster,
+        "new",
+        *documented("docs/start/install-gitops.md", r"helm install .* (--take-ownership.*)"),
     )
     upgrade(cluster, "newer", driver={"allowDeviceStatus": True, "maxUnavailable": "10%"})
     assert roll_out(cluster) == {"image:newer", "user"}
@@ -238,6 +242,10 @@ def test_overlays_are_upgraded_and_moved_to_helm_and_upgraded(cluster, released,
 def test_an_upgrade_works_after_the_move_to_helm_of_338e6bd(cluster, released, tmp_path):
     apply_overlays(cluster, released, tmp_path, "default", tag="old")
     upgrade(cluster, "old", "--take-ownership", "--force-conflicts", chart=released / "chart")
-    upgrade(cluster, "new", *documented("upgrade.md", r"helm upgrade .* (--server-side\S*)"))
+    upgrade(
+        cluster,
+        "new",
+        *documented("docs/reference/earlier-releases.md", r"helm upgrade .* (--server-side\S*)"),
+    )
     upgrade(cluster, "newer", driver={"resources": {"requests": {"cpu": "30m"}}})
     assert roll_out(cluster) == {"image:newer"}

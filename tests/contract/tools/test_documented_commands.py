@@ -9,24 +9,33 @@ from testcluster.progress import Progress
 
 PAGES = [
     "README.md",
-    *(
-        f"docs/{n}.md"
-        for n in ("repair", "maintenance", "operator", "health", "publishing", "claims")
-    ),
-    *(f"docs/{n}.md" for n in ("getting-started", "write-a-driver", "conformance", "lint", "cel")),
-    "docs/binding.md",
-    "docs/node-resources.md",
+    "docs/operate/repair.md",
+    "docs/operate/maintenance.md",
+    "docs/operate/operator.md",
+    "docs/build/health.md",
+    "docs/build/publishing.md",
+    "docs/build/claims.md",
+    "docs/start/getting-started.md",
+    "docs/build/write-a-driver.md",
+    "docs/build/conformance.md",
+    "docs/use/lint.md",
+    "docs/use/cel.md",
+    "docs/build/binding.md",
+    "docs/build/node-resources.md",
 ]
 #: `make test` follows these. The others start sandboxes for features that have tests of their own.
-QUICK = {"README.md", "docs/lint.md", "docs/cel.md"}
+QUICK = {"README.md", "docs/use/lint.md", "docs/use/cel.md"}
 #: Their commands push an image and change a real cluster.
-NOT_RUN = {"Install in a cluster"}
+NOT_RUN = {"Install in a cluster", "The recipe for NVIDIA's GPUs"}
+#: Other pages extend the driver of the README.
+SAVE_MY_DRIVER = next(s for s in sessions.steps(ROOT / "README.md") if s.section == "A driver")
 
 
 def follow(steps, folder, programs=None):
     steps = [step for step in steps if step.section not in NOT_RUN]
     assert steps
     with sessions.shell(folder, programs) as shell:
+        shell.follow(SAVE_MY_DRIVER)
         for step in steps:
             shell.follow(step)
         assert not list(folder.glob("dragoman-*/*")), "the page leaves a sandbox running"

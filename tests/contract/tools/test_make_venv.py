@@ -90,7 +90,7 @@ def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None
     assert make_venv(project, PYTHON).stdout.count("setting up") == 0, "it is complete"
 
 
-@pytest.mark.parametrize("pages", ["README.md", "docs/*.md"])
+@pytest.mark.parametrize("pages", ["README.md", "docs/*/*.md"])
 def test_the_documented_pip_commands_need_no_release(pages: str) -> None:
     text = "".join(page.read_text() for page in ROOT.glob(pages))
     # With -e, a page installs the project that `dra new-driver` has written.

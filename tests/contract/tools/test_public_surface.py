@@ -1,4 +1,4 @@
-"""Nothing that users may rely on is lost: see docs/compatibility.md."""
+"""Nothing that users may rely on is lost: see docs/reference/compatibility.md."""
 
 import pytest
 

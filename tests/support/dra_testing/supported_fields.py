@@ -1,4 +1,4 @@
-"""``docs/supported-fields.md``, generated from the schema."""
+"""``docs/reference/supported-fields.md``, generated from the schema."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dra_core.schema.shapes import Field, ListOf, MapOf, Struct
 from dra_core.validation import version_134
 from dra_core.wire import versions
 
-PAGE: Final = Path(__file__).resolve().parents[3] / "docs" / "supported-fields.md"
+PAGE: Final = Path(__file__).resolve().parents[3] / "docs/reference/supported-fields.md"
 _KEPT_BY_134: Final = {*version_134.NEVER_DROPPED}
 INTRO: Final = """\
 # Supported fields

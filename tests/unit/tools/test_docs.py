@@ -13,7 +13,7 @@ SUFFIXES = {".md", ".py", ".yaml", ".html", ".json", ".sh", ".mk", ".toml", ""}
 
 
 def test_the_reference_is_current():
-    written = {page.name: page.read_text() for page in reference.FOLDER.iterdir()}
+    written = {page.name: page.read_text() for page in reference.written_pages()}
     generated = reference.pages()
     outdated = [name for name in written | generated if written.get(name) != generated.get(name)]
     assert not outdated, "docs/reference differs from the code; run: make reference"
@@ -44,13 +44,21 @@ def test_a_broken_link_is_found(tmp_path, name, text, broken):
     assert list(links.broken(tmp_path / name, tmp_path)) == broken
 
 
-@pytest.mark.parametrize(
-    ("index", "pages"), [("", "*.md"), ("", "reference/*.md"), ("adr", "*.md")]
-)
-def test_the_index_has_every_page(index, pages):
-    folder = ROOT / "docs" / index
+@pytest.mark.parametrize("name", ["", "start", "use", "operate", "build", "reference", "adr"])
+def test_the_index_of_a_folder_has_every_page(name):
+    folder = ROOT / "docs" / name
     listed = {folder / target for target in links.targets(folder / "README.md")}
-    assert {*folder.glob(pages)} - listed - {folder / "README.md"} == set()
+    assert {*folder.glob("*.md"), *folder.glob("*/README.md")} - listed == {folder / "README.md"}
+
+
+def test_a_page_has_one_name():
+    entries = [
+        (name, index.parent / target)
+        for index in (ROOT / "docs").rglob("README.md")
+        for name, target in re.findall(r"(?m)^\| \[(.*?)\]\((.*?)\)", index.read_text())
+    ]
+    assert len(entries) > 50
+    assert [name for name, page in entries if not page.read_text().startswith(f"# {name}\n")] == []
 
 
 def test_the_changelog_has_this_version():
@@ -60,7 +68,8 @@ def test_the_changelog_has_this_version():
 def test_only_the_upgrade_notes_name_a_commit():
     commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7}(?![\w-])")
     pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
-    assert [page.name for page in pages if commit.search(page.read_text())] == ["upgrade.md"]
+    names = [page.name for page in pages if commit.search(page.read_text())]
+    assert names == ["earlier-releases.md"]
 
 
 @pytest.mark.parametrize("name", ["custom-resources", "driver-api", "operator-api", "sandbox-api"])

@@ -224,7 +224,7 @@ def test_an_upgrade_with_the_reboot_goes_by_the_published_drivers(tmp_path, pres
 
 
 def use_recipe(node, title):
-    page = (Path(__file__).parents[5] / "docs/host-recipes.md").read_text()
+    page = (Path(__file__).parents[5] / "docs/use/host-recipes.md").read_text()
     text = re.search(rf"## {title}\n.*?```yaml\n(.*?)```", page, re.DOTALL)[1]
     (node.kernel.root / "sets.yaml").write_text(text)
     node.see()
