@@ -157,7 +157,7 @@ def _codec(hint: Any, shape: shapes.Shape, *, shares: bool) -> Codec[Any]:
         return _CODECS[shape]
     while arguments := [a for a in get_args(hint) if a not in (NoneType, ...)]:
         hint = arguments[-1]
-    return _record(hint, shape, shares=shares)
+    return _cached_record(hint, shape, shares=shares)
 
 
 def _record(model: type, struct: shapes.Struct, *, shares: bool = False) -> Record[Any]:
