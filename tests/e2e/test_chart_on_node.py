@@ -13,6 +13,7 @@ from dra_testing.pods import Namespace, claim, pod, request
 from testcluster import helm, installation
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running
+from testcluster.images import BUSYBOX
 from testcluster.installation import NAMESPACE, REPOSITORY
 from testcluster.polling import wait_for
 
@@ -84,3 +85,19 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
     assert len(requests()) == 3
     assert "deletionTimestamp" not in namespace.get("pod", "user")["metadata"]
     assert namespace.sh("user", "a", "true </dev/fuse && echo opened").strip() == "opened"
+
+
+@pytest.mark.versions
+def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypatch):
+    cluster.require_node().ctr(
+        "images", "tag", "--force", BUSYBOX, "docker.io/library/busybox:1.37"
+    )
+    helm.install(cluster, "--wait")
+    monkeypatch.chdir(REPOSITORY)
+    page = (REPOSITORY / "docs/operate/repair.md").read_text().replace("\\\n", " ")
+    section = page.partition("### Repair a simulated GPU")[2].partition("\n## ")[0]
+    upgrade, *commands, _watch = map(shlex.split, re.findall(r"(?m)^    \w+ (.*)", section))
+    helm.run(cluster, *upgrade)
+    for command in commands:
+        cluster.kubectl(*command)
+    wait_for("its return", lambda: "Returned" in cluster.kubectl("get", "devicerepairs"), 240.0)
