@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 import subprocess
 
 import pytest
@@ -88,12 +89,18 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
 
 
 @pytest.mark.versions
-def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypatch):
+def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypatch, tmp_path):
     cluster.require_node().ctr(
         "images", "tag", "--force", BUSYBOX, "docker.io/library/busybox:1.37"
     )
     helm.install(cluster, "--wait")
-    monkeypatch.chdir(REPOSITORY)
+    # As the page says for a kubelet in another folder.
+    driver = ("exec", "-n", NAMESPACE, "daemonset/dragoman-driver", "--")
+    root = cluster.kubectl(*driver, "sh", "-c", "echo $DRA_DRIVER_KUBELET_ROOT").strip()
+    shutil.copytree(REPOSITORY / "manifests", tmp_path / "manifests")
+    policy = tmp_path / "manifests/repair/simulated-gpu/policy.yaml"
+    policy.write_text(policy.read_text().replace("/var/lib/kubelet", root))
+    monkeypatch.chdir(tmp_path)
     page = (REPOSITORY / "docs/operate/repair.md").read_text().replace("\\\n", " ")
     section = page.partition("### Repair a simulated GPU")[2].partition("\n## ")[0]
     upgrade, *commands, _watch = map(shlex.split, re.findall(r"(?m)^    \w+ (.*)", section))
