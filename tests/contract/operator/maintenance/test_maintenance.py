@@ -152,6 +152,18 @@ class Admin(Harness):
         self.pod(name, claim, terminationGracePeriodSeconds=0)
         self.wait_scheduled(name)
 
+    @contextlib.contextmanager
+    def keeping_allocated(self, claim: str) -> Iterator[None]:
+        """As a slow shutdown would. Pods of the sandbox can end before their replacements exist."""
+        path = f"{RESOURCES}/namespaces/{self.name}/resourceclaims/{claim}/status"
+        other = {"apiGroup": "example.com", "resource": "others", "name": "other", "uid": "other"}
+        self.api("PATCH", path, {"status": {"reservedFor": [other]}}, patch="strategic")
+        try:
+            yield
+        finally:
+            removed = {"uid": "other", "$patch": "delete"}
+            self.api("PATCH", path, {"status": {"reservedFor": [removed]}}, patch="strategic")
+
     def use_own_driver(self) -> None:
         """Claims get the devices of :meth:`slice` from now on."""
         own = [{"cel": {"expression": f"device.driver == '{self.driver}'"}}]
@@ -293,15 +305,10 @@ def test_pods_that_share_a_claim_are_evicted_together_and_only_once(admin: Admin
     admin.wait_status("m", "PodDisruptionBudget keep allows 2 of 3 evictions")
     assert admin.running_on("node-1") == pods
 
-    # Keeps the claim allocated until the new pods have it, as a slow shutdown would.
-    claim = f"{RESOURCES}/namespaces/{admin.name}/resourceclaims/shared/status"
-    other = {"apiGroup": "example.com", "resource": "others", "name": "other", "uid": "other"}
-    admin.api("PATCH", claim, {"status": {"reservedFor": [other]}}, patch="strategic")
-    admin.budget(3)
-    admin.wait_status("m", "scale the workload to zero", pods=3, evicting=[])
-    assert not admin.running_on("node-1") & pods
-    removed = {"uid": "other", "$patch": "delete"}
-    admin.api("PATCH", claim, {"status": {"reservedFor": [removed]}}, patch="strategic")
+    with admin.keeping_allocated("shared"):
+        admin.budget(3)
+        admin.wait_status("m", "scale the workload to zero", pods=3, evicting=[])
+        assert not admin.running_on("node-1") & pods
     admin.api("PATCH", f"{admin.deployment}/a", {"spec": {"replicas": 0}})
     admin.wait_status("m", phase="Done")
 
@@ -593,14 +600,15 @@ def test_evictions_stop_when_new_pods_join_a_tainted_claim(
         taint = {"key": "example.com/bad", "effect": "NoExecute"}
         spec = {"deviceSelector": {"pool": "node-1"}, "taint": taint}
         rules = f"{RESOURCES}/devicetaintrules"
-        admin.api("POST", rules, {"metadata": {"name": "r"}, "spec": spec})
 
         def advice() -> bool:
             (condition,) = admin.api("GET", f"{rules}/r")["status"]["conditions"]
             return condition["status"] == "True" and "scale the workload" in condition["message"]
 
-        wait_for("the old pods are gone", lambda: not admin.running_on("node-1") & pods, LONG)
-        wait_for("the rule says what to do", advice, 30)
+        with admin.keeping_allocated("shared"):
+            admin.api("POST", rules, {"metadata": {"name": "r"}, "spec": spec})
+            wait_for("the old pods are gone", lambda: not admin.running_on("node-1") & pods, LONG)
+            wait_for("the rule says what to do", advice, 30)
         assert "scale the workload to zero" in admin.events("DeviceTaintEvictionBlocked")[0]
         assert len(admin.events("DeviceTaintEviction")) == len(pods)
 
