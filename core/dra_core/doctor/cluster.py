@@ -55,6 +55,7 @@ CHECKS: Final = (
     Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",), since=2),
     Check(missing_features.of_drivers, "drivers whose fields are dropped", since=2),
     Check(programs.operator, "maintenances without an operator", since=2),
+    Check(programs.orphaned_rules, "rules without their maintenance", since=2),
     Check(programs.policies, "repair policies that are not ready", since=2),
     Check(repairs.stopped, "repairs that wait for a person", since=2),
     Check(repairs.pauses, "nodes that a repair has paused", since=2),

@@ -58,6 +58,8 @@ class Code(enum.StrEnum):
     RULE_WITHOUT_DEVICES = "rule-without-devices"
     #: A DeviceTaintRule taints all devices.
     RULE_FOR_ALL_DEVICES = "rule-for-all-devices"
+    #: A DeviceTaintRule of a drain has outlived its DeviceMaintenance, as after a restore.
+    RULE_ORPHANED = "rule-orphaned"
     # Drivers and the operator
     #: The pod of a driver crashes, cannot start or is missing on a node.
     DRIVER_DOWN = "driver-down"
@@ -166,6 +168,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
     Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
+    Code.RULE_ORPHANED: (_WARNING, "delete the rule, if its device is to be used again"),
     Code.DRIVER_DOWN: (_ERROR, "see the driver's log, and the Events of its pod"),
     Code.DRIVER_NOWHERE: (_WARNING, "label the nodes, or correct its selectors and tolerations"),
     Code.DRIVER_EMPTY: (_WARNING, "see the driver's log and settings: it has found no hardware"),

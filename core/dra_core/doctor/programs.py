@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dra_core.control.maintenance import RULE_PREFIX
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -131,3 +132,17 @@ def policies(view: View) -> Iterator[Finding]:
         if (ready := condition_of(item, "Ready")).get("status") == "False":
             text = f"is not ready: {ready.get('message')}"
             yield Finding(Code.POLICY_NOT_READY, f"DeviceRepairPolicy {name}", text)
+
+
+def orphaned_rules(view: View) -> Iterator[Finding]:
+    """A restore drops the owners of rules. A maintenance that is restored too adopts its own."""
+    for name, rule in view.cluster.devices.rules.by_key.items():
+        if not name.startswith(RULE_PREFIX) or rule.metadata.unknown.get("ownerReferences"):
+            continue
+        owner = rule.spec.taint.value
+        if view.cluster.find("DeviceMaintenance", "", owner):
+            continue
+        created = rule.metadata.creation_timestamp
+        if created and view.lasts([created]):
+            text = f"keeps its device out for DeviceMaintenance {owner}, which was not found"
+            yield Finding(Code.RULE_ORPHANED, f"DeviceTaintRule {name}", text)

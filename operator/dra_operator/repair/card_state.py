@@ -40,7 +40,8 @@ def holders(
 ) -> set[str]:
     """Returns the maintenances that have one of the devices, also those without a taint yet.
 
-    The cordons of policies do not count: they only keep pods away until a repair comes.
+    The cordons of policies do not count: they only keep pods away until a repair comes. Nor does a
+    rule without its maintenance, as from a backup: it would never let go.
     """
     taints = (item.taint for device in devices for item in state.taints_of(device))
     pools = {"", *(device.pool for device in devices)}
@@ -54,7 +55,7 @@ def holders(
         and not (selector := Selector.read(item)).expression
         and not selector.among(cards).isdisjoint(devices)
     }
-    return {n for n in found if not (n in maintenances and cordon_kind(maintenances[n]))}
+    return {name for name in found if name in maintenances and not cordon_kind(maintenances[name])}
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from dra_core.control.latches import Latch
 from dra_core.control.maintenance import POLICY_LABEL, Selector
 from dra_core.control.repair import Policy
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
+from dra_core.control.repair_states import Phase, Reason, Remedy
 from dra_core.errors import counted, shorten
 from dra_core.wire.metadata import label_of
 from dra_operator.repair.fleet import Fleet
@@ -58,8 +58,23 @@ def to_cordon(observed: Observed, plan: Plan) -> tuple[Latch, ...]:
     if plan.dry_run or plan.mass_fault.holds:
         return ()
     stored = {latch.name for latch in observed.policy.latched}
-    waiting = without_repair(observed, plan)
-    return tuple(latch for latch in waiting if latch.name in stored and not latch.maintenance_uid)
+    latched = dict.fromkeys((*without_repair(observed, plan), *_lost_while_out(plan)))
+    return tuple(latch for latch in latched if latch.name in stored and not latch.maintenance_uid)
+
+
+def _lost_while_out(plan: Plan) -> Iterator[Latch]:
+    """Yields the latches of lost cards whose DeviceRepair has another reason.
+
+    After a restore without status, only a cordon can tell that the node's driver must stay.
+    """
+    boots = {
+        (repair.selectors[0], repair.reboot.boot_id)
+        for repair in plan.out
+        if repair.reason is not Reason.NEEDS_REBOOT
+    }
+    for latch in plan.latched:
+        if latch.needs is Remedy.REBOOT and (latch.card, latch.boot_id) in boots:
+            yield latch
 
 
 def without_source(observed: Observed, plan: Plan) -> Iterator[str]:

@@ -31,9 +31,8 @@ class RepairStarter:
         self._spec = observed.spec
         self._inspections = observed.inspections
         #: Each fault may have a cordon, so these are set apart once and not for each fault.
-        self._cordons = {name for name, data in observed.maintenances.items() if cordon_kind(data)}
         self._drains = {
-            name: data for name, data in observed.maintenances.items() if name not in self._cordons
+            name: data for name, data in observed.maintenances.items() if not cordon_kind(data)
         }
 
     def start(self, plan: Plan) -> Plan:
@@ -64,7 +63,7 @@ class RepairStarter:
     def _why_left_alone(self, target: Target, but: Repair | None = None) -> str:
         group = target.group
         state = self._observed.pools[target.device.pool_id]
-        names = holders(group, state.pool.cards, self._drains, state) - self._cordons
+        names = holders(group, state.pool.cards, self._drains, state)
         if others := [name for name in names if not (but and but.owns(name))]:
             return f"left alone, since DeviceMaintenance {min(others)} has it"
         if len(group) > DEVICES_MAX:

@@ -183,6 +183,27 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
     assert ("operator-missing", f"DeviceMaintenance {harness.name}") in codes(report)
 
 
+def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
+    api = Api(embedded_api.url)
+    drain = {**maintenance.KIND, "metadata": {"name": "restored"}}
+    api.ok("POST", maintenance.PATH, drain | {"spec": {"devices": [{"driver": "a.io"}]}})
+    owner = {**maintenance.KIND, "name": "just-deleted", "uid": "1"}
+    for name, owners in (("restored", []), ("lost", []), ("just-deleted", [owner])):
+        taint = {"key": maintenance.TAINT_KEY, "value": name, "effect": "NoSchedule"}
+        rule = {
+            "metadata": {"name": f"dragoman-maintenance-{name}", "ownerReferences": owners},
+            "spec": {"deviceSelector": {"driver": "a.io"}, "taint": taint},
+        }
+        api.ok("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
+
+    report, _ = on_cluster(kubeconfigs.write(tmp_path / "config", embedded_api.url))
+
+    assert codes(report) == {
+        ("rule-orphaned", "DeviceTaintRule dragoman-maintenance-lost"),
+        ("operator-missing", "DeviceMaintenance restored"),
+    }
+
+
 def test_a_snapshot_tells_of_repairs_and_drivers_without_their_secrets(embedded_api, tmp_path):
     api = Api(embedded_api.url)
     config = kubeconfigs.write(tmp_path / "config", embedded_api.url)

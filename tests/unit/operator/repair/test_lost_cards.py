@@ -262,3 +262,22 @@ def test_late_end_of_alert_after_the_boot(lingers):
     world.alerts.clear()
     world.wait(HOUR)
     assert (world.outcomes(), len(world.reboot_requests)) == (["Returned"] * 2, 1)
+
+
+def test_a_restore_does_not_forget_that_a_failed_card_is_lost():
+    world = FleetWorld(3, maxFailed=2)
+    dead, faulty, _ = world.cards
+    world.dead.add(dead)
+    world.xid(dead, 48)
+    world.settle("Failed NeedsReplacement")
+    world.run(30)
+    world.stopped.clear()
+    for xid in (79, 45):
+        world.xid(dead, xid)
+        world.run(5)
+    world.restore()
+    world.xid(faulty, 48)
+    world.settle("Failed NeedsReplacement", "Failed PauseFailed")
+    assert world.stopped == []
+    world.boot("node")
+    world.settle("Failed NeedsReplacement", "Returned")

@@ -291,6 +291,18 @@ def test_a_restored_open_repair_goes_on_only_with_its_maintenance(trigger, has_m
     assert len(world.evictions) == has_maintenance
 
 
+def test_a_rule_that_is_restored_without_its_maintenance_stops_no_repair():
+    world = FleetWorld()
+    world.request(world.cards[0])
+    world.run(5)
+    assert world.held() == {"gpu-0"}
+    world.drains.clear()
+    world.restore()
+    world.settle("Cancelled MaintenanceDeleted")
+    world.xid(world.cards[0], 48)
+    world.settle("Cancelled MaintenanceDeleted", "Returned")
+
+
 @pytest.mark.parametrize("old", ["1", "true"])
 def test_a_restored_confirmation_does_not_confirm_the_next_mass_fault(old):
     world = FleetWorld(3, massFaultShare="50%")
