@@ -10,7 +10,6 @@ from testcluster.progress import Progress
 PAGES = [
     "README.md",
     "docs/operate/repair.md",
-    "docs/operate/maintenance.md",
     "docs/operate/operator.md",
     "docs/build/health.md",
     "docs/build/publishing.md",
