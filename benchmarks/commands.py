@@ -26,7 +26,7 @@ sys.path.append(str(ROOT / "benchmarks"))
 import gpu_cluster  # noqa: E402
 import served_clusters  # noqa: E402
 from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS, Size  # noqa: E402
-from served_clusters import LARGE_KINDS, Served  # noqa: E402
+from served_clusters import LARGE_KINDS, Parsing, Served  # noqa: E402
 
 from dra_testing import earlier_release  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
@@ -139,8 +139,7 @@ def write_workloads(folder: Path) -> None:
         (folder / f"{name}.json").write_text(json.dumps(deployment))
 
 
-def report_start(folder: Path, progress: Progress) -> Run:
-    """Returns the fixed cost: that of a command on a cluster of one node."""
+def report_start(folder: Path) -> None:
     (folder / "class.json").write_text(json.dumps(gpu_cluster.device_class("gpu", "gpu")))
     runs = {
         f"dra {arguments}": measure([*DRA, *arguments.split()], folder, 5)
@@ -148,28 +147,50 @@ def report_start(folder: Path, progress: Progress) -> Run:
     }
     if shutil.which("kubectl"):
         runs["kubectl --help"] = measure(["kubectl", "--help"], folder, 5)
-    with served_clusters.serve("1", progress) as served:
-        fixed = measure([*DRA, "devices", f"--kubeconfig={served.kubeconfig}"], folder, 3)
-    runs["dra devices, 1 node: the fixed cost"] = fixed
     title = f"{os.cpu_count()} CPUs, Python {platform.python_version()}"
     table(title, ["", "processor time, memory"], [[name, str(run)] for name, run in runs.items()])
-    return fixed
+
+
+def parse_all(served: Served) -> Iterator[tuple[str, Parsing]]:
+    for kind in LARGE_KINDS:
+        yield kind, served.parse_list(kind)
+    if (served.folder / SNAPSHOT).exists():
+        text = (served.folder / SNAPSHOT).read_bytes()
+        yield SNAPSHOT, Parsing(served_clusters.parse_time([text]), len(text) / 2**20)
+
+
+def best_of_rounds(
+    served: Served, one_node: Served, progress: Progress
+) -> tuple[Run, dict[str, Run], dict[str, Parsing]]:
+    """Returns the fixed cost, each command's run, and the references.
+
+    They take turns, because the speed of a virtual machine changes from minute to minute.
+    """
+    start = [*DRA, "devices", f"--kubeconfig={one_node.kubeconfig}"]
+    starts = []
+    runs: dict[str, Run] = {}
+    parsed = dict(parse_all(served))
+    for _ in range(3 if served.size.nodes <= 100 else 1):
+        for case in cases(served.size):
+            progress.say(f"dra {case.arguments} …")
+            starts.append(measure(start, served.folder, 1))
+            run = measure([*DRA, *case.arguments.split()], served.folder, 1)
+            if case.expected not in run.output:
+                end = run.output[-1000:]
+                raise SystemExit(f"dra {case.arguments} lacks {case.expected!r}: {end}")
+            runs[case.arguments] = min(run, runs.get(case.arguments, run))
+        for name, parsing in parse_all(served):
+            parsed[name] = min(parsing, parsed.get(name, parsing))
+    return min(starts), runs, parsed
 
 
 def rows(
-    served: Served, fixed: Run, earlier: Sequence[str], progress: Progress
+    served: Served, one_node: Served, earlier: Sequence[str], progress: Progress
 ) -> Iterator[list[str]]:
-    rounds = 3 if served.size.nodes <= 100 else 1
-    parsed = {kind: min(served.parse_list(kind) for _ in range(rounds)) for kind in LARGE_KINDS}
+    fixed, runs, parsed = best_of_rounds(served, one_node, progress)
+    yield ["dra devices, 1 node: the fixed cost", str(fixed), "", ""]
     for case in cases(served.size):
-        progress.say(f"dra {case.arguments} …")
-        if SNAPSHOT in case.reads and SNAPSHOT not in parsed:
-            text = (served.folder / SNAPSHOT).read_bytes()
-            seconds = min(served_clusters.parse_time([text]) for _ in range(rounds))
-            parsed[SNAPSHOT] = served_clusters.Parsing(seconds, len(text) / 2**20)
-        run = measure([*DRA, *case.arguments.split()], served.folder, rounds)
-        if case.expected not in run.output:
-            raise SystemExit(f"dra {case.arguments} lacks {case.expected!r}: {run.output[-1000:]}")
+        run = runs[case.arguments]
         time_ratio = (run.seconds - fixed.seconds) / sum(parsed[r].seconds for r in case.reads)
         memory_ratio = (run.mebibytes - fixed.mebibytes) / parsed["ResourceSlice"].mebibytes
         yield [f"dra {case.arguments}", str(run), f"{time_ratio:.1f}", f"{memory_ratio:.1f}"]
@@ -190,10 +211,10 @@ def rows(
         yield [command, str(measure([*command.split(), "--cache-dir=."], served.folder, 1)), "", ""]
 
 
-def report(served: Served, fixed: Run, earlier: Sequence[str], progress: Progress) -> None:
+def report(served: Served, one_node: Served, earlier: Sequence[str], progress: Progress) -> None:
     os.environ["KUBECONFIG"] = str(served.kubeconfig)
     write_workloads(served.folder)
-    lines = list(rows(served, fixed, earlier, progress))
+    lines = list(rows(served, one_node, earlier, progress))
     head = ["", "processor time, memory", "time / json.loads", "memory / slices"]
     table(f"{served}; load average {os.getloadavg()[0]:.1f}", head, lines)
     page = served.folder / "map.html"
@@ -241,10 +262,11 @@ def main() -> int:
         earlier: Sequence[str] = ()
         if os.environ.get("AGAINST"):
             earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
-        fixed = report_start(folder, progress)
-        for cluster in clusters:
-            with served_clusters.serve(cluster, progress) as served:
-                report(served, fixed, earlier, progress)
+        report_start(folder)
+        with served_clusters.serve("1", progress) as one_node:
+            for cluster in clusters:
+                with served_clusters.serve(cluster, progress) as served:
+                    report(served, one_node, earlier, progress)
     return 0
 
 
