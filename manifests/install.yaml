@@ -662,8 +662,8 @@ spec:
                     nullable: true
                     properties:
                       after:
-                        description: How long after the last scrape the alert is pending
-                          or firing at the latest. After a pause, a card waits this
+                        description: The longest time that the alert needs to become
+                          pending once metrics stop. After a pause, a card waits this
                           long, which proves a new scrape. The default is 2m.
                         pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                         type: string
@@ -841,7 +841,7 @@ spec:
                       items:
                         properties:
                           device:
-                            description: A device that is held by its name.
+                            description: A device that is tainted by its name.
                             type: string
                           node:
                             description: The node of a card, if the pool has another
@@ -988,7 +988,7 @@ spec:
                       items:
                         properties:
                           device:
-                            description: A device that is held by its name.
+                            description: A device that is tainted by its name.
                             type: string
                           node:
                             description: The node of a card, if the pool has another
@@ -1196,8 +1196,8 @@ spec:
                   type: object
                 type: array
               waiting:
-                description: Number of failed devices that maxUnavailable or a mass
-                  fault holds back.
+                description: Number of failed devices that wait because of maxUnavailable
+                  or a mass fault.
                 type: integer
             type: object
         required:
@@ -1413,9 +1413,9 @@ spec:
                 type: string
               conditions:
                 description: Finished is true once the repair has an outcome, and
-                  Returned if that is success. OutOfService is true while it holds
-                  its card, and Paused while its policy is missing, has a mistake
-                  or is a dry run.
+                  Returned if that is success. OutOfService is true while its card
+                  stays tainted. Paused is true while it is suspended, because its
+                  policy is missing, has a mistake or is a dry run.
                 items:
                   properties:
                     lastTransitionTime:

@@ -127,8 +127,8 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                 conditions:
                   description: >-
-                    Finished is true once the repair has an outcome, and Returned if that is success. OutOfService is true while it holds its
-                    card, and Paused while its policy is missing, has a mistake or is a dry run.
+                    Finished is true once the repair has an outcome, and Returned if that is success. OutOfService is true while its card stays
+                    tainted. Paused is true while it is suspended, because its policy is missing, has a mistake or is a dry run.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]

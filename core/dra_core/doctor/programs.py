@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dra_core.control.maintenance import RULE_PREFIX
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -11,7 +10,7 @@ from typing import Final
 
 from dra_core import times
 from dra_core.cluster import driver_pods, rejections
-from dra_core.control.maintenance import OPERATOR_LEASE
+from dra_core.control.maintenance import OPERATOR_LEASE, RULE_PREFIX
 from dra_core.doctor import registration
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes

@@ -125,7 +125,7 @@ spec:
                         alert: {description: The name of the alerting rule. Its labels are read as those of the first item of alerts., type: string, minLength: 1, maxLength: 253}
                         after:
                           description: >-
-                            How long after the last scrape the alert is pending or firing at the latest. After a pause, a card waits this
+                            The longest time that the alert needs to become pending once metrics stop. After a pause, a card waits this
                             long, which proves a new scrape. The default is 2m.
                           type: string
                           pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
@@ -287,7 +287,7 @@ spec:
                 message: {description: The progress in one sentence., type: string}
                 inRepair: {description: Number of repairs that go on., type: integer}
                 failed: {description: Number of repairs that were given up or wait for a retry. Their devices stay out of service., type: integer}
-                waiting: {description: Number of failed devices that maxUnavailable or a mass fault holds back., type: integer}
+                waiting: {description: Number of failed devices that wait because of maxUnavailable or a mass fault., type: integer}
                 details:
                   description: Failed devices that are not being repaired, and why; at most 20 items.
                   type: array
@@ -330,7 +330,7 @@ spec:
                         items:
                           type: object
                           properties:
-                            device: {description: A device that is held by its name., type: string}
+                            device: {description: A device that is tainted by its name., type: string}
                             node: {description: "The node of a card, if the pool has another name.", type: string}
                             uuid: {description: The UUID of a card., type: string}
                             pciAddress: {description: "Its address, which counts while the UUID is not published.", type: string}
@@ -393,7 +393,7 @@ spec:
                         items:
                           type: object
                           properties:
-                            device: {description: A device that is held by its name., type: string}
+                            device: {description: A device that is tainted by its name., type: string}
                             node: {description: "The node of a card, if the pool has another name.", type: string}
                             uuid: {description: The UUID of a card., type: string}
                             pciAddress: {description: "Its address, which counts while the UUID is not published.", type: string}
