@@ -185,6 +185,8 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
 
 def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
     api = Api(embedded_api.url)
+    definition = yaml.safe_load(files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text())
+    api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
     drain = {**maintenance.KIND, "metadata": {"name": "restored"}}
     api.ok("POST", maintenance.PATH, drain | {"spec": {"devices": [{"driver": "a.io"}]}})
     owner = {**maintenance.KIND, "name": "just-deleted", "uid": "1"}
