@@ -100,7 +100,7 @@ def serve(name: str, progress: Progress) -> Iterator[Served]:
 
 
 def _replayed(size: Size, folder: Path) -> Iterator[Served]:
-    with Sandbox.start(f"bench-{os.getpid()}") as sandbox:
+    with Sandbox.start(f"bench-{os.getpid()}-{size.nodes}") as sandbox:
         behind = Api(sandbox.url)
         with ReplayServer(gpu_cluster.objects(size), behind) as replay:
             for namespace in replay.objects["Namespace"]:  # for Events
