@@ -135,11 +135,12 @@ def policies(view: View) -> Iterator[Finding]:
 
 def orphaned_rules(view: View) -> Iterator[Finding]:
     """A restore drops the owners of rules. A maintenance that is restored too adopts its own."""
+    maintenances = {name for _, name in view.cluster.objects.get("DeviceMaintenance", {})}
     for name, rule in view.cluster.devices.rules.by_key.items():
         if not name.startswith(RULE_PREFIX) or rule.metadata.unknown.get("ownerReferences"):
             continue
         owner = rule.spec.taint.value
-        if view.cluster.find("DeviceMaintenance", "", owner):
+        if owner in maintenances:
             continue
         created = rule.metadata.creation_timestamp
         if created and view.lasts([created]):
