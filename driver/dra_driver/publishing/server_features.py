@@ -15,7 +15,8 @@ server rejects a slice that uses these features, dry runs without them show whic
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import math
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -33,7 +34,8 @@ _log = structlog.get_logger(__name__)
 #: Seconds until an unavailable feature is tried again: if the server dropped its fields, and if the
 #: server rejected the slice.
 RETRY_DROPPED, RETRY_REJECTED = 600.0, 60.0
-_RETRY_SOON: Final = 1.0
+#: Seconds between attempts with node-allocatable resources after a kubelet has started.
+_NODE_RETRIES: Final = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
 #: Features that may make a server reject a slice. Each dry run leaves out those of one line.
 _MAY_BE_REJECTED: Final = (
     (features.LISTS,),
@@ -55,7 +57,8 @@ class ServerFeatures:
         #: The gates of unavailable features, each with the time at which it is tried again.
         self.unavailable: dict[str, float] = {}
         self.minor: int | None = None
-        self._retry_rejected = RETRY_REJECTED
+        self._node_retries: Iterator[float] = iter(())
+        self._node_retry_at = math.inf
         #: Counts the times that knowledge has expired, so that features must be tried again.
         self.round = 0
         self._round_ends = clock() + RETRY_DROPPED
@@ -79,6 +82,8 @@ class ServerFeatures:
         """Forget what is old. A gate can be turned on or off while the driver runs."""
         self._events.keep_alive("FeatureUnavailable")  # dra doctor quotes the Event
         now = self._clock()
+        if now >= self._node_retry_at:
+            self._retry_node()
         unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
         if now >= self._round_ends:
             self._available, self._round_ends = set(), now + RETRY_DROPPED
@@ -94,18 +99,24 @@ class ServerFeatures:
         """Try node-allocatable resources again, because the kubelet may have been restarted.
 
         A kubelet deletes all slices when it starts, and updates its declared features at about the
-        same time. So the next attempts come soon.
+        same time. So the first answer may be that for the last kubelet, and is checked again soon.
         """
         gate = features.NODE_ALLOCATABLE
         if gate in self._available or gate in self.unavailable:
-            self._available.discard(gate)
-            self.unavailable = {g: until for g, until in self.unavailable.items() if g != gate}
-            self._retry_rejected, self.round = _RETRY_SOON, self.round + 1
+            self._node_retries = iter(_NODE_RETRIES)
+            self._retry_node()
+
+    def _retry_node(self) -> None:
+        gate = features.NODE_ALLOCATABLE
+        self._available.discard(gate)
+        self.unavailable = {g: until for g, until in self.unavailable.items() if g != gate}
+        self._node_retry_at = self._clock() + next(self._node_retries, math.inf)
+        self.round += 1
 
     def next_retry(self) -> float | None:
         """Returns the seconds until node-allocatable resources are tried again, if they are."""
-        until = self.unavailable.get(features.NODE_ALLOCATABLE)
-        return None if until is None else max(0.0, until - self._clock())
+        until = min(self._node_retry_at, self.unavailable.get(features.NODE_ALLOCATABLE, math.inf))
+        return None if until == math.inf else max(0.0, until - self._clock())
 
     def probe(self, wanted: PublishedSlice, dry_run: DryRun) -> bool:
         """Returns whether the API server lacks a feature that the slice uses. May send dry runs."""
@@ -130,8 +141,7 @@ class ServerFeatures:
             except (ApiInvalid, ApiForbidden):
                 continue
             for gate in gates:
-                self._set_unavailable(gate, f"rejected: {reason}", self._retry_rejected)
-            self._retry_rejected = min(2 * self._retry_rejected, RETRY_REJECTED)
+                self._set_unavailable(gate, f"rejected: {reason}", RETRY_REJECTED)
             self.compare(stripped, stored)
             return True
         return False  # rejected for another reason, which the real write will report

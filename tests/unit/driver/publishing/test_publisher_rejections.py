@@ -419,8 +419,23 @@ def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: Publis
     assert not mapped()
     assert wait == 1
     harness.api.check, harness.now = accept, harness.now + wait
-    assert harness.publisher.step() is None
+    harness.publisher.step()
     assert mapped()
+
+    wait = restart_kubelet()  # the Node still declares what the last kubelet did
+    assert mapped()
+    harness.api.check, harness.now = refuse, harness.now + wait
+    harness.publisher.step()
+    assert not mapped()
+
+    harness.api.check = accept
+    waits = [restart_kubelet()]
+    for _ in range(6):
+        harness.now += waits[-1]
+        waits.append(harness.publisher.step())
+    assert waits == [1, 2, 4, 8, 16, 32, None]
+    assert mapped()
+
     harness.api.check = refuse
     restart_kubelet()
     assert not mapped()
