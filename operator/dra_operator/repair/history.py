@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 _RESTORE_GRACE: Final = 120
 #: The most records that one call deletes.
 _PRUNE_MAX: Final = 200
-#: Seconds between deletions of old records: after a record has changed its state, and otherwise.
+#: Seconds between deletions of old records: after a record was closed, and otherwise.
 _PRUNE_SOON: Final = 60.0
 _PRUNE: Final = 3600.0
 
@@ -39,7 +39,6 @@ class History:
         self._client = dependencies.client
         #: Grows whenever a record is opened or closed.
         self.version = 0
-        self._pruned_version = 0
         self._prune_at = float("-inf")
         #: By policy: why one of its records could not be written at its last step.
         self.errors: dict[str, str] = {}
@@ -171,12 +170,13 @@ class History:
             self.version += 1
         if changes:
             self._client.label_device_repair(record, changes)
+        if changes.get(STATE_LABEL) in (State.CLOSED, State.CARD_GONE):
+            self._prune_at = float("-inf")
 
     def prune(self) -> float:
         """Returns the seconds until the next call. Raises ApiError."""
         now = self._dependencies.clock.monotonic()
-        if self._pruned_version != self.version or now >= self._prune_at:
-            self._pruned_version = self.version
+        if now >= self._prune_at:
             self._prune_at = now + _PRUNE
             if self._delete_old():
                 self._prune_at = now

@@ -103,6 +103,18 @@ def test_beyond_their_limit_the_oldest_records_go():
     assert [*world.records] == [name]
 
 
+def test_a_repair_that_begins_does_not_read_the_whole_history():
+    world = FleetWorld()
+    world.run(2)
+    world.device_repairs = Mock(wraps=world.device_repairs)
+    world.xid(world.cards[0], 79)
+    world.settle("Failed NeedsReboot")
+    world.skip(80)
+    selectors = {call.args[0] for call in world.device_repairs.call_args_list}
+    assert device_repair.NOT_CLOSED in selectors
+    assert device_repair.STATE_LABEL not in selectors
+
+
 # -- a Failed card has a future
 
 
