@@ -350,11 +350,17 @@ def test_random_histories_keep_the_brake_the_test_and_the_drain():
         for _ in range(4):
             world.tainted.clear()
             world.run(15)
-        assert set(world.phases().values()) <= {"Returned", "Failed"}, seed
+        while any(map(is_postponed_or_running, world.status["repairs"])):
+            assert world.seconds < 900, seed
+            world.run(15)
         assert len(world.drains) == world.status["failed"], seed
         assert not world.violations, seed
         finished += len(world.returned)
     assert finished > 20
+
+
+def is_postponed_or_running(repair):
+    return "retryAt" in repair or repair["phase"] not in ("Returned", "Failed")
 
 
 def history(rng):  # noqa: C901 - one case for each thing that can happen

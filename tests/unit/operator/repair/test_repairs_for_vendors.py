@@ -505,6 +505,7 @@ def test_an_alert_from_before_the_reset_is_no_relapse(is_old):
 def test_no_broken_card_is_ever_free_and_all_are_repaired(number):
     rng = random.Random(f"{os.environ['DRAGOMAN_SEED']}-{number}")
     options = {"maxUnavailable": rng.choice([1, 3]), "massFaultShare": "100%", "attempts": 10}
+    options["repeatedFaults"] = None  # the recipe keeps a card out at its third fault
     world = NvidiaWorld(*rng.choices(LAYOUTS, k=3), nodes=("a", "b"), relapseWindow="0s", **options)
     world.run(1)
     for _ in range(40):
