@@ -32,6 +32,8 @@ OUTCOME_LABEL: Final = f"{GROUP}/outcome"
 REASON_LABEL: Final = f"{GROUP}/reason"
 #: "true" while a Failed repair waits for its retry.
 RETRY_LABEL: Final = f"{GROUP}/retry"
+#: While a repair needs a reboot: the boot of its node that is to end.
+BOOT_LABEL: Final = f"{GROUP}/boot-id"
 #: The phase of a request that has not begun.
 PENDING: Final = "Pending"
 BY_HAND: Final = "started by a person"

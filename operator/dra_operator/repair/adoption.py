@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from dra_core.control import repair_steps
-from dra_core.control.device_repair import RETRY_LABEL, DeviceRepair, Outcome
+from dra_core.control.device_repair import BOOT_LABEL, RETRY_LABEL, DeviceRepair, Outcome
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import POLICY_LABEL, Selector
 from dra_core.control.repair import Policy
@@ -78,8 +78,11 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
         holds=tuple(map(Selector.read, maintenance["spec"]["devices"])),
         devices=(record.device.device,),
         maintenance_uid=maintenance["metadata"]["uid"],
-        # It is not known whether another fault has had its reboot.
-        reboot=Reboot(has_happened=record.reason != Reason.NEEDS_REBOOT.value),
+        reboot=Reboot(
+            boot_id=label_of(record.data, BOOT_LABEL),
+            # It is not known whether another fault has had its reboot.
+            has_happened=record.reason != Reason.NEEDS_REBOOT.value,
+        ),
     )
     if not record.reason and record.phase != Outcome.FAILED:
         return repair

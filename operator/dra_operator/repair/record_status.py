@@ -13,7 +13,8 @@ from dra_core.control import device_repair, repair_pods, repair_steps
 from dra_core.control.device_repair import DeviceRepair, Outcome, State
 from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
+from dra_core.control.repair_states import Phase, Reason
+from dra_core.formats import is_label_value
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, next_condition
 from dra_core.wire.pods import condition_of, phase_of
@@ -205,4 +206,12 @@ def labels(record: DeviceRepair) -> dict[str, str]:
         device_repair.STATE_LABEL: state.value,
         device_repair.OUTCOME_LABEL: record.phase if record.phase in tuple(Outcome) else "",
         device_repair.REASON_LABEL: record.reason,
+        device_repair.BOOT_LABEL: _boot_to_end(progress),
     }
+
+
+def _boot_to_end(repair: Repair | None) -> str:
+    """A node can report any text as its boot ID, and a shortened one would look like a reboot."""
+    if repair and repair.reason is Reason.NEEDS_REBOOT and is_label_value(repair.reboot.boot_id):
+        return repair.reboot.boot_id
+    return ""

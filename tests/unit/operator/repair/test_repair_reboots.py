@@ -48,6 +48,19 @@ def test_a_backup_from_the_test_after_a_reboot_asks_for_no_second_one():
     assert (world.asking(), len(world.reboot_requests)) == ([], 1)
 
 
+@pytest.mark.parametrize("seconds_after_restore", [0, 1, 5])
+def test_a_reboot_around_a_restore_is_not_asked_for_again(seconds_after_restore):
+    world = FleetWorld()
+    world.xid(world.cards[0], 79)
+    world.settle("Failed NeedsReboot")
+    world.run(5)
+    world.restore()
+    world.run(seconds_after_restore)
+    world.reboot("node")
+    world.settle("Returned")
+    assert len(set(world.reboot_requests)) == 1
+
+
 def test_nodes_have_their_own_limit_across_policies():
     world = FleetWorld(1, nodes=("a", "b"))
     world.xid(world.cards[0], 79)
