@@ -14,6 +14,7 @@ spec:
     for: 0s
   repair: {template: simulated-gpu-reset}
   test: {template: simulated-gpu-test, deviceClassName: gpu.example.com}
+  maxFailed: 1
 ---
 apiVersion: v1
 kind: PodTemplate
