@@ -120,7 +120,9 @@ def test_a_claim_deleted_during_a_reboot_is_released_once_the_api_server_answers
 
         wait_for("the device is free", lambda: node.prepare(node.claim("plain-0")) == "")
         assert f"unprepare {deleted[2]}" in node.harness.calls()
-        assert forced[2] in driver.wait_for("claim orphaned")["claim"]
+        # At this interval, two checks can also find the deleted claim before it is released.
+        wait_for("it is reported", lambda: forced[2] in str(driver.events("claim orphaned")))
+        assert kept[2] not in str(driver.events("claim orphaned"))
         assert forced[2] in node.prepare(node.claim("plain-2")), "its containers may run"
         assert kept[2] in node.prepare(node.claim("plain-1"))
         driver.kill()
