@@ -81,8 +81,11 @@ def _next_step(repair: Repair) -> str:
     command = repair_steps.retest_command(repair)
     if repair.reason in NOT_RESET:
         command = repair_steps.start_command(repair)
+    replacement = "replace the card; the new one is tested and returned by itself"
+    if repair.reason is Reason.NEEDS_REPLACEMENT:
+        return replacement
     if repair.reason in PERMANENT:
-        return "replace the card; the new one is tested and returned by itself"
+        return f"{replacement}. To keep this one, run: {repair_steps.start_command(repair)}"
     if repair.reason is Reason.NEEDS_REBOOT:
         return f"reboot node {repair.node}; without retestAfterReboot, then run: {command}"
     return f"see kubectl describe devicerepair {repair.name}; mend the cause, and run: {command}"

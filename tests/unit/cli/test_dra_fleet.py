@@ -325,6 +325,24 @@ def test_doctor_asks_for_no_command_where_a_repair_goes_on_by_itself(tmp_path):
     assert finding["fix"].startswith("mend the cause if it lasts")
 
 
+@pytest.mark.parametrize(
+    ("reason", "can_return"),
+    [("Relapse", True), ("RepeatedFaults", True), ("NeedsReplacement", False)],
+)
+def test_doctor_names_the_way_back_for_a_card_that_has_only_failed_too_often(
+    tmp_path, reason, can_return
+):
+    repair = {"driver": "gpu.example.com", "pool": "n", "device": "gpu-0", "uuid": "GPU-1"}
+    repair |= {"maintenance": "repair-1", "phase": "Failed", "reason": reason}
+    repair |= {"fault": "Xid 48", "since": "2026-01-01T00:00:00Z"}
+    status = {"repairs": [repair]}
+    policy = resource("DeviceRepairPolicy", "a", {}, "dragoman.internal/v1alpha1", status=status)
+    file = write(tmp_path / "f.yaml", resource_slice("n", {"name": "gpu-0"}), policy)
+    (finding,) = dra("doctor", "-f", file, "-o", "json").json()["findings"]
+    assert finding["fix"].startswith("replace the card")
+    assert finding["fix"].endswith("run: dra repair start GPU-1") == can_return
+
+
 def test_doctor_and_devices_show_a_failed_card_that_is_not_published(tmp_path):
     device = {"driver": "gpu.example.com", "pool": "n", "device": "gpu-1"}
     repair = device | {"maintenance": "repair-1", "phase": "Failed", "reason": "NeedsReboot"}
