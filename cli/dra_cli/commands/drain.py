@@ -288,7 +288,7 @@ def undrain(
             terminal.line(f"devicemaintenance/{one} deleted")
         for one in others:
             found = next((m for m in existing if m.name == one and m.policy), None)
-            what = f"a repair still holds the card ({found.reason})" if found else _ANOTHER
+            what = f"a repair keeps the card out ({found.reason})" if found else _ANOTHER
             _warn(f"{what}; run: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
 

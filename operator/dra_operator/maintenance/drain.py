@@ -163,7 +163,7 @@ class Drain:
         try:
             return allows_evictions(CustomObject.of(self._dependencies.client.read_policy(name)))
         except ApiError as error:
-            _log.debug("failed to read policy, drain paused", policy=name, error=str(error))
+            _log.debug("failed to read policy, drain suspended", policy=name, error=str(error))
             return False
 
     def _reconcile(self, seen: Observed) -> Report | None:
@@ -373,7 +373,7 @@ def _at_rest(seen: Observed) -> Report:
     if not seen.is_paused:
         return Report(Phase.CORDONED, text, details, evicting=())
     # A pause can be as short as one failed request, so the evictions that have begun still count.
-    text = f"DeviceRepairPolicy {seen.maintenance.policy} is paused; {text}"
+    text = f"DeviceRepairPolicy {seen.maintenance.policy} is suspended; {text}"
     return Report(Phase.CORDONED, text, details)
 
 

@@ -74,9 +74,14 @@ class Plan:
         return sum(repair.phase is Phase.FAILED for repair in self.out)
 
     @property
+    def set_aside(self) -> int:
+        """The Failed cards that ``maxFailed`` covers."""
+        return min(self.failed, self.failed_limit)
+
+    @property
     def unavailable(self) -> int:
-        """What counts for the brake."""
-        return len(self.out) + self.inherited - min(self.failed, self.failed_limit)
+        """What counts for ``maxUnavailable``."""
+        return len(self.out) + self.inherited - self.set_aside
 
     def why_held_back(self, *, needs_room: bool = True) -> str:
         if self.mass_fault.holds:
@@ -137,7 +142,7 @@ def _phase(plan: Plan) -> PolicyPhase:
 
 def _details(plan: Plan) -> list[str]:
     without_node = [
-        f"{repair.device}: its node was deleted; it stays held for a day, and does not count"
+        f"{repair.device}: its node was deleted; it stays tainted for a day, and does not count"
         for repair in plan.repairs
         if repair.is_open and repair.node_deleted
     ]
@@ -155,20 +160,24 @@ def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
             f"{CONFIRMED}={plan.mass_fault.number}"
         )
     if phase is PolicyPhase.BRAKING:
-        text = (
-            f"{counted(len(plan.out) + plan.inherited, 'device')} out of service, and "
-            f"maxUnavailable allows {plan.limit}; {plan.waiting} more failed"
-        )
-        if plan.failed:
-            text += f"; {plan.failed} given up, and maxFailed sets aside {plan.failed_limit}"
-        if draining := [item for item in plan.out if item.phase is Phase.DRAINING and item.message]:
-            text += f"; {draining[0].device} is Draining: {draining[0].message}"
-        return text
+        return _braking_message(plan)
     if plan.paused:
-        return f"{counted(plan.paused, 'repair')} paused"
+        return f"{counted(plan.paused, 'repair')} suspended"
     for first in sorted(plan.out, key=lambda repair: repair.phase is Phase.FAILED):
         return f"{first.device}: {first.phase.value}: {first.message or first.fault.text}"
     return ""
+
+
+def _braking_message(plan: Plan) -> str:
+    text = (
+        f"maxUnavailable keeps {counted(plan.waiting, 'repair')} from starting: it allows "
+        f"{counted(plan.limit, 'card')} out of service, and counts {plan.unavailable}"
+    )
+    if plan.failed:
+        text += f"; maxFailed sets aside {plan.set_aside} of {counted(plan.failed, 'Failed card')}"
+    if draining := [item for item in plan.out if item.phase is Phase.DRAINING and item.message]:
+        text += f"; {draining[0].device} is Draining: {draining[0].message}"
+    return text
 
 
 def _conditions(policy: Policy, plan: Plan, phase: PolicyPhase, now: datetime) -> list[JSON]:

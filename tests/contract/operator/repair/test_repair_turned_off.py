@@ -36,7 +36,7 @@ def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, t
         with team.operator(*REPAIR_FLAGS):
             wait_for("the budget blocks the drain", lambda: "budget b " in statuses(), 120)
             cluster.api("PATCH", f"{repair.PATH}/p", {"spec": {"dryRun": True}}, patch="merge")
-            wait_for("the drain is paused", lambda: "is paused" in statuses(), 60)
+            wait_for("the drain is suspended", lambda: "is suspended" in statuses(), 60)
         team.budget(0, app="job")
         wait_for("the budget would allow it", team.allowed_disruptions)
 

@@ -281,3 +281,18 @@ def test_a_restore_does_not_forget_that_a_failed_card_is_lost():
     assert world.stopped == []
     world.boot("node")
     world.settle("Failed NeedsReplacement", "Returned")
+
+
+@pytest.mark.parametrize(
+    ("max_failed", "waiting", "set_aside"),
+    [(0, "4 repairs", "0 of 1 Failed card"), (1, "3 repairs", "1 of 2 Failed cards")],
+)
+def test_a_braking_policy_says_what_waits_and_what_counts(max_failed, waiting, set_aside):
+    world = FleetWorld(1, nodes=tuple("abcdefghij"), maxUnavailable=1, maxFailed=max_failed)
+    for card in world.cards[:5]:
+        world.xid(card, 79)
+    world.until(lambda: world.status["failed"] == max_failed + 1)
+    assert world.status["message"] == (
+        f"maxUnavailable keeps {waiting} from starting: it allows 1 card out of service, and "
+        f"counts 1; maxFailed sets aside {set_aside}"
+    )

@@ -231,7 +231,7 @@ def test_a_new_policy_counts_the_devices_that_an_earlier_one_left_out_without_a_
     world.fail("gpu-1-0")
     world.run(10)
     assert world.most_out == 1
-    assert world.status["message"].startswith("1 device out of service, and maxUnavailable")
+    assert "it allows 1 card out of service, and counts 1" in world.status["message"]
     assert f"dra uncordon --name {min(world.drains)}" in " ".join(world.status["details"])
     world.drains.clear()
     world.run(10)

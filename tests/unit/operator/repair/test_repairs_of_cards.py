@@ -486,7 +486,7 @@ def test_no_pod_is_evicted_and_no_limit_runs_during_a_pause():
     world.change(dryRun=True)
     world.budget_open = True
     world.run(100)
-    assert (world.status["message"], world.evictions) == ("1 repair paused", [])
+    assert (world.status["message"], world.evictions) == ("1 repair suspended", [])
     world.change(dryRun=False)
     world.run(50)
     ends(world, "Recovering")
