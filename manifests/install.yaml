@@ -124,9 +124,10 @@ spec:
             description: Which devices are drained, and how fast.
             properties:
               deadline:
-                description: When devices that are still in use get a NoExecute taint.
-                  kube-controller-manager then deletes their pods, ignoring PodDisruptionBudgets.
-                  The operator needs the permission to delete pods for this.
+                description: From this time on, pods are evicted even if evict is
+                  false. If the operator may delete pods, devices that are still in
+                  use also get a NoExecute taint. kube-controller-manager then deletes
+                  their pods, ignoring PodDisruptionBudgets.
                 format: date-time
                 type: string
               devices:
@@ -1262,8 +1263,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: One repair of one card, and afterwards its history. The operator
-          creates one for each fault; dra repair start creates one to ask for a repair.
-          Deleting it returns no card.
+          creates one for each repair that starts; dra repair start creates one to
+          ask for a repair. Deleting it returns no card.
         properties:
           apiVersion:
             type: string

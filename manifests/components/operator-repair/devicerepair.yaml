@@ -29,8 +29,8 @@ spec:
       schema:
         openAPIV3Schema:
           description: >-
-            One repair of one card, and afterwards its history. The operator creates one for each fault; dra repair start creates
-            one to ask for a repair. Deleting it returns no card.
+            One repair of one card, and afterwards its history. The operator creates one for each repair that starts; dra repair
+            start creates one to ask for a repair. Deleting it returns no card.
           type: object
           required: [spec]
           properties:

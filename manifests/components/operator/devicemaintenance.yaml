@@ -98,8 +98,9 @@ spec:
                   default: 5
                 deadline:
                   description: >-
-                    When devices that are still in use get a NoExecute taint. kube-controller-manager then deletes their
-                    pods, ignoring PodDisruptionBudgets. The operator needs the permission to delete pods for this.
+                    From this time on, pods are evicted even if evict is false. If the operator may delete pods, devices that
+                    are still in use also get a NoExecute taint. kube-controller-manager then deletes their pods, ignoring
+                    PodDisruptionBudgets.
                   type: string
                   format: date-time
                 dryRun:
