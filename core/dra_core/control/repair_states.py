@@ -75,7 +75,15 @@ class Reason(enum.Enum):
 #: Such a card asks for no reboot, and no reboot returns it.
 PERMANENT: Final = frozenset({Reason.NEEDS_REPLACEMENT, Reason.RELAPSE, Reason.REPEATED_FAULTS})
 #: Such a card still needs its reset.
-NOT_RESET: Final = frozenset({Reason.DRAIN_BLOCKED, Reason.PAUSE_FAILED, Reason.REPAIR_FAILED})
+NOT_RESET: Final = frozenset(
+    {
+        Reason.DRAIN_BLOCKED,
+        Reason.PAUSE_FAILED,
+        Reason.REPAIR_FAILED,
+        Reason.RELAPSE,
+        Reason.REPEATED_FAULTS,
+    }
+)
 
 
 class State(NamedTuple):

@@ -85,7 +85,7 @@ def _next_step(repair: Repair) -> str:
     if repair.reason is Reason.NEEDS_REPLACEMENT:
         return replacement
     if repair.reason in PERMANENT:
-        return f"{replacement}. To keep this one, run: {repair_steps.start_command(repair)}"
+        return f"{replacement}. To keep this one, run: {command}"
     if repair.reason is Reason.NEEDS_REBOOT:
         return f"reboot node {repair.node}; without retestAfterReboot, then run: {command}"
     return f"see kubectl describe devicerepair {repair.name}; mend the cause, and run: {command}"

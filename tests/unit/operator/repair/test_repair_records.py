@@ -260,6 +260,21 @@ def test_a_recreated_policy_knows_a_relapse_and_a_fault_from_the_gap():
     world.settle("Returned", "Failed Relapse")
 
 
+@pytest.mark.parametrize("is_tested_first", [False, True])
+def test_the_status_advises_a_reset_for_a_card_that_has_had_none_since_its_fault(is_tested_first):
+    world = in_phase("Returning")
+    card = world.cards[0]
+    world.settle("Returned")
+    world.xid(card, 48, 45)
+    world.settle("Returned", "Failed Relapse")
+    if is_tested_first:
+        world.request(card, testOnly=True)
+        world.settle("Returned", "Failed Relapse", "Failed Relapse")
+    assert f"run: dra repair start {card.uuid};" in world.history()[-1].status["message"]
+    world.request(card)
+    world.until(lambda: world.outcomes()[-1] == "Returned")
+
+
 def test_deleting_a_record_returns_no_card_and_it_is_rebuilt():
     world = with_dead_card()
     (before,) = world.history()
