@@ -180,7 +180,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),
-    Code.POLICY_BRAKING: (_WARNING, "mend the Failed cards, or raise maxFailed or maxUnavailable"),
+    Code.POLICY_BRAKING: (
+        _WARNING,
+        "let repairs finish, mend any Failed cards, or raise maxFailed or maxUnavailable",
+    ),
     Code.POLICY_HELD: (_WARNING, "look for the common cause, and then follow the message"),
     Code.POLICY_MISSING: (_WARNING, "create the policy again"),
     Code.NEEDS_REBOOT: (_WARNING, "drain the node, and reboot it"),
