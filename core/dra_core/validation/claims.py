@@ -122,7 +122,7 @@ def _spec(spec: Object, server: Server) -> Problems:
 def _declared(spec: Object, old: Object | None, path: Path, server: Server) -> Problems:
     if server.minor >= 37:
         before = old["devices"] if old else None
-        yield from declared.device_problems(spec["devices"], before, path.child("devices"))
+        yield from declared.device_problems(spec["devices"], before, path.child("devices"), server)
 
 
 def _admin_access(spec: Object, allowed: bool) -> Problems:

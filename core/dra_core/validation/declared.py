@@ -14,9 +14,11 @@ same name.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Any, Final
 
-from dra_core.validation import configurations, names, requests
+from dra_core.schema.servers import Server
+from dra_core.validation import configurations, names, requests, version_138
 from dra_core.validation.problems import (
     Path,
     Problems,
@@ -32,29 +34,30 @@ DERIVED_MAX: Final = 32
 Item = Mapping[str, Any]
 
 
-def device_problems(devices: Item, old: Item | None, path: Path) -> Problems:
+def device_problems(devices: Item, old: Item | None, path: Path, server: Server) -> Problems:
     at = path.child("requests")
     items, before = devices["requests"], old["requests"] if old else None
     if items != before and len(items) <= requests.REQUESTS_MAX:
         for number, request in enumerate(items):
             stored = _named(before, request["name"])
             if request != stored:
-                yield from _request(request, at.index(number), stored)
+                yield from _request(request, at.index(number), stored, server)
     constraints = devices.get("constraints", ())
     if not old or constraints != old.get("constraints", ()):
         at = path.child("constraints")
-        yield from check_items(constraints, at, _constraint, requests.CONSTRAINTS_MAX)
+        check = partial(_constraint, server=server)
+        yield from check_items(constraints, at, check, requests.CONSTRAINTS_MAX)
 
 
 def _named(items: Iterable[Item] | None, name: str) -> Item | None:
     return next((item for item in items or () if item["name"] == name), None)
 
 
-def _request(request: Item, path: Path, old: Item | None) -> Problems:
+def _request(request: Item, path: Path, old: Item | None, server: Server) -> Problems:
     if "exactly" in request:
         stored = (old or {}).get("exactly")
         if request["exactly"] != stored:
-            yield from _exact(request["exactly"], path.child("exactly"), stored)
+            yield from _exact(request["exactly"], path.child("exactly"), stored, server)
     subs, before = request.get("firstAvailable", ()), (old or {}).get("firstAvailable", ())
     if old and subs == before:
         return
@@ -66,16 +69,16 @@ def _request(request: Item, path: Path, old: Item | None) -> Problems:
     for number, sub in enumerate(subs):
         stored = _named(before, sub["name"])
         if sub != stored:
-            yield from _subrequest(sub, at.index(number), stored)
+            yield from _subrequest(sub, at.index(number), stored, server)
 
 
-def _subrequest(sub: Item, path: Path, old: Item | None) -> Problems:
+def _subrequest(sub: Item, path: Path, old: Item | None, server: Server) -> Problems:
     if not old or sub["deviceClassName"] != old["deviceClassName"]:
         yield from names.class_name(sub["deviceClassName"], path.child("deviceClassName"))
-    yield from _exact(sub, path, old)
+    yield from _exact(sub, path, old, server)
 
 
-def _exact(exact: Item, path: Path, old: Item | None) -> Problems:
+def _exact(exact: Item, path: Path, old: Item | None, server: Server) -> Problems:
     selectors = exact.get("selectors", ())
     if _changed("selectors", exact, old) and len(selectors) > configurations.SELECTORS_MAX:
         yield too_many(path.child("selectors"), len(selectors), configurations.SELECTORS_MAX)
@@ -86,7 +89,8 @@ def _exact(exact: Item, path: Path, old: Item | None) -> Problems:
         yield from check_items(exact.get("tolerations", ()), path.child("tolerations"), _toleration)
     if _changed("derivedAttributes", exact, old):
         at = path.child("derivedAttributes")
-        yield from check_items(exact.get("derivedAttributes", ()), at, _derived, DERIVED_MAX)
+        check = partial(_derived, server=server)
+        yield from check_items(exact.get("derivedAttributes", ()), at, check, DERIVED_MAX)
 
 
 def _changed(name: str, new: Item, old: Item | None) -> bool:
@@ -98,17 +102,17 @@ def _toleration(item: Item, path: Path) -> Problems:
     yield from (p for p in requests.toleration(item, path) if p.field != value)
 
 
-def _derived(item: Item, path: Path) -> Problems:
+def _derived(item: Item, path: Path, server: Server) -> Problems:
     if item["name"]:
-        yield from names.lower_case_qualified_name(item["name"], path.child("name"))
+        yield from version_138.declared_attribute_name(item["name"], path.child("name"), server)
     else:
         yield required(path.child("name"), "must be an attribute name: <domain>/<name>")
     if not item["expression"]:
         yield required(path.child("expression"), "must be a CEL expression")
 
 
-def _constraint(constraint: Item, path: Path) -> Problems:
+def _constraint(constraint: Item, path: Path, server: Server) -> Problems:
     for name in ("matchAttribute", "distinctAttribute"):
         if name in constraint:
             at = path.child(name)
-            yield from names.lower_case_qualified_name(constraint[name], at)
+            yield from version_138.declared_attribute_name(constraint[name], at, server)

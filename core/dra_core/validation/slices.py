@@ -176,9 +176,7 @@ def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
     name, where = spec.get("partitionTypeAttribute"), _SPEC.child("partitionTypeAttribute")
     if name is not None and (old is None or old.get("partitionTypeAttribute") != name):
         if server.has("DRAPartitionableDevicesType"):
-            yield from names.lower_case_qualified_name(name, where)
-            if version_138.applies(server):
-                yield from version_138.one_slash([name], where)
+            yield from version_138.declared_attribute_name(name, where, server)
         else:
             detail = "cannot be changed while feature gate DRAPartitionableDevicesType is off"
             yield forbidden(where, f"{detail}: keep the old value or remove it")

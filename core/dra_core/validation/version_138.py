@@ -35,6 +35,13 @@ def one_slash(keys: Iterable[str], path: Path) -> Problems:
             yield invalid(path, key, "has more than one '/': use 'name' or 'domain/name'")
 
 
+def declared_attribute_name(name: str, path: Path, server: Server) -> Problems:
+    """The format ``k8s-resource-fully-qualified-name`` of declarative validation."""
+    yield from names.lower_case_qualified_name(name, path)
+    if applies(server):
+        yield from one_slash([name], path)
+
+
 def device(value: Object, path: Path) -> Problems:
     for part in ("attributes", "capacity"):
         yield from one_slash(value.get(part, {}), path.child(part))

@@ -358,6 +358,22 @@ def test_attribute_names(server: Server, field: str, name: str, expected: list[E
     assert found(claims.validate_create(claim, server)) == problems
 
 
+@pytest.mark.parametrize("minor", [37, 38])
+@pytest.mark.parametrize("field", ["matchAttribute", "distinctAttribute", "derivedAttributes"])
+def test_from_138_on_no_attribute_name_has_two_slashes(minor, field):
+    server = Server(minor, V137.gates)
+    constraint = {"matchAttribute": "a.b/c", field: "a/b/c"}
+    derived = []
+    expected = {f"{C0}.{field}"}
+    if field == "derivedAttributes":
+        constraint = {"matchAttribute": "a/b/c"}
+        derived = [{"name": "a/b/c", "expression": "device.driver"}]
+        expected = {f"{C0}.matchAttribute", f"{E0}.derivedAttributes[0].name"}
+    claim = put(put(CLAIM, f"{DEVICES}/constraints", [constraint]), DERIVED, derived)
+    fields = [problem.field for problem in claims.validate_create(claim, server)]
+    assert sorted(fields) == (sorted(expected) if minor == 38 else [])
+
+
 @pytest.mark.parametrize(("name", "expected"), [("x", INVALID), ("a.b/" + "x" * 33, TOO_LONG)])
 def test_names_of_derived_attributes(name: str, expected: ErrorType) -> None:
     claim = put(put(CLAIM, ATTRIBUTE, name), f"{DERIVED}/0/name", name)
