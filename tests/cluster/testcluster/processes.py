@@ -143,16 +143,17 @@ def spawn(
         environment[MARK] = str(run)
     pid_file.unlink(missing_ok=True)
     with signals_held():
+        # Some builds of Python, such as conda-forge's, lack the option setsid of posix_spawn.
+        # The program keeps the pid, since a new child does not lead a process group.
         pid = os.posix_spawn(
-            "/bin/sh",
-            ["/bin/sh", "-c", _LAUNCH, "sh", str(pid_file), str(run), *command],
+            "/usr/bin/env",
+            ["env", "setsid", "/bin/sh", "-c", _LAUNCH, "sh", str(pid_file), str(run), *command],
             environment,
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
                 (os.POSIX_SPAWN_OPEN, 1, str(log), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600),
                 (os.POSIX_SPAWN_DUP2, 1, 2),
             ],
-            setsid=True,
             setsigmask=[],
             setsigdef=[signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGPIPE],
         )
