@@ -15,38 +15,50 @@ help:  ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-18s %s\n", $$1, $$2}'
 
 # -- environment -----------------------------------------------------------------------------------
-# Debian and Ubuntu package ensurepip apart from Python; without it `python3 -m venv` leaves an environment
-# without pip, which is made anew.
-# --no-deps: the file lists every package, and pip 23.2 takes one that is required with extras for unpinned.
-$(VENV)/.installed: requirements/dev.txt pyproject.toml
-	@echo "setting up $(VENV) from requirements/dev.txt"
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed")'
-	@if ! $(PY) -m pip --version >/dev/null 2>&1; then \
-	  $(PYTHON) -c 'from ensurepip import version' 2>/dev/null || { echo "$(PYTHON) lacks the module ensurepip;" \
-	    "on Debian and Ubuntu install it with: apt install $(notdir $(PYTHON))-venv" >&2; exit 1; }; \
-	  $(PYTHON) -m venv $(if $(wildcard $(VENV)/pyvenv.cfg),--clear) $(VENV); fi
-	@$(PY) -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --require-hashes -r requirements/dev.txt
+VERSION_OF = $(shell $(1) -c 'import sys; print(sys.version)' 2>/dev/null)
+# The environment is made anew once its Python has gone or is another version, as after an upgrade of
+# the system, and if PYTHON=… names another one.
+ifeq ($(shell $(PY) -c 'import pip; print(1)' 2>/dev/null),)
+NEW_PYTHON := $(PYTHON)
+else ifneq ($(origin PYTHON),file)
+ifneq ($(call VERSION_OF,$(PYTHON)),$(call VERSION_OF,$(PY)))
+NEW_PYTHON := $(PYTHON)
+endif
+endif
+ifdef NEW_PYTHON
+.PHONY: $(VENV)/.runs
+endif
+
+$(VENV)/.runs: requirements/run.txt pyproject.toml
+	@tools/install_pins.sh $(VENV) $< $(NEW_PYTHON)
 	@$(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps -e .
 	@touch $@
 
-# Also once its Python has gone or is another version, as after an upgrade of the system.
-ifeq ($(shell $(PY) -c 'import pip; print(1)' 2>/dev/null),)
-.PHONY: $(VENV)/.installed
-endif
+$(VENV)/.installed: requirements/dev.txt $(VENV)/.runs
+	@tools/install_pins.sh $(VENV) $<
+	@touch $@
 
-.PHONY: venv
+.PHONY: venv venv-run
 venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed packages
+venv-run: $(VENV)/.runs  ## The same with only what dragoman needs to run
+
+# The tools for docs and protos have environments of their own.
+build/docs-venv/.installed build/protos-venv/.installed: build/%-venv/.installed: requirements/%.txt
+	@tools/install_pins.sh $(@D) $< $(PYTHON)
+	@touch $@
+
+PIN := $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11 --generate-hashes \
+  --no-emit-index-url --no-header
 
 .PHONY: requirements
 requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
-	@for out in dev docs build image; do \
-	  if [ $$out = dev ]; then sources="pyproject.toml requirements/dev.in"; \
-	  elif [ $$out = docs ]; then sources=requirements/docs.in; \
-	  elif [ $$out = build ]; then sources="requirements/build.in -c requirements/dev.txt"; \
-	  else sources="pyproject.toml requirements/image.in -c requirements/dev.txt"; fi; \
-	  $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11 --generate-hashes \
-	    --no-emit-index-url --no-header $$sources -o requirements/$$out.txt; done
+	@$(PIN) pyproject.toml requirements/dev.in -o requirements/dev.txt
+	@$(PIN) pyproject.toml requirements/run.in -c requirements/dev.txt -o requirements/run.txt
+	@$(PIN) pyproject.toml requirements/image.in -c requirements/dev.txt -o requirements/image.txt
+	@$(PIN) requirements/build.in -c requirements/dev.txt -o requirements/build.txt
+	@$(PIN) requirements/docs.in -o requirements/docs.txt
+	@$(PIN) requirements/protos.in -o requirements/protos.txt
 
 # -- checks ----------------------------------------------------------------------------------------
 .PHONY: lint
@@ -125,7 +137,7 @@ bench: venv  ## Speed beside a reference: NAME=allocate|cel|publish|prepare|evic
 	  *) echo "make bench NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year" >&2; exit 2 ;; esac
 
 .PHONY: demo
-demo: venv  ## Claims, a repair, an eviction and more in a sandbox (CLUSTER=real: on a real node, root, Go)
+demo: $(if $(filter real,$(CLUSTER)),venv,venv-run)  ## Claims, a repair, an eviction and more in a sandbox (CLUSTER=real: on a real node, root, Go)
 	@case "$(or $(CLUSTER),sandbox)" in \
 	  sandbox) $(VENV)/bin/dra demo $(if $(KEEP),--keep) ;; \
 	  real) PYTHONPATH=tests/cluster $(PY) -m testcluster.demo ;; \
@@ -145,8 +157,8 @@ format: venv  ## Format and fix what can be fixed
 	@$(VENV)/bin/ruff check --quiet --fix-only . && $(VENV)/bin/ruff format --quiet .
 
 .PHONY: protos
-protos: venv  ## Generate protos/dra_protos anew
-	@$(PY) protos/generate.py
+protos: build/protos-venv/.installed  ## Generate protos/dra_protos anew (CHECK=1: only compare; Python up to 3.14)
+	@build/protos-venv/bin/python protos/generate.py $(if $(CHECK),--check)
 
 .PHONY: clean
 clean:  ## Remove what make made in this folder (the build cache outside stays)
@@ -160,11 +172,6 @@ reference: venv  ## Generate docs/reference from the code
 
 pictures: venv  ## Make docs/images from the output of dra on a sandbox (chromium)
 	@PYTHONPATH=tools $(PY) -m dra_docs.pictures
-
-build/docs-venv/.installed: requirements/docs.txt
-	@$(PYTHON) -m venv --clear $(@D)
-	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r $<
-	@touch $@
 
 docs: build/docs-venv/.installed  ## Build the documentation as a site with search; a warning is an error
 	@rm -rf build/site

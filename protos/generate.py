@@ -1,7 +1,7 @@
 """Generates the stubs in ``dra_protos`` from the ``.proto`` files beside them.
 
-Run ``python protos/generate.py`` after a change to a ``.proto`` file and commit the result, or with
-``--check`` to compare without writing (exit code 1 and a diff when something differs, 2 when the
+Run ``make protos`` after a change to a ``.proto`` file and commit the result, or with
+``CHECK=1`` to compare without writing (exit code 1 and a diff when something differs, 2 when the
 tools are missing or of another version).
 
 The versions are pinned because they end up in the generated code: a stub refuses to be imported

@@ -9,7 +9,7 @@ export KIND_CLUSTER KIND_IMAGE EXAMPLE
 kind-up:  ## kind: create a cluster and install the chart with simulated GPUs (KIND_IMAGE=…)
 	@manifests/kind/kind.sh up
 
-kind-demo: $(if $(EXAMPLE),,venv) kind-up  ## kind: also run the demo there (EXAMPLE=two-pods: that example instead)
+kind-demo: $(if $(EXAMPLE),,venv-run) kind-up  ## kind: also run the demo there (EXAMPLE=two-pods: that example instead)
 	@VENV=$(VENV) manifests/kind/kind.sh demo
 
 kind-down:  ## kind: delete the cluster

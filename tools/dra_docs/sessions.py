@@ -39,7 +39,8 @@ make() {
     test|kind-demo) set -- --dry-run "$@" ;;
     *) echo "make $1 is not run for a page: it may change more than the sandbox"; return 1 ;;
   esac
-  command make --no-print-directory -C "$ROOT" VENV="$VENV" -o "$VENV/.installed" "$@"
+  command make --no-print-directory -C "$ROOT" VENV="$VENV" \\
+    -o "$VENV/.runs" -o "$VENV/.installed" "$@"
 }
 """
 

@@ -1,4 +1,4 @@
-"""The gRPC messages and services are those of the kubelet, and the committed stubs are up to date.
+"""The gRPC messages and services are those of the kubelet.
 
 The kubelet's side comes from a small Go program (``go/protos``) that prints the descriptors of
 k8s.io/kubelet. Its output is committed, so that the comparison also runs without Go; a test of its
@@ -241,14 +241,7 @@ def test_comparison_does_not_mind_name_comment_or_order() -> None:
     assert differences(file, theirs(PACKAGES["dra_v1"])) == []
 
 
-# --- the generated stubs ---
-
-
-def test_stubs_are_what_the_generator_writes() -> None:
-    result = subprocess.run(
-        [sys.executable, str(GENERATE), "--check"], capture_output=True, text=True, check=False
-    )
-    assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
+# --- the generated stubs; `make protos CHECK=1` compares them with what the generator writes ---
 
 
 def test_check_shows_a_changed_a_missing_and_a_stale_stub() -> None:
@@ -273,12 +266,11 @@ def test_writing_removes_stale_stubs_and_nothing_else(tmp_path: Path) -> None:
 def test_a_tool_of_another_version_is_named_with_the_way_to_install() -> None:
     generate = load_generate()
     with pytest.raises(generate.ToolError) as caught:
-        generate.check_tools({"grpcio-tools": "0.1", "no-such-tool": "1"})
-    installed = generate.PINNED["grpcio-tools"]
+        generate.check_tools({"pytest": "0.1", "no-such-tool": "1"})
     assert str(caught.value) == (
-        f"grpcio-tools 0.1 is needed, installed is {installed}; "
+        f"pytest 0.1 is needed, installed is {pytest.__version__}; "
         "no-such-tool 1 is needed, installed is none. "
-        "Install with: pip install grpcio-tools==0.1 no-such-tool==1"
+        "Install with: pip install pytest==0.1 no-such-tool==1"
     )
 
 

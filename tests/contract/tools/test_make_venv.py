@@ -49,13 +49,17 @@ def build_editable(folder, config_settings=None, metadata_directory=None):
 def project(tmp_path: Path) -> Path:
     (tmp_path / "requirements").mkdir()
     (tmp_path / "requirements" / "dev.txt").write_text("")
+    (tmp_path / "requirements" / "run.txt").write_text("")
+    (tmp_path / "tools").symlink_to(ROOT / "tools")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     (tmp_path / "backend.py").write_text(BACKEND)
     return tmp_path
 
 
-def make_venv(project: Path, python: Path) -> subprocess.CompletedProcess[str]:
-    command = ["make", "-f", str(ROOT / "Makefile"), "venv", f"PYTHON={python}"]
+def make_venv(
+    project: Path, python: Path, target: str = "venv"
+) -> subprocess.CompletedProcess[str]:
+    command = ["make", "-f", str(ROOT / "Makefile"), target, f"PYTHON={python}"]
     environment = {**os.environ, "PIP_NO_INDEX": "1"}
     return subprocess.run(
         command, cwd=project, env=environment, capture_output=True, text=True, check=False
@@ -83,11 +87,29 @@ def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None
     if left == "of an older Python":  # python3 is a newer version now, and finds no packages
         next(venv.glob("lib/python3.*")).rename(venv / "lib" / "python3.0")
     if left != "without pip":
+        (venv / ".runs").touch()
         (venv / ".installed").touch()
     done = make_venv(project, PYTHON)
     assert done.returncode == 0, done.stderr
     subprocess.run([venv / "bin" / "python", "-m", "pip", "--version"], check=True)
     assert make_venv(project, PYTHON).stdout.count("setting up") == 0, "it is complete"
+
+
+def test_a_missing_wheel_gives_one_line_whose_advice_works(project: Path) -> None:
+    (project / "compiled-1.0.tar.gz").touch()
+    pins = project / "requirements" / "dev.txt"
+    pins.write_text(f"--find-links {project}\ncompiled==1.0 --hash=sha256:{'0' * 64}\n")
+    assert make_venv(project, PYTHON, "venv-run").returncode == 0, "demos need no tools of tests"
+
+    done = make_venv(project, PYTHON)
+    assert done.returncode != 0
+    (line,) = (line for line in done.stderr.splitlines() if not line.startswith("make"))
+    assert re.match(r"pip finds no wheel of compiled==1.0 for Python 3.* PYTHON=", line)
+
+    other = project / "python3.99"
+    other.write_text("#!/bin/sh\necho 3.99 $*\n")
+    other.chmod(0o755)
+    assert "3.99 -m venv --clear" in make_venv(project, other).stdout
 
 
 @pytest.mark.parametrize("pages", ["README.md", "docs/*/*.md"])
