@@ -22,19 +22,21 @@ from dra_operator.cache.cluster import RulePreview
 
 TYPE: Final = "EvictionInProgress"
 COMPLETED: Final = "Completed"
+_PENDING: Final = "PodsPendingEviction"
+_NONE_PENDING: Final = "No pods pending eviction"
 
 
 @dataclass(frozen=True, slots=True)
 class EvictionProgress:
-    """How many pods a DeviceTaintRule still has to evict, is evicting, and has evicted.
-
-    The count of evicted pods, ``terminated``, starts at 0 when the operator restarts.
-    """
+    """How many pods a DeviceTaintRule still has to evict, is evicting, and has evicted."""
 
     pending: int = 0
     terminating: int = 0
     namespaces: int = 0
+    #: Only the pods that this instance has evicted.
     terminated: int = 0
+    #: An earlier leader may have evicted pods, too. The total is then unknown, and is not shown.
+    taken_over: bool = False
     held: bool = False
     #: The value of the annotation that confirms the rule's current spec, and whether it has it.
     confirmation: str = "true"
@@ -46,8 +48,10 @@ class EvictionProgress:
 def in_progress(progress: EvictionProgress, generation: int, before: Condition | None) -> Condition:
     left = progress.pending + progress.terminating
     if left or progress.held:
-        reason = HELD if progress.held else "PodsPendingEviction"
+        reason = HELD if progress.held else _PENDING
         return _condition("True" if left else "False", reason, _describe(progress), generation)
+    if progress.terminated and progress.taken_over:
+        return _condition("False", COMPLETED, _NONE_PENDING, generation)
     if progress.terminated:
         text = f"{counted(progress.terminated, 'pod')} evicted, none pending"
         return _condition("False", COMPLETED, text, generation)
@@ -55,8 +59,12 @@ def in_progress(progress: EvictionProgress, generation: int, before: Condition |
         if before.reason == COMPLETED:
             return before
         if before.status == "True":
-            return _condition("False", COMPLETED, "No pods pending eviction", generation)
+            return _condition("False", COMPLETED, _NONE_PENDING, generation)
     return _condition("False", "NotStarted", "No pods to evict", generation)
+
+
+def may_have_evicted(condition: Condition | None) -> bool:
+    return condition is not None and condition.reason in (_PENDING, HELD, COMPLETED)
 
 
 def _describe(progress: EvictionProgress) -> str:
@@ -70,7 +78,7 @@ def _describe(progress: EvictionProgress) -> str:
         parts.append(f"the rule evicts no pod until it has {annotation} or its spec is changed")
     if progress.confirmed:
         parts.append(f"confirmed by {annotation}")  # the next leader relies on this text
-    if progress.terminated:
+    if progress.terminated and not progress.taken_over:
         parts.append(f"terminated: {progress.terminated}")
     return "; ".join(filter(None, [*parts, progress.advice]))
 

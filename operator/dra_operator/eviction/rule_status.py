@@ -98,6 +98,8 @@ class RuleStatusWriter:
         self._writing_since = clock.now()
         self._last: dict[str, _LastWrite] = {}
         self._skipped: set[str] = set()
+        #: By UID of a rule: whether its evictions began before this instance became the writer.
+        self._taken_over: dict[str, bool] = {}
         #: By UID of a rule: its unsupported fields that were logged, and whether an Event has them.
         self._unsupported: dict[str, tuple[list[str], bool]] = {}
 
@@ -106,10 +108,12 @@ class RuleStatusWriter:
         self._report_unsupported(rules, may_write)
         if not may_write:
             self._last.clear()
+            self._taken_over.clear()
             self._writing_since = self._clock.now()
             return
         for uid in self._last.keys() - {rule.metadata.uid for rule in rules}:
             del self._last[uid]
+            self._taken_over.pop(uid, None)
             self._skipped.discard(uid)
         for rule in rules:
             self._write_if_due(rule)
@@ -167,6 +171,7 @@ class RuleStatusWriter:
         if foreign and not self._may_overwrite(rule, found):
             return
         self._skipped.discard(uid)
+        self._taken_over.setdefault(uid, rule_conditions.may_have_evicted(found.condition))
         wanted = self._condition(rule, found, progress)
         if rule_conditions.is_same(found.condition, wanted):
             return
@@ -181,6 +186,7 @@ class RuleStatusWriter:
         if fields := unsupported_fields(rule.spec):
             return rule_conditions.unsupported(fields, found.generation)
         if progress is not None:
+            progress = replace(progress, taken_over=self._taken_over[found.uid])
             return rule_conditions.in_progress(progress, found.generation, found.condition)
         if rule.spec.taint.effect == Effect.NONE.value:
             return rule_conditions.no_effect(self._evictions.preview(rule), found.generation)

@@ -113,6 +113,22 @@ def test_an_evicted_pod_is_counted_once() -> None:
     assert all(c.observed_generation == 1 for _, _, c, _ in harness.writes)
 
 
+def test_a_new_leader_does_not_report_its_own_count_as_the_total() -> None:
+    harness = Harness()
+    harness.current = EvictionProgress(pending=2, namespaces=1, terminated=8)
+    harness.run(1)
+    harness.writer = RuleStatusWriter(harness, harness, harness, Metrics(), harness, events=harness)
+    harness.current = EvictionProgress(pending=1, namespaces=1, terminated=1)
+    harness.run(1)
+    harness.current = EvictionProgress(terminated=2)
+    harness.run(10)
+    assert [c.message for _, _, c, _ in harness.writes] == [
+        "2 pods in 1 namespace pending eviction; terminated: 8.",
+        "1 pod in 1 namespace pending eviction.",
+        "No pods pending eviction.",
+    ]
+
+
 def test_the_condition_is_written_every_ten_seconds_at_most() -> None:
     harness = Harness()
     for left in range(100, -1, -1):
