@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -17,7 +17,7 @@ from dra_cli.inputs.servers import scheduler_options, set_scheduler
 from dra_cli.outputs import explanations
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import workloads
+from dra_core.cluster import custom_workloads, workloads
 from dra_core.cluster.progress import explain_claim
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.waiting import explain_one, explain_waiting, explain_workload
@@ -29,6 +29,9 @@ from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
+
+_WORKLOADS: Final = (*workloads.KINDS, *custom_workloads.BY_NAME)
+_WITH_TEMPLATE: Final = ("Pod", *workloads.KINDS)
 
 
 def _kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -78,8 +81,9 @@ def explain(
     first), and with which change the whole pod would fit. Without a name, lists the pods that wait
     for devices, grouped by reason.
 
-    KIND is pod, claim, deployment, statefulset, replicaset, daemonset, job or cronjob. NAME can be
-    NAMESPACE/NAME; without KIND it is a pod.
+    KIND is pod, claim, deployment, statefulset, replicaset, daemonset, job, cronjob, or another
+    kind that dra simulate knows, such as jobset. NAME can be NAMESPACE/NAME; without KIND it is a
+    pod.
 
     Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
     reads files instead of a cluster: manifests, or the output of dra snapshot.
@@ -95,6 +99,7 @@ def explain(
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:
         client, default = _read(files, connection, namespace or "", named, snapshot)
+        named = [cluster.resolved(item, client, snapshot) for item in named]
         named = [replace(item, namespace=item.namespace or default) for item in named]
         scope = "" if all_namespaces else default
         if client:
@@ -114,7 +119,7 @@ def explain(
             with terminal.progress("explaining"):
                 results = [_explain(item, snapshot) for item in found]
                 results = results or [_list(pods, scope, snapshot)]
-            named_pods = [workloads.template_of(i) for i in found if i["kind"] != "ResourceClaim"]
+            named_pods = [workloads.template_of(i) for i in found if i["kind"] in _WITH_TEMPLATE]
             _print(results, [*pods, *named_pods], output)
     except DraError as error:
         terminal.notice(connection_error(error))
@@ -165,7 +170,7 @@ def _manifests(snapshot: ClusterSnapshot) -> list[JSON]:
 def _pods(found: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnapshot) -> list[JSON]:
     """Returns the pending pods of the named workloads or, if nothing is named, those to list."""
     if found:
-        owners = (item for item in found if item["kind"] in workloads.KINDS)
+        owners = (item for item in found if item["kind"] in _WORKLOADS)
         pods = [pod for item in owners for pod in workloads.pods_of(item, snapshot)]
         return list(filter(workloads.is_held_up, pods))
     return [
@@ -178,9 +183,16 @@ def _pods(found: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnap
 
 
 def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
-    if item["kind"] in workloads.KINDS:
+    if item["kind"] in _WORKLOADS:
         if snapshot.whole and not snapshot.knows("Pod"):
             raise InvalidValue(f"not allowed to list the pods of {workloads.title(item)}")
+        custom = custom_workloads.BY_NAME.get(item["kind"])
+        if custom and not workloads.pods_of(item, snapshot):
+            raise InvalidValue(
+                f"{workloads.title(item)} has no pods that wait or run, going by the label "
+                f"{custom.name_label}; check name and namespace, or try its manifest with "
+                "dra simulate -f"
+            )
         return explain_workload(item, snapshot)
     if item["kind"] == "Pod":
         return explain_one(item, snapshot)

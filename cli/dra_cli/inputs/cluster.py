@@ -12,7 +12,7 @@ from dra_cli.inputs import api_facts, options
 from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import Document, load
 from dra_core.allocation.placement.nodes import requests
-from dra_core.cluster import circumstances, rejections, workloads
+from dra_core.cluster import circumstances, custom_workloads, rejections, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
 from dra_core.lint.pods import asks_for_devices, has_pod_spec
@@ -45,6 +45,8 @@ class Subject:
     name: str
     #: What the user may have meant instead, for the message that the object is missing.
     doubt: str = ""
+    #: ``jobset/NAME`` is also NAMESPACE/NAME of a pod. If that pod exists, it is meant.
+    as_pod: Subject | None = None
 
     def __str__(self) -> str:
         return f"{self.kind} {self.namespace}/{self.name}"
@@ -55,8 +57,24 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
     return files(server_options(command))
 
 
+def resolved(subject: Subject, client: ApiClient | None, cluster: ClusterSnapshot) -> Subject:
+    """Decides between the two meanings of a name. Raises ApiError."""
+    pod = subject.as_pod
+    if pod is None:
+        return subject
+    if client is None:
+        return pod if cluster.find("Pod", pod.namespace, pod.name) else subject
+    try:
+        get(client, pod)
+    except (ApiNotFound, ApiForbidden):
+        return subject
+    return pod
+
+
 def get(client: ApiClient, subject: Subject) -> JSON:
     """Raises ApiError."""
+    if subject.kind in custom_workloads.BY_NAME:
+        return custom_workloads.known_by_labels(subject.kind, subject.namespace, subject.name)
     try:
         found = client.request("GET", f"{path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
@@ -209,6 +227,8 @@ def unknown_kinds(cluster: ClusterSnapshot) -> Iterator[str]:
 
 def find(subject: Subject, cluster: ClusterSnapshot) -> JSON:
     """Returns an object of the files. Raises InvalidValue."""
+    if subject.kind in custom_workloads.BY_NAME:
+        return custom_workloads.known_by_labels(subject.kind, subject.namespace, subject.name)
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:
         known = listed(("/".join(key) for key in cluster.objects.get(subject.kind, {})), 10)

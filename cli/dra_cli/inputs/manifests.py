@@ -9,13 +9,21 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from dra_cli.inputs import api_types, cluster, pod_templates, reapplying, repository
+from dra_cli.inputs import (
+    api_types,
+    cluster,
+    generated_claims,
+    pod_templates,
+    reapplying,
+    repository,
+)
 from dra_cli.inputs.documents import Document
 from dra_core import wire
 from dra_core.allocation.placement.neighbours import selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import (
     admission,
+    custom_omissions,
     custom_workloads,
     omissions,
     revisions,
@@ -26,10 +34,9 @@ from dra_core.cluster import (
 from dra_core.cluster.outcomes import Wanted
 from dra_core.cluster.simulation import REPLICAS_MAX
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
-from dra_core.errors import InvalidField
+from dra_core.errors import InvalidField, listed
 from dra_core.lint import findings as lint
-from dra_core.lint.pods import asks_for_devices, has_pod_spec, misnamed
-from dra_core.lint.references import generated_templates
+from dra_core.lint.pods import asks_for_devices, has_pod_spec, misnamed, pod_specs
 from dra_core.lint.tree import Source
 from dra_core.schema.servers import GATES, Server, nearest
 from dra_core.validation import objects
@@ -46,8 +53,6 @@ _CLAIMS: Final = {
 }
 #: The kinds whose state in the cluster a manifest does not replace.
 _WITH_STATE: Final = ("Pod", "ResourceClaim", "ServiceAccount", volumes.CLAIM, volumes.VOLUME)
-#: In the stand-in for a template: the object whose controller makes it.
-_MAKER: Final = "madeFor"
 _HOOK: Final = "helm.sh/hook"
 _KEEPS_REQUESTS: Final = (
     "is immutable, so pods keep running with the old request; give it a new name, and use that "
@@ -102,7 +107,8 @@ def apply(
         else:
             refused.pop(key, None)
             cluster.add([] if _exists(item, snapshot) else [document], snapshot)
-    _add_generated_templates(documents, snapshot)
+    for document in documents:
+        generated_claims.add_templates(dict(document.data), snapshot)
     wanted = [
         _wanted(item, before.get(_key(item)), refused, snapshot, get)
         for item in _to_place([dict(item.data) for item in documents], snapshot, pending=pending)
@@ -134,22 +140,6 @@ def _onto_namespace(document: Document, snapshot: ClusterSnapshot) -> Document:
     for field in ("labels", "annotations"):
         metadata[field] = (stored["metadata"].get(field) or {}) | (given.get(field) or {})
     return replace(document, data={**document.data, "metadata": metadata})
-
-
-def _add_generated_templates(documents: Sequence[Document], snapshot: ClusterSnapshot) -> None:
-    """A template that a controller is yet to make, as for a ComputeDomain, gets a stand-in."""
-    for document in documents:
-        kind, namespace, owner = _key(document.data)
-        for name in generated_templates([document.data]):
-            if not snapshot.find("ResourceClaimTemplate", namespace, name):
-                template = {
-                    "apiVersion": wire.API_VERSION,
-                    "kind": "ResourceClaimTemplate",
-                    "metadata": {"name": name, "namespace": namespace},
-                    "spec": {"spec": {"devices": {}}},
-                    _MAKER: f"{kind} {owner}",
-                }
-                snapshot.add([template])
 
 
 def _is_new(item: Mapping[str, Any]) -> bool:
@@ -202,7 +192,7 @@ def _problems(item: JSON, stored: JSON | None, server: Server) -> Iterator[tuple
         changed = (p for p in objects.validate_update(new, old, server) if p.field == "spec")
         yield from ((problem.field, _KEEPS_REQUESTS) for problem in changed)
     elif custom := custom_workloads.kind_of(item):
-        yield from _of_custom_workload(_named(item), custom, server)
+        yield from _of_custom_workload(item, custom, server)
     elif kind in _PLACED and not _is_foreign(item):
         wrong = list(api_types.problems(item, _PLACED[kind], server.minor)) or list(_missing(item))
         yield from wrong or (_of_workload(item, stored) if kind != "Pod" else ())
@@ -211,17 +201,22 @@ def _problems(item: JSON, stored: JSON | None, server: Server) -> Iterator[tuple
 def _of_custom_workload(
     item: JSON, kind: custom_workloads.Kind, server: Server
 ) -> Iterator[tuple[str, str]]:
+    metadata = item.get("metadata") or {}
+    yield from api_types.problems({"kind": "PodTemplate", "metadata": metadata}, "v1", server.minor)
+    if not metadata.get("name") and not metadata.get("generateName"):
+        yield "metadata.name", "is required"
     try:
-        for path, part in custom_workloads.parts(item, kind):
-            template = {"kind": "PodTemplate", "template": workloads.template_of(part)}
+        custom_workloads.Field(item).at(kind.suspend)
+        for role in custom_workloads.role_specs(item, kind):
+            template = {"kind": "PodTemplate", "template": role.template.value}
             for field, text in api_types.problems(template, "v1", server.minor):
-                yield path + field.removeprefix("template"), text
+                yield role.template.path + field.removeprefix("template"), text
     except InvalidField as error:
         yield error.field, error.detail
 
 
 def _named(item: JSON) -> JSON:
-    return item | {"metadata": {"name": _key(item)[2], **(item.get("metadata") or {})}}
+    return item | {"metadata": {**(item.get("metadata") or {}), "name": _key(item)[2]}}
 
 
 def _missing(item: JSON) -> Iterator[tuple[str, str]]:
@@ -298,6 +293,8 @@ def _is_foreign(item: JSON) -> bool:
     kind, api = str(item.get("kind")), item.get("apiVersion")
     if kind in _PLACED and (api in (None, _PLACED[kind]) or misnamed(item)):
         return False
+    if str(api).startswith("scheduling.k8s.io/"):  # a PodGroup has claims, but makes no pods
+        return False
     return kind != "PodTemplate" and (has_pod_spec(item) or asks_for_devices(item))
 
 
@@ -354,6 +351,10 @@ def _not_simulated(item: JSON, text: str) -> Wanted:
     return Wanted(item, obstacles=[Finding(Code.NOT_SIMULATED, text, {"kind": item["kind"]})])
 
 
+def _too_large(item: JSON, count: int) -> Wanted:
+    return _not_simulated(item, f"it has {count} replicas; use at most {REPLICAS_MAX}")
+
+
 def _of_unknown_kind(item: JSON) -> Wanted:
     advice = "simulate a Job with its pod template"
     if item["kind"] == "HelmRelease":
@@ -368,16 +369,29 @@ def _in_parts(
     refused: Mapping[_Key, Sequence[Finding]],
     snapshot: ClusterSnapshot,
 ) -> Wanted:
+    roles = list(custom_workloads.role_specs(item, kind))
+    if (count := sum(role.groups * role.size for role in roles)) > REPLICAS_MAX:
+        return _too_large(item, count)
+    reached = {f"{role.template.path}.spec" for role in roles}
+    unreached = {path: spec for path, spec in pod_specs(item).items() if path not in reached}
+    paths = [path.removesuffix(".spec") for path in unreached]
+    if not roles and not paths:
+        return _of_unknown_kind(item)
+    if not roles or asks_for_devices({"kind": item["kind"], "spec": list(unreached.values())}):
+        known = listed(dict.fromkeys(role.path for role in kind.roles))
+        text = f"it is not known how many pods {listed(paths)} makes; check its spelling"
+        return _not_simulated(item, f"{text} (dra reads {known})")
     parts = []
-    for _, workload in custom_workloads.parts(item, kind):
+    for workload in custom_workloads.parts(item, kind):
         part = _pod_set(workload, None, refused, snapshot)
         if part.obstacles:
             return Wanted(item, obstacles=part.obstacles)
         parts.append(part)
-    if not parts:
-        return _of_unknown_kind(item)
-    text = f"what its controller may do besides creating the pods: {kind.left_out}"
-    return Wanted(item, caveats=[omissions.omission("controller", text)], parts=parts)
+    caveats = list(custom_omissions.of_workload(item, kind, [part.workload for part in parts]))
+    if paths:
+        text = f"the pods of {listed(paths)}, which are not counted"
+        caveats.append(omissions.omission("pod-template", text, paths=paths))
+    return Wanted(item, caveats=caveats, parts=parts)
 
 
 def _pod_set(
@@ -387,7 +401,7 @@ def _pod_set(
     snapshot: ClusterSnapshot,
 ) -> Wanted:
     if (count := workloads.replicas(item)) > REPLICAS_MAX:
-        return _not_simulated(item, f"it has {count} replicas; use at most {REPLICAS_MAX}")
+        return _too_large(item, count)
     entries = workloads.new_pod(item)["spec"].get("resourceClaims") or []
     named = [
         (kind, namespace_of(item), entry[field])
@@ -396,21 +410,16 @@ def _pod_set(
         if entry.get(field)
     ]
     obstacles = [finding for key in dict.fromkeys(named) for finding in refused.get(key, ())]
-    caveats = [*_unchecked_access(named, snapshot), *_stand_ins(named, snapshot)]
+    caveats = [*_unchecked_access(named, snapshot), *generated_claims.stand_ins(item, snapshot)]
     caveats += omissions.overdue_pods(item, snapshot)
     if stored:
         caveats += reapplying.caveats(item, stored)
     compared = pod_templates.compare(item, stored, snapshot)
     if compared.doubt:
         caveats.append(omissions.omission("template", compared.doubt))
+    item, doubts = generated_claims.with_group_claims(item, snapshot)
+    caveats += doubts
     return Wanted(item, stored, obstacles, caveats, compared.up_to_date, compared.is_unchanged)
-
-
-def _stand_ins(claims: Sequence[_Key], snapshot: ClusterSnapshot) -> Iterator[Finding]:
-    for kind, namespace, name in dict.fromkeys(claims):
-        if maker := (snapshot.find(kind, namespace, name) or {}).get(_MAKER):
-            text = f"the devices of template {name}, which is yet to be made for {maker}"
-            yield omissions.omission("generated-template", text, template=name)
 
 
 def _unchecked_access(claims: Sequence[_Key], snapshot: ClusterSnapshot) -> Iterator[Finding]:

@@ -9,18 +9,23 @@ from typing import Final
 import click
 
 from dra_cli.inputs.cluster import Subject
-from dra_core.cluster import workloads
+from dra_core.cluster import custom_workloads, workloads
 from dra_core.wire import JSON
 
 _SHORT: Final = {
     "po": "Pod", "claim": "ResourceClaim", "claims": "ResourceClaim", "deploy": "Deployment",
     "sts": "StatefulSet", "rs": "ReplicaSet", "ds": "DaemonSet", "cj": "CronJob",
+    "lws": "LeaderWorkerSet",
 }  # fmt: skip
 _KINDS: Final = _SHORT | {
     kind.lower() + ending: kind
-    for kind in ("Pod", "ResourceClaim", *workloads.KINDS)
+    for kind in ("Pod", "ResourceClaim", *workloads.KINDS, *custom_workloads.BY_NAME)
     for ending in ("", "s")
 }
+_GROUPS: Final = (
+    *("apps", "batch", "resource.k8s.io"),
+    *(api.partition("/")[0] for api, _ in custom_workloads.KINDS),
+)
 _OTHER_KIND: Final = (
     "; if {!r} is a kind and not a namespace, select its pods with -l LABELS: that kind is not "
     "supported"
@@ -37,7 +42,7 @@ _REQUIREMENT: Final = re.compile(
 def kind_of(word: str) -> str | None:
     """Accepts what ``kubectl get -o name`` prints, too, such as ``deployment.apps``."""
     name, _, group = word.lower().partition(".")
-    known = re.fullmatch(r"(v\d\w*\.?)?(apps|batch|resource\.k8s\.io)?", group)
+    known = re.fullmatch(rf"(v\d\w*\.?)?({'|'.join(map(re.escape, _GROUPS))})?", group)
     return _KINDS.get(name) if known else None
 
 
@@ -60,7 +65,10 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
                 "such as deployment/NAME or job/NAME; other kinds are not supported"
             )
         doubt = _OTHER_KIND.format(*namespace) if namespace and not (own or kind) else ""
-        yield Subject(own or kind or "Pod", "".join(namespace), name, doubt)
+        as_pod = None
+        if own in custom_workloads.BY_NAME and not namespace and parts[0].isalpha():
+            as_pod = Subject("Pod", parts[0], name)
+        yield Subject(own or kind or "Pod", "".join(namespace), name, doubt, as_pod)
 
 
 def _is_name(text: str) -> bool:

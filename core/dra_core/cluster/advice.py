@@ -6,19 +6,36 @@ devices to other pods.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
+from dra_core.allocation.placement.neighbours import required_terms, selected_keys
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, circumstances, evictions, rivals, workloads
+from dra_core.cluster import (
+    admission,
+    circumstances,
+    custom_workloads,
+    evictions,
+    rivals,
+    workloads,
+)
 from dra_core.cluster.pod_claims import pod_claims
 from dra_core.cluster.replicas import Placed, place
 from dra_core.cluster.rollouts import Rollout
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted
 from dra_core.wire import API_VERSION, JSON, to_v1
-from dra_core.wire.pods import claim_names, node_of, volume_claims
+from dra_core.wire.pods import claim_names, created_at, node_of, volume_claims
+
+
+@dataclass(frozen=True, slots=True)
+class PodSet:
+    """The equal pods of one role of a workload."""
+
+    pod: JSON
+    count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +52,8 @@ class Replicated:
     deployment: JSON | None = None
     #: How many replicas ran before a simulation replaced them.
     running_before: int = 0
+    #: For a workload with several roles, all of them. ``pods`` and ``wanted`` are then of all, too.
+    roles: Sequence[PodSet] = ()
 
     def checked(self, findings: Iterable[Finding]) -> tuple[Finding, ...]:
         """Returns the findings with only those changes called "tried" that let more pods run."""
@@ -73,15 +92,14 @@ class Replicated:
 
     def _try(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
         """Returns how many replicas run after the change, and the other pods that gain by it."""
-        pod = self._changed(change)
+        if self.roles:
+            return self._try_on_roles(change, running)
+        pod = self._changed(self.pod, change)
         most = self.wanted
         if self.deployment:
             rollout = Rollout(self.deployment, pod, self.wanted, self.pods, (), self.cluster)
             most = rollout.running(rollout.tried(rollout.strategy))
-        evictions.evict(self.pods, self.cluster, for_good=True)
-        winners = []
-        if running:
-            winners = rivals.schedule(self.cluster, self.pods)
+        winners = self._remove_pods(running)
         # The pods of a StatefulSet each have their own volumes.
         tied = [other for other in self.pods if volume_claims(other) != volume_claims(pod)]
         placed = []
@@ -91,27 +109,69 @@ class Replicated:
         placed += place(pod, self.wanted - len(tied), self.cluster, nodes=self.nodes)
         return min(len(placed), most), winners
 
-    def _changed(self, change: Finding) -> JSON:
-        """Returns a new replica with the change, and adds what it refers to to the cluster."""
-        spec = dict(self.pod["spec"])
+    def _try_on_roles(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
+        roles = [PodSet(self._changed(role.pod, change), role.count) for role in self.roles]
+        winners = self._remove_pods(running)
+        # The pods of any role may reach the scheduler first, so the worse result counts.
+        return min(self._fitting(roles), self._fitting(roles[::-1])), winners
+
+    def _fitting(self, roles: Sequence[PodSet]) -> int:
+        total = 0
+        followers = []
+        with self.cluster.trial():
+            for role in roles:
+                placed = len(place(role.pod, role.count, self.cluster))
+                total += placed
+                if required_terms(role.pod, "podAffinity"):
+                    followers.append(PodSet(role.pod, role.count - placed))
+            # The scheduler tries these again when the pods that they follow have a node.
+            return total + sum(len(place(role.pod, role.count, self.cluster)) for role in followers)
+
+    def _remove_pods(self, running: int) -> list[Placed]:
+        """Returns the waiting pods that take their places."""
+        evictions.evict(self.pods, self.cluster, for_good=True)
+        return rivals.schedule(self.cluster, self.pods) if running else []
+
+    def _changed(self, pod: JSON, change: Finding) -> JSON:
+        """Returns a new replica with the change, and adds what it refers to to the cluster.
+
+        The change was found for ``self.pod``. The pod of another role gets it where it has the same
+        claim, claim template or value.
+        """
+        spec = dict(pod["spec"])
         for name, value in change.facts.get("spec", {}).items():
+            before = self.pod["spec"].get(name)
             if name in ("containers", "initContainers"):
-                spec[name] = [old | new for old, new in zip(spec[name], value, strict=True)]
-            else:
+                spec[name] = _with_resources(spec.get(name) or [], before, value)
+            elif spec.get(name) == before:
                 spec[name] = value
-        if pinned_nodes(self.pod):
+        if pinned_nodes(pod) and not self.roles:
             spec["affinity"] = spec["affinity"] | {"nodeAffinity": {}}
+        names = self._claim_names(pod)
+        entries = [entry for entry in spec.get("resourceClaims") or [] if entry["name"] in names]
         if change.code is Code.CHANGE:
             devices = {change.facts["claim"]: change.facts["devices"]}
         else:
             devices = change.facts["claims"]
-        names = claim_names(pod_claims(self.pod, self.cluster, planned=True).pod)
-        spec["resourceClaims"] = [
-            self._entry(entry, names[entry["name"]], devices)
-            for entry in spec.get("resourceClaims") or []
-            if entry["name"] in names
-        ]
-        return {"kind": "Pod", "metadata": self.pod["metadata"], "spec": spec}
+        if self.roles:
+            edited = self._by_source(devices)
+            devices = {
+                names[e["name"]]: edited[_source(e)] for e in entries if _source(e) in edited
+            }
+        spec["resourceClaims"] = [self._entry(e, names[e["name"]], devices) for e in entries]
+        return {"kind": "Pod", "metadata": pod["metadata"], "spec": spec}
+
+    def _claim_names(self, pod: JSON) -> dict[str, str]:
+        return claim_names(pod_claims(pod, self.cluster, planned=True).pod)
+
+    def _by_source(self, devices: JSON) -> dict[str, JSON]:
+        """Takes requests by the name of a claim; returns them by the object that a user edits."""
+        names = self._claim_names(self.pod)
+        return {
+            _source(entry): devices[names[entry["name"]]]
+            for entry in self.pod["spec"].get("resourceClaims") or []
+            if names.get(entry["name"]) in devices
+        }
 
     def _entry(self, entry: JSON, claim_name: str, devices: JSON) -> JSON:
         namespace = namespace_of(self.pod)
@@ -136,6 +196,32 @@ class Replicated:
         return {"name": entry["name"], "resourceClaimTemplateName": name}
 
 
+def _source(entry: JSON) -> str:
+    if name := entry.get("resourceClaimName"):
+        return f"claim/{name}"
+    return f"template/{entry.get('resourceClaimTemplateName')}"
+
+
+def _with_resources(containers: list[JSON], before: list[JSON], after: list[JSON]) -> list[JSON]:
+    changed = list(containers)
+    for index, (own, old, new) in enumerate(zip(containers, before, after, strict=False)):
+        if own.get("resources") == old.get("resources"):
+            changed[index] = own | workloads.only(new, ["resources"])
+    return changed
+
+
+def _roles_of(pods: Sequence[JSON]) -> list[PodSet]:
+    """Groups the pods that the scheduler cannot tell apart."""
+    keys = sorted({key for pod in pods for key in selected_keys(pod)})
+    alike: dict[str, list[JSON]] = {}
+    for pod in sorted(pods, key=created_at):
+        unbound = pod | {"spec": workloads.only(pod["spec"], pod["spec"].keys() - {"nodeName"})}
+        labels = workloads.only(pod["metadata"].get("labels"), keys)
+        shape = json.dumps([workloads.reduced_pod(unbound)["spec"], labels], sort_keys=True)
+        alike.setdefault(shape, []).append(unbound)
+    return [PodSet(group[0], len(group)) for group in alike.values()]
+
+
 def checked_for(pod: JSON, explanation: Finding, cluster: ClusterSnapshot) -> Finding:
     """Checks the changes in the explanation of a pod that exists."""
     if {Code.CHANGE, Code.POD_CHANGE}.isdisjoint(circumstances.codes([explanation])):
@@ -144,7 +230,10 @@ def checked_for(pod: JSON, explanation: Finding, cluster: ClusterSnapshot) -> Fi
     replicated = Replicated(admission.admit(pod, cluster).pod, pods, len(pods), cluster)
     owner = workloads.owner_of(pod)
     workload = cluster.find(*owner) if owner else None
-    if pinned_nodes(pod):
+    if custom_workloads.workload_of(pod):
+        roles = _roles_of([admission.admit(other, cluster).pod for other in pods])
+        replicated = replace(replicated, roles=roles)
+    elif pinned_nodes(pod):
         nodes = {name for other in pods for name in pinned_nodes(other) or [node_of(other)]}
         replicated = replace(replicated, nodes=nodes, wanted=len(nodes))
     elif workload and workload["kind"] == "Deployment":

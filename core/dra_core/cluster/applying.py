@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.explaining.explanation import slow_search
+from dra_core.allocation.placement.neighbours import required_terms
 from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, without_advice
 from dra_core.cluster import (
@@ -20,7 +21,7 @@ from dra_core.cluster import (
     stateful_sets,
     workloads,
 )
-from dra_core.cluster.advice import Replicated
+from dra_core.cluster.advice import PodSet, Replicated
 from dra_core.cluster.chances import LIKELY, Chances
 from dra_core.cluster.outcomes import Outcome, Wanted
 from dra_core.cluster.pod_claims import pod_claims
@@ -41,11 +42,13 @@ from dra_core.wire.pods import is_deleting, node_of
 _CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
 #: So many replicas that find no node are added to the cluster, to compete with other workloads.
 _PENDING_MAX: Final = 1000
+#: So many roles that lack pods are explained, since each change is tried on all roles.
+_EXPLAINED_ROLES: Final = 8
 _LATER_STEPS: Final = "the later steps of its update; they are taken to go as the first ones"
 
 
 class Application:
-    """Call :meth:`scale_down` for all workloads, then :meth:`start`, and then :meth:`finish`.
+    """Call :meth:`scale_down` for all, then :meth:`start`, :meth:`follow`, :meth:`finish`.
 
     Only with the likely chances is the outcome explained.
     """
@@ -65,8 +68,8 @@ class Application:
             self._given = workloads.new_pod(item.workload, min(item.up_to_date, default="new"))
             pods = workloads.pods_of(item.workload, cluster)
             self._before = [pod for pod in pods if not is_deleting(pod)]
-        self._admitted = admission.admit(self._given, cluster)
-        self._pending: list[Key] = []
+        self.admitted = admission.admit(self._given, cluster)
+        self.pending: list[Key] = []
         #: The old pods that the update of a Deployment or DaemonSet leaves.
         self._stuck: list[JSON] = []
         #: Whether a new pod would be pending with any strategy.
@@ -76,6 +79,18 @@ class Application:
         if item.stored and self._kind == "Job":
             wanted = workloads.left_to_run(item.stored, wanted)
         self.outcome = Outcome(item.workload, wanted, displaced=item.is_displaced)
+        #: All roles of its workload, with this one.
+        self.roles: Sequence[Application] = [self]
+
+    @classmethod
+    def of_roles(
+        cls, item: Wanted, cluster: ClusterSnapshot, chances: Chances
+    ) -> list[Application]:
+        """Returns one for each of ``item.pod_sets``."""
+        roles = [cls(part, cluster, chances) for part in item.pod_sets]
+        for role in roles:
+            role.roles = roles
+        return roles
 
     @property
     def is_update(self) -> bool:
@@ -131,7 +146,7 @@ class Application:
             self._doubt("rollout", text)
             self._remove(old)
             old = []
-        if self._kind == "StatefulSet" and not self._admitted.refusals:
+        if self._kind == "StatefulSet" and not self.admitted.refusals:
             self._start_in_order([*old, *current])
             return
         self._remove([pod for pod in current if not node_of(pod)])
@@ -141,14 +156,24 @@ class Application:
         self.outcome.placed += (
             placed_already(pod, self._cluster) for pod in kept[: self.outcome.wanted]
         )
-        if self._admitted.refusals:
+        if self.admitted.refusals:
             return
         if self._kind in revisions.STRATEGY and old and any(map(node_of, pods)):
             self._update(old, kept)
         else:
             self._remove(old)
             self._create()
-            self._keep_pending(self._admitted.pod, self._missing)
+            self._keep_pending(self.admitted.pod, self._missing)
+
+    def follow(self) -> None:
+        """The scheduler tries pods with an affinity again when those of another role have nodes."""
+        pod = self.admitted.pod
+        if len(self.roles) == 1 or not self.pending or not required_terms(pod, "podAffinity"):
+            return
+        self._remove(self._existing(self.pending))
+        self.pending.clear()
+        self._create()
+        self._keep_pending(pod, self._missing)
 
     @property
     def _missing(self) -> int:
@@ -160,7 +185,7 @@ class Application:
         return self._nodes - {placed.node for placed in self.outcome.placed}
 
     def _create(self) -> None:
-        pod = self._admitted.pod
+        pod = self.admitted.pod
         outcome = self.outcome
         if not self._missing:
             return
@@ -182,15 +207,16 @@ class Application:
         if count <= 0 or self._item.is_displaced or node_of(pod):
             return
         nodes = sorted(self._lacking_nodes() or ())
-        for index in range(allowed_by_quota(pod, min(count, _PENDING_MAX), self._cluster)):
-            number = len(self.outcome.placed) + len(self._pending) + 1
+        most = max(_PENDING_MAX // len(self.roles), 1)
+        for index in range(allowed_by_quota(pod, min(count, most), self._cluster)):
+            number = len(self.outcome.placed) + len(self.pending) + 1
             own = workloads.pinned(pod, [nodes[index]]) if nodes else pod
             name = f"{pod['metadata']['name']} (replica {number})"
-            self._pending.append(key_of(add_pending(own, name, self._cluster)))
+            self.pending.append(key_of(add_pending(own, name, self._cluster)))
 
     def _start_in_order(self, pods: Sequence[JSON]) -> None:
         outcome = self.outcome
-        pod = self._admitted.pod
+        pod = self.admitted.pod
         ordered = stateful_sets.StatefulSet(
             self._workload, pod, outcome.wanted, self._cluster, self._chances
         )
@@ -226,7 +252,7 @@ class Application:
         outcome = self.outcome
         if self._kind == "Deployment":
             old = old + self._scale_old_template(old)
-        pod = self._admitted.pod
+        pod = self.admitted.pod
         rollout = Rollout(
             self._workload, pod, outcome.wanted, old, kept, self._cluster, self._chances
         )
@@ -277,7 +303,7 @@ class Application:
     def finish(self) -> Outcome:
         """Counts the pods that other workloads have made room for, and explains the outcome."""
         outcome = self.outcome
-        late = list(filter(node_of, self._existing(self._pending)))
+        late = list(filter(node_of, self._existing(self.pending)))
         outcome.placed += (placed_already(pod, self._cluster) for pod in late)
         if late and (outcome.rollout or self._kind == "StatefulSet"):
             self._doubt("order", "how it goes on once other workloads have made room for it")
@@ -297,8 +323,9 @@ class Application:
         if self.is_at_rest and outcome.fits:
             outcome.caveats += self._item.caveats
             return
-        pod = self._admitted.pod
-        if outcome.fits or (outcome.hangs and not self._lacks_room):
+        pod = self.admitted.pod
+        explained = [role for role in self.roles if not role.outcome.fits][:_EXPLAINED_ROLES]
+        if self not in explained or (outcome.hangs and not self._lacks_room):
             found = list(omissions.of_pod(self._with_used_volumes(pod), self._cluster))
         else:
             found = self._why_not()
@@ -336,10 +363,13 @@ class Application:
         outcome = self.outcome
         cluster = self._cluster
         with cluster.trial():
-            self._remove([pod for pod in self._existing(self._pending) if not node_of(pod)])
+            pending = [key for role in self.roles for key in role.pending]
+            self._remove([pod for pod in self._existing(pending) if not node_of(pod)])
             placed = [*outcome.placed, *self._instead_of_old_pods()]
             nodes = (self._nodes or set()) - {item.node for item in placed}
             found = explain_new_pod(self._given, cluster, sorted(nodes))
+            others = [role for role in self.roles if role is not self]
+            placed += (item for role in others for item in role.outcome.placed)
             if placed or outcome.hangs:  # it would be advised to wait for its own replicas
                 found = list(without_advice(found))
             if found and outcome.hangs and self._stuck:
@@ -353,6 +383,13 @@ class Application:
                 nodes=self._nodes,
                 running_before=min(len(list(filter(node_of, self._before))), outcome.wanted),
             )
+            if others:
+                roles = [PodSet(role.admitted.pod, role.outcome.wanted) for role in self.roles]
+                wanted = sum(role.count for role in roles)
+                # A role whose pods are refused gets none, whatever changes in another one.
+                admitted = (not role.admitted.refusals for role in self.roles)
+                roles = list(itertools.compress(roles, admitted))
+                replicated = replace(replicated, roles=roles, wanted=wanted)
             return list(replicated.checked(found))
 
     def _instead_of_old_pods(self) -> list[Placed]:
@@ -362,7 +399,7 @@ class Application:
         self._remove(self._existing([key_of(pod) for pod in self._stuck]))
         first = len(self.outcome.placed)
         nodes = self._lacking_nodes()
-        return place(self._admitted.pod, self._missing, self._cluster, nodes=nodes, first=first)
+        return place(self.admitted.pod, self._missing, self._cluster, nodes=nodes, first=first)
 
 
 def _has_several_templates(pod: JSON) -> bool:

@@ -1,21 +1,29 @@
 """Says where the workloads of other projects have their pod templates, and for how many pods.
 
 Their controllers are not modelled: each template becomes a *part*, a plain set of equal pods.
+Where affinity tells the Jobs of a JobSet or the groups of a LeaderWorkerSet apart, each is a part.
 """
 
 from __future__ import annotations
 
+import difflib
+import hashlib
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from dra_core.allocation.placement.neighbours import labels_of, selected_keys
+from dra_core.cluster.snapshot import namespace_of
 from dra_core.errors import InvalidField, shorten
 from dra_core.model.objects import empty_map
 from dra_core.wire import JSON
 
 #: In a part: a regular expression for each label by which its running pods are known.
 POD_LABELS: Final = "podLabels"
+#: A workload with more groups is not split into them, since that would take too long.
+_GROUPS_MAX: Final = 256
+_INT32_MAX: Final = 2**31 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,25 +46,51 @@ class Field:
             raise InvalidField(self.path, f"{shorten(self.value)} is not a list")
         return [Field(item, f"{self.path}[{index}]") for index, item in enumerate(self.value)]
 
-    def number(self, path: str, default: int) -> int:
-        field = self.at(path)
+    def number(self, name: str, default: int) -> int:
+        field = self.at(name)
         if field.value is None:
+            self._refuse_misspelt(name)
             return default
-        if type(field.value) is not int or field.value < 0:
-            raise InvalidField(field.path, f"{shorten(field.value)} must be a whole number from 0")
+        if type(field.value) is not int or not 0 <= field.value <= _INT32_MAX:
+            text = f"{shorten(field.value)} must be a whole number from 0 to {_INT32_MAX}"
+            raise InvalidField(field.path, text)
         return field.value
+
+    def _refuse_misspelt(self, name: str) -> None:
+        """With the default in place of a misspelt count, pods would be dropped silently."""
+        for key in self.value or ():
+            if key != name and difflib.get_close_matches(name.lower(), [str(key).lower()], 1, 0.85):
+                raise InvalidField(f"{self.path}.{key}", f"unknown field, did you mean {name!r}?")
+
+
+@dataclass(frozen=True, slots=True)
+class Groups:
+    """The pods of a role come in numbered groups, such as Jobs, whose labels differ."""
+
+    index_label: str
+    #: The name of the group's Job or leader.
+    name: str
+    #: Further labels. They can have ``{group}``, that name, and ``{key}``, a hash of it.
+    labels: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """One sort of pods. ``count``, ``templates`` and ``name_field`` start at ``path``."""
+    """One sort of pods. ``count``, ``templates`` and ``name_field`` start at ``path``.
+
+    In labels, ``{role}`` stands for its name.
+    """
 
     path: str
+    #: The number of pods; with ``groups``, of those in each of the ``replicas`` groups.
     count: Callable[[Field], int]
-    #: What the controller gives the pods. NAME stands for the object's name, ROLE for the role's.
+    #: The labels that tell its pods from those of the other roles.
     labels: Mapping[str, str]
-    #: Regular expressions for the labels whose values are not known beforehand.
+    #: Regular expressions for such labels whose values are not known beforehand.
     label_patterns: Mapping[str, str] = empty_map()
+    #: What else the controller gives the pods, unless the template has that label.
+    more_labels: Mapping[str, str] = empty_map()
+    groups: Groups | None = None
     #: The first that exists is used.
     templates: tuple[str, ...] = ("template",)
     name: str = ""
@@ -67,20 +101,22 @@ class Role:
 @dataclass(frozen=True, slots=True)
 class Kind:
     roles: tuple[Role, ...]
-    #: What its controller can do that decides whether pods run.
-    left_out: str
+    #: The label in which all its pods have the object's name.
+    name_label: str
+    #: A regular expression for what the controller appends to that name, and one such text.
+    suffix_pattern: str = ""
+    suffix: str = ""
     suspend: str = "spec.suspend"
 
 
 def _job_pods(job: Field) -> int:
-    parallelism = job.number("template.spec.parallelism", 1)
-    completions = job.number("template.spec.completions", parallelism)
-    return job.number("replicas", 1) * min(parallelism, completions)
+    spec = job.at("template.spec")
+    parallelism = spec.number("parallelism", 1)
+    return min(parallelism, spec.number("completions", parallelism))
 
 
 def _group_workers(spec: Field) -> int:
-    size = spec.number("leaderWorkerTemplate.size", 1)
-    return spec.number("replicas", 1) * max(size - 1, 0)
+    return max(spec.at("leaderWorkerTemplate").number("size", 1) - 1, 0)
 
 
 def _ray_workers(group: Field) -> int:
@@ -94,89 +130,128 @@ def _replicas(default: int) -> Callable[[Field], int]:
     return lambda role: role.number("replicas", default)
 
 
-def _kubeflow(path: str, role_label: str, defaults: Mapping[str, int], left_out: str) -> Kind:
-    labels = {
-        "training.kubeflow.org/job-name": "NAME",
-        f"training.kubeflow.org/{role_label}": "ROLE",
+def _kubeflow(path: str, role_label: str, defaults: Mapping[str, int], operator: str) -> Kind:
+    roles = []
+    for name, default in defaults.items():
+        labels = {f"training.kubeflow.org/{role_label}": "{role}"}
+        more = {"training.kubeflow.org/operator-name": operator}
+        if name == "Master":
+            more["training.kubeflow.org/job-role"] = "master"
+        count = _replicas(default)
+        roles.append(Role(f"{path}.{name}", count, labels, more_labels=more, name=name.lower()))
+    return Kind(tuple(roles), "training.kubeflow.org/job-name", suspend="spec.runPolicy.suspend")
+
+
+def _ray(path: str, suffix_pattern: str = "", suffix: str = "") -> Kind:
+    common = {
+        "ray.io/is-ray-node": "yes",
+        "app.kubernetes.io/name": "kuberay",
+        "app.kubernetes.io/created-by": "kuberay-operator",
     }
-    roles = (
-        Role(f"{path}.{name}", _replicas(default), labels, name=name.lower())
-        for name, default in defaults.items()
+    head = Role(
+        f"{path}.headGroupSpec",
+        lambda _: 1,
+        {"ray.io/node-type": "head"},
+        more_labels=common | {"ray.io/group": "headgroup"},
+        name="head",
     )
-    return Kind(tuple(roles), left_out, "spec.runPolicy.suspend")
-
-
-def _ray(path: str, cluster_name: str, left_out: str) -> Kind:
-    patterns = {"ray.io/cluster": cluster_name}
-    head = {"ray.io/node-type": "head"}
-    worker = {"ray.io/node-type": "worker", "ray.io/group": "ROLE"}
-    roles = (
-        Role(f"{path}.headGroupSpec", lambda _: 1, head, patterns, name="head"),
-        Role(f"{path}.workerGroupSpecs", _ray_workers, worker, patterns, name_field="groupName"),
+    workers = Role(
+        f"{path}.workerGroupSpecs",
+        _ray_workers,
+        {"ray.io/node-type": "worker", "ray.io/group": "{role}"},
+        more_labels=common,
+        name_field="groupName",
     )
-    return Kind(roles, left_out)
+    return Kind((head, workers), "ray.io/cluster", suffix_pattern, suffix)
 
 
 _JOBS: Final = Role(
     "spec.replicatedJobs",
     _job_pods,
-    {"jobset.sigs.k8s.io/jobset-name": "NAME", "jobset.sigs.k8s.io/replicatedjob-name": "ROLE"},
+    {"jobset.sigs.k8s.io/replicatedjob-name": "{role}"},
+    groups=Groups(
+        "jobset.sigs.k8s.io/job-index",
+        "{name}-{role}-{index}",
+        {
+            "jobset.sigs.k8s.io/job-key": "{key}",
+            "job-name": "{group}",
+            "batch.kubernetes.io/job-name": "{group}",
+        },
+    ),
     templates=("template.spec.template",),
     name_field="name",
 )
+_LEADER_GROUPS: Final = Groups(
+    "leaderworkerset.sigs.k8s.io/group-index",
+    "{name}-{index}",
+    {"leaderworkerset.sigs.k8s.io/group-key": "{key}"},
+)
 _LEADERS: Final = Role(
     "spec",
-    _replicas(1),
-    {"leaderworkerset.sigs.k8s.io/name": "NAME", "leaderworkerset.sigs.k8s.io/worker-index": "0"},
+    lambda _: 1,
+    {"leaderworkerset.sigs.k8s.io/worker-index": "0"},
+    groups=_LEADER_GROUPS,
     templates=("leaderWorkerTemplate.leaderTemplate", "leaderWorkerTemplate.workerTemplate"),
     name="leader",
 )
 _WORKERS: Final = Role(
     "spec",
     _group_workers,
-    {"leaderworkerset.sigs.k8s.io/name": "NAME"},
+    {},
     {"leaderworkerset.sigs.k8s.io/worker-index": r"[1-9]\d*"},
+    groups=_LEADER_GROUPS,
     templates=("leaderWorkerTemplate.workerTemplate",),
     name="worker",
 )
 #: What KubeRay appends to the name of an object to name its RayCluster.
 _SUFFIX: Final = "(-raycluster)?-[bcdfghj-np-tv-z0-9]{5}"
-_RAY_JOB: Final = "gangs, autoscaling, the pod that submits the job"
 
 #: By ``apiVersion`` and ``kind``.
 KINDS: Final[Mapping[tuple[str, str], Kind]] = {
-    ("jobset.x-k8s.io/v1alpha2", "JobSet"): Kind(
-        (_JOBS,), "gangs, exclusive placement, jobs that wait for others"
-    ),
+    ("jobset.x-k8s.io/v1alpha2", "JobSet"): Kind((_JOBS,), "jobset.sigs.k8s.io/jobset-name"),
     ("leaderworkerset.x-k8s.io/v1", "LeaderWorkerSet"): Kind(
-        (_LEADERS, _WORKERS), "gangs, exclusive placement, which groups get all their pods"
+        (_LEADERS, _WORKERS), "leaderworkerset.sigs.k8s.io/name"
     ),
     ("kubeflow.org/v2beta1", "MPIJob"): _kubeflow(
-        "spec.mpiReplicaSpecs", "job-role", {"Launcher": 1, "Worker": 0}, "gangs"
+        "spec.mpiReplicaSpecs", "job-role", {"Launcher": 1, "Worker": 0}, "mpi-operator"
     ),
     ("kubeflow.org/v1", "MPIJob"): _kubeflow(
-        "spec.mpiReplicaSpecs", "replica-type", {"Launcher": 1, "Worker": 0}, "gangs"
+        "spec.mpiReplicaSpecs", "replica-type", {"Launcher": 1, "Worker": 0}, "mpijob-controller"
     ),
     ("kubeflow.org/v1", "PyTorchJob"): _kubeflow(
-        "spec.pytorchReplicaSpecs", "replica-type", {"Master": 1, "Worker": 1}, "gangs, autoscaling"
+        "spec.pytorchReplicaSpecs",
+        "replica-type",
+        {"Master": 1, "Worker": 1},
+        "pytorchjob-controller",
     ),
-    ("ray.io/v1", "RayCluster"): _ray("spec", "NAME", "gangs, autoscaling"),
-    ("ray.io/v1", "RayJob"): _ray("spec.rayClusterSpec", f"NAME{_SUFFIX}", _RAY_JOB),
+    ("ray.io/v1", "RayCluster"): _ray("spec"),
+    ("ray.io/v1", "RayJob"): _ray("spec.rayClusterSpec", _SUFFIX, "-xxxxx"),
     ("ray.io/v1", "RayCronJob"): _ray(
-        "spec.jobTemplate.rayClusterSpec", rf"NAME-\w+{_SUFFIX}", f"{_RAY_JOB}, runs that overlap"
+        "spec.jobTemplate.rayClusterSpec", rf"-\w+{_SUFFIX}", "-0-xxxxx"
     ),
-    ("ray.io/v1", "RayService"): _ray(
-        "spec.rayClusterConfig", f"NAME{_SUFFIX}", "gangs, autoscaling, an upgrade's second cluster"
-    ),
+    ("ray.io/v1", "RayService"): _ray("spec.rayClusterConfig", _SUFFIX, "-xxxxx"),
 }
+#: All versions of a kind have the same ``name_label``.
+BY_NAME: Final = {name: kind for (_, name), kind in KINDS.items()}
 
 
 def kind_of(item: Mapping[str, Any]) -> Kind | None:
     return KINDS.get((str(item.get("apiVersion")), str(item.get("kind"))))
 
 
-def parts(item: JSON, kind: Kind) -> Iterator[tuple[str, JSON]]:
-    """Yields the path of each pod template, and a workload for its pods. Raises InvalidField."""
+@dataclass(frozen=True, slots=True)
+class RoleSpec:
+    """A role as a manifest has it: ``groups`` times ``size`` pods."""
+
+    role: Role
+    name: str
+    template: Field
+    groups: int
+    size: int
+
+
+def role_specs(item: JSON, kind: Kind) -> Iterator[RoleSpec]:
+    """Raises InvalidField."""
     for role in kind.roles:
         field = Field(item).at(role.path)
         if field.value is None:
@@ -184,9 +259,11 @@ def parts(item: JSON, kind: Kind) -> Iterator[tuple[str, JSON]]:
         entries = field.items() if role.name_field else [field]
         for entry in entries:
             template = _template(entry, role)
-            part = _part(item, role, entry, template)
-            part["spec"]["suspend"] = Field(item).at(kind.suspend).value
-            yield template.path, part
+            name = role.name or entry.at(role.name_field).value
+            if not name:
+                raise InvalidField(entry.at(role.name_field).path, "is required")
+            groups = entry.number("replicas", 1) if role.groups else 1
+            yield RoleSpec(role, str(name), template, groups, role.count(entry))
 
 
 def _template(entry: Field, role: Role) -> Field:
@@ -198,23 +275,77 @@ def _template(entry: Field, role: Role) -> Field:
     return template
 
 
-def _part(item: JSON, role: Role, entry: Field, template: Field) -> JSON:
-    name = str(item["metadata"]["name"])
-    role_name = role.name or entry.at(role.name_field).value
-    if not role_name:
-        raise InvalidField(entry.at(role.name_field).path, "is required")
-    names = {"NAME": name, "ROLE": str(role_name)}
-    labels = {key: names.get(value, value) for key, value in role.labels.items()}
-    patterns = {key: re.escape(value) for key, value in labels.items()}
-    for key, pattern in role.label_patterns.items():
-        patterns[key] = pattern.replace("NAME", re.escape(name))
-    spec = {
-        "replicas": role.count(entry),
-        "selector": {"matchLabels": labels},
-        "template": template.value,
+def parts(item: JSON, kind: Kind) -> Iterator[JSON]:
+    """Yields a workload for each set of equal pods. The templates must be valid."""
+    specs = list(role_specs(item, kind))
+    selected = {key for spec in specs for key in selected_keys(spec.template.value)}
+    may_split = sum(spec.groups for spec in specs) <= _GROUPS_MAX
+    for spec in specs:
+        groups = spec.role.groups
+        if groups and spec.groups == 1:
+            yield _part(item, kind, spec, _group_labels(item, spec, groups, 0))
+        elif (
+            groups and spec.groups and may_split and selected & {groups.index_label, *groups.labels}
+        ):
+            for index in range(spec.groups):
+                part = _part(item, kind, spec, _group_labels(item, spec, groups, index))
+                part["metadata"]["name"] += f"-{index}"
+                part["spec"]["replicas"] = spec.size
+                part[POD_LABELS][groups.index_label] = str(index)
+                yield part
+        else:
+            yield _part(item, kind, spec, {})
+
+
+def _group_labels(item: JSON, spec: RoleSpec, groups: Groups, index: int) -> dict[str, str]:
+    group = groups.name.format(name=item["metadata"]["name"], role=spec.name, index=index)
+    key = hashlib.sha1(f"{namespace_of(item)}/{group}".encode(), usedforsecurity=False).hexdigest()
+    labels = {label: value.format(group=group, key=key) for label, value in groups.labels.items()}
+    return labels | {groups.index_label: str(index)}
+
+
+def _part(item: JSON, kind: Kind, spec: RoleSpec, group_labels: Mapping[str, str]) -> JSON:
+    name = item["metadata"]["name"]
+    role_labels = {key: value.format(role=spec.name) for key, value in spec.role.labels.items()}
+    labels = {
+        **spec.role.more_labels,
+        **(spec.template.at("metadata.labels").value or {}),
+        **role_labels,
+        **group_labels,
+        kind.name_label: name + kind.suffix,
     }
-    metadata = item["metadata"] | {"name": f"{name}-{role_name}"}
-    return {"kind": item["kind"], "metadata": metadata, "spec": spec, POD_LABELS: patterns}
+    patterns = {key: re.escape(value) for key, value in role_labels.items()}
+    return {
+        "kind": item["kind"],
+        "metadata": item["metadata"] | {"name": f"{name}-{spec.name}"},
+        "spec": {
+            "replicas": spec.groups * spec.size,
+            "selector": {"matchLabels": labels},
+            "template": spec.template.value,
+            "suspend": Field(item).at(kind.suspend).value,
+        },
+        POD_LABELS: {**_name_pattern(kind, name), **patterns, **spec.role.label_patterns},
+    }
+
+
+def _name_pattern(kind: Kind, name: str) -> dict[str, str]:
+    return {kind.name_label: re.escape(name) + kind.suffix_pattern}
+
+
+def known_by_labels(kind: str, namespace: str, name: str) -> JSON:
+    """Returns a workload to which the pods of all roles belong, without reading the object."""
+    metadata = {"namespace": namespace, "name": name}
+    patterns = _name_pattern(BY_NAME[kind], name)
+    return {"kind": kind, "metadata": metadata, "spec": {}, POD_LABELS: patterns}
+
+
+def workload_of(pod: JSON) -> tuple[str, str, str] | None:
+    """Returns namespace, label and value by which a pod belongs to a custom workload."""
+    labels = labels_of(pod)
+    for kind in BY_NAME.values():
+        if kind.name_label in labels:
+            return namespace_of(pod), kind.name_label, labels[kind.name_label]
+    return None
 
 
 def has_pod(part: JSON, labels: Mapping[str, str]) -> bool:

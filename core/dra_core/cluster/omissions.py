@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from dra_core.allocation.placement.neighbours import labels_of, required_terms
+from dra_core.allocation.placement.neighbours import keys_of, labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.placement.places import Fleet, places_for
 from dra_core.allocation.reasons import Code, Finding
@@ -49,11 +49,13 @@ def of_pod(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
         yield omission("scheduler", text, scheduler=scheduler)
     if group := _group(pod):
         text = f"pod group {group} may start all of its pods or none"
+        if _may_share_claims(pod) and not cluster.find("PodGroup", namespace_of(pod), group):
+            text += "; they may also share a claim of the PodGroup, which is not in the files"
         yield omission("pod-group", text, group=group)
     terms = (
         term for kind in ("podAffinity", "podAntiAffinity") for term in required_terms(pod, kind)
     )
-    if any(_keys(term.get("namespaceSelector") or {}) - {_NAME} for term in terms):
+    if any(keys_of(term.get("namespaceSelector") or {}) - {_NAME} for term in terms):
         yield omission("namespace-labels", "the labels of namespaces, which its affinity selects")
     if admission.is_manifest(pod):
         scoped = quotas.of_namespace(namespace_of(pod), cluster, scoped=True)
@@ -99,6 +101,12 @@ def of_unschedulable(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Fi
         yield omission("extended-resource-toleration", text, taints=keys)
 
 
+def _may_share_claims(pod: JSON) -> bool:
+    entries = pod["spec"].get("resourceClaims") or []
+    has_template = any(entry.get("resourceClaimTemplateName") for entry in entries)
+    return has_template and "schedulingGroup" in pod["spec"] and admission.is_manifest(pod)
+
+
 def _group(pod: JSON) -> str:
     spec, marks = pod["spec"], {**labels_of(pod), **(pod["metadata"].get("annotations") or {})}
     names = (
@@ -107,11 +115,6 @@ def _group(pod: JSON) -> str:
         *map(marks.get, _GROUPS),
     )
     return next(filter(None, names), "")
-
-
-def _keys(selector: JSON) -> set[str]:
-    expressions = selector.get("matchExpressions") or []
-    return {*(selector.get("matchLabels") or {}), *(item["key"] for item in expressions)}
 
 
 def before_scheduling(workload: JSON, pod: JSON) -> Iterator[Finding]:

@@ -127,12 +127,15 @@ class Simulation:
     def _apply(self, items: Sequence[Wanted], chances: Chances) -> list[Outcome]:
         if not items:
             return []
-        parts = [part for item in items for part in item.pod_sets]
-        applications = [Application(part, self.cluster, chances) for part in parts]
+        applications = [
+            role for item in items for role in Application.of_roles(item, self.cluster, chances)
+        ]
         removed = [pod for item in applications for pod in item.scale_down()]
         rivals.schedule(self.cluster, removed, chances=chances)
         for item in reversed(applications) if chances.is_reversed else applications:
             item.start()
+        for item in applications:
+            item.follow()
         outcomes = (item.finish() for item in applications)
         return [combined(item, [next(outcomes) for _ in item.pod_sets]) for item in items]
 

@@ -14,6 +14,7 @@ from dra_core.cluster import (
     admission,
     advice,
     circumstances,
+    custom_workloads,
     hangs,
     omissions,
     quotas,
@@ -166,7 +167,9 @@ def _groups(
         )
         shape = name if node_of(pod) else _shape(pod, claims, cluster)
         shape += str([applies(term, other, pod) for term, other in anti_affinities])
-        if owner := workloads.owner_of(pod):  # a change is tried on all its replicas
+        if custom := custom_workloads.workload_of(pod):  # a change is tried on all its roles
+            shape += str(custom)
+        elif owner := workloads.owner_of(pod):  # a change is tried on all its replicas
             shape += str(sorted(nodes_of[owner].items()))
             if any(nodes_of[owner]):  # those that run would give up their own devices
                 shape += str(owner)

@@ -214,8 +214,12 @@ def pods_of(workload: JSON, cluster: ClusterSnapshot) -> list[JSON]:
 def siblings(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     """Returns the pod and the other replicas of its workload.
 
-    The pods of other kinds of owners can have several templates, so only those alike count.
+    For a custom workload, those are the pods of all roles. Unknown kinds of owners can have several
+    templates, so only the pods that are alike count.
     """
+    if custom := custom_workloads.workload_of(pod):
+        others = (other for other in _pods_in(namespace_of(pod), cluster) if not is_deleting(other))
+        return [other for other in others if custom_workloads.workload_of(other) == custom] or [pod]
     owner = owner_of(pod)
     if owner is None:
         return [pod]

@@ -36,9 +36,16 @@ def has_pod_spec(obj: Mapping[str, Any]) -> bool:
     return not is_of_dra and any(_all_specs(obj, lambda _: True))
 
 
+def pod_specs(obj: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
+    """Returns them by their paths."""
+    return dict(_all_specs(obj, lambda _: True))
+
+
 def asks_for_devices(obj: Mapping[str, Any]) -> bool:
     """Returns whether an object has claims or extended resources, in a pod spec or elsewhere."""
     is_of_dra = str(obj.get("apiVersion")).startswith("resource.k8s.io/")
+    if obj.get("kind") == "TrainJob":  # its pods and their requests can all be in its runtime
+        return True
     return not is_of_dra and "kind" in obj and _asks(obj.get("spec"))
 
 
@@ -47,8 +54,9 @@ def _asks(value: object) -> bool:
         return any(map(_asks, value))
     if not isinstance(value, Mapping):
         return False
-    if isinstance(value.get("resourceClaims"), list) and value["resourceClaims"]:
-        return True
+    for field in ("resourceClaims", "draResources"):  # NVIDIA's NIMService has the second
+        if isinstance(value.get(field), list) and value[field]:
+            return True
     resources = value.get("resources")
     limits = resources.get("limits") if isinstance(resources, Mapping) else None
     if isinstance(limits, Mapping) and any("/" in str(name) for name in limits):

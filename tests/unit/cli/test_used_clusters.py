@@ -758,7 +758,7 @@ ANSWERS = {
         [*POOLS, pod("p", conditions=[{"type": "PodScheduled", "message": BY_VOLUME}])],
         [BY_VOLUME, "!feature gate", "!may taint"],
     ),
-    "another kind": ("explain jobset/x", FULL, ["that kind is not supported"]),
+    "another kind": ("explain rollout/x", FULL, ["that kind is not supported"]),
     "a driver that crashes": (
         "doctor",
         [

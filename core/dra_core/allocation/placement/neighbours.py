@@ -46,6 +46,23 @@ def required_terms(pod: JSON, kind: str) -> list[JSON]:
     return ((pod["spec"].get("affinity") or {}).get(kind) or {}).get(_REQUIRED) or []
 
 
+def keys_of(selector: JSON) -> set[str]:
+    expressions = selector.get("matchExpressions") or []
+    return {*(selector.get("matchLabels") or {}), *(item["key"] for item in expressions)}
+
+
+def selected_keys(pod: JSON) -> set[str]:
+    """Returns the labels of pods that the required rules of a pod or template look at."""
+    terms = [*required_terms(pod, "podAffinity"), *required_terms(pod, "podAntiAffinity")]
+    spread = pod["spec"].get("topologySpreadConstraints") or []
+    terms += (item for item in spread if item.get("whenUnsatisfiable") == "DoNotSchedule")
+    keys = set()
+    for term in terms:
+        keys |= keys_of(term.get("labelSelector") or {})
+        keys.update(term.get("matchLabelKeys") or [], term.get("mismatchLabelKeys") or [])
+    return keys
+
+
 def repels(pod: JSON) -> bool:
     return bool(required_terms(pod, "podAntiAffinity"))
 

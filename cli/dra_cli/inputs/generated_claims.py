@@ -1,0 +1,107 @@
+"""Makes the claims and templates that controllers would make for a ComputeDomain or a PodGroup."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator
+from typing import Final
+
+from dra_core import wire
+from dra_core.allocation.reasons import Finding
+from dra_core.cluster import omissions, workloads
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.lint.references import generated_templates
+from dra_core.wire import JSON
+
+_TEMPLATE: Final = "ResourceClaimTemplate"
+#: In the stand-in for a template whose requests are not known: the object that asks for it.
+_MAKER: Final = "madeFor"
+#: NVIDIA's controller makes this request for any ComputeDomain. Its allocationMode only becomes a
+#: parameter for the driver.
+_CHANNEL: Final = {
+    "name": "channel",
+    "exactly": {"deviceClassName": "compute-domain-default-channel.nvidia.com"},
+}
+_GROUP_GATE: Final = "DRAWorkloadResourceClaims"
+
+
+def add_templates(item: JSON, snapshot: ClusterSnapshot) -> None:
+    """Adds the templates that a custom resource asks for, unless they exist."""
+    for name in generated_templates([item]):
+        namespace, owner = key_of(item)
+        if snapshot.find(_TEMPLATE, namespace, name):
+            continue
+        devices: JSON = {}
+        template = _object(_TEMPLATE, namespace, name, {"spec": {"devices": devices}})
+        is_of_nvidia = str(item.get("apiVersion")).startswith("resource.nvidia.com/")
+        if is_of_nvidia and item.get("kind") == "ComputeDomain":
+            devices["requests"] = [_CHANNEL]
+        else:
+            template[_MAKER] = f"{item.get('kind')} {owner}"
+        snapshot.add([template])
+
+
+def _object(kind: str, namespace: str, name: str, spec: JSON) -> JSON:
+    metadata = {"name": name, "namespace": namespace}
+    return {"apiVersion": wire.API_VERSION, "kind": kind, "metadata": metadata, "spec": spec}
+
+
+def stand_ins(workload: JSON, snapshot: ClusterSnapshot) -> Iterator[Finding]:
+    for name in dict.fromkeys(e["resourceClaimTemplateName"] for e in _template_entries(workload)):
+        template = snapshot.find(_TEMPLATE, namespace_of(workload), name) or {}
+        if maker := template.get(_MAKER):
+            text = f"the devices of template {name}, which is yet to be made for {maker}"
+            yield omissions.omission("generated-template", text, template=name)
+
+
+def _template_entries(workload: JSON) -> list[JSON]:
+    entries = workloads.template_of(workload)["spec"].get("resourceClaims") or []
+    return [entry for entry in entries if entry.get("resourceClaimTemplateName")]
+
+
+def with_group_claims(workload: JSON, snapshot: ClusterSnapshot) -> tuple[JSON, list[Finding]]:
+    """Returns the workload with the claims that its pods share by their PodGroup, and caveats."""
+    group = (workloads.template_of(workload)["spec"].get("schedulingGroup") or {}).get(
+        "podGroupName"
+    )
+    if not group:
+        return workload, []
+    workload = copy.deepcopy(workload)
+    namespace = namespace_of(workload)
+    pod_group = snapshot.find("PodGroup", namespace, group) or {}
+    shared = (pod_group.get("spec") or {}).get("resourceClaims") or []
+    doubts = []
+    for entry in _template_entries(workload):
+        name = entry["name"]
+        claim = _claim_of_group(namespace, group, name, snapshot)
+        if claim is None and entry in shared:
+            doubt = f"its pods share claim {name} only with the feature gate {_GROUP_GATE}"
+            if _GROUP_GATE in snapshot.devices.gates_off:
+                doubts.append(f"{doubt}, which is taken to be off")
+            else:
+                doubts.append(f"{doubt}, which is taken to be on")
+                claim = _add_claim(namespace, group, entry, snapshot)
+        if claim:
+            del entry["resourceClaimTemplateName"]
+            entry["resourceClaimName"] = claim
+    return workload, [omissions.omission("pod-group", text, group=group) for text in doubts]
+
+
+def _claim_of_group(
+    namespace: str, group: str, entry: str, snapshot: ClusterSnapshot
+) -> str | None:
+    """Snapshots have no annotations, so the claim is known by its owner and its generated name."""
+    for (space, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
+        is_named_so = space == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
+        if is_named_so and workloads.owner_of(claim) == ("PodGroup", namespace, group):
+            return name
+    return None
+
+
+def _add_claim(namespace: str, group: str, entry: JSON, snapshot: ClusterSnapshot) -> str | None:
+    template = snapshot.find(_TEMPLATE, namespace, entry["resourceClaimTemplateName"])
+    if template is None:
+        return None
+    name = f"{entry['name']} of PodGroup {group}"
+    snapshot.add([_object("ResourceClaim", namespace, name, wire.to_v1(template)["spec"]["spec"])])
+    return name

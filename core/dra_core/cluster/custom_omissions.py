@@ -1,0 +1,87 @@
+"""Names what the controller of a custom workload does for this manifest, and is not modelled."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dra_core.allocation.placement.neighbours import labels_of, selected_keys
+from dra_core.allocation.reasons import Finding
+from dra_core.cluster import workloads
+from dra_core.cluster.custom_workloads import Kind
+from dra_core.cluster.omissions import omission
+from dra_core.errors import listed
+from dra_core.wire import JSON
+
+_WAITING: Final = "pods that wait for others"
+_EXCLUSIVE: Final = "exclusive placement"
+_VOLUMES: Final = "the volumes that it creates"
+#: By the field, label or annotation that asks for a feature.
+_FEATURES: Final = {
+    "alpha.jobset.sigs.k8s.io/exclusive-topology": _EXCLUSIVE,
+    "leaderworkerset.sigs.k8s.io/exclusive-topology": _EXCLUSIVE,
+    "leaderworkerset.sigs.k8s.io/subgroup-exclusive-topology": _EXCLUSIVE,
+    "dependsOn": _WAITING,
+    "volumeClaimPolicies": _VOLUMES,
+    "volumeClaimTemplates": _VOLUMES,
+    "schedulingPolicy": "gangs",
+    "ray.io/gang-scheduling-enabled": "gangs",
+    "elasticPolicy": "autoscaling",
+    "enableInTreeAutoscaling": "autoscaling",
+    "managedBy": "leaving it to another controller",
+    "schedule": "runs that overlap",
+}
+#: The fields that make pods wait only with this value.
+_IN_ORDER: Final = (
+    ("startupPolicyOrder", "InOrder"),
+    ("startupPolicy", "LeaderReady"),
+    ("launcherCreationPolicy", "WaitForWorkersReady"),
+)
+#: These controllers make pods through Jobs and StatefulSets, which add labels that begin so.
+_BUILT_IN_LABELS: Final = (
+    "batch.kubernetes.io/", "job-name", "controller-uid", "apps.kubernetes.io/",
+    "statefulset.kubernetes.io/", "controller-revision-hash",
+)  # fmt: skip
+
+
+def of_workload(item: JSON, kind: Kind, parts: Sequence[JSON]) -> Iterator[Finding]:
+    if features := list(dict.fromkeys(_features(item))):
+        text = f"what its controller does besides creating the pods: {', '.join(features)}"
+        yield omission("controller", text)
+    if keys := _unknown_labels(kind, parts):
+        text = f"the label {listed(keys)}, which its pods select and their controller may add"
+        yield omission("labels", text, labels=keys)
+
+
+def _features(item: JSON) -> Iterator[str]:
+    fields = list(_fields(workloads.only(item, ("metadata", "spec"))))
+    for name, value in fields:
+        if value and name in _FEATURES:
+            yield f"{_FEATURES[name]} ({name})"
+        elif (name, value) in _IN_ORDER:
+            yield f"{_WAITING} ({name})"
+    needs_no_submitter = dict(fields).get("submissionMode") in ("HTTPMode", "InteractiveMode")
+    if item["kind"] in ("RayJob", "RayCronJob") and not needs_no_submitter:
+        yield "the pod or container that submits the job (submissionMode)"
+
+
+def _fields(value: object) -> Iterator[tuple[str, object]]:
+    """Yields the fields at any depth, outside of pod specs."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _fields(item)
+    elif isinstance(value, dict) and "containers" not in value:
+        for name, item in value.items():
+            yield name, item
+            if name in ("labels", "annotations") and isinstance(item, dict):
+                # A user's own label may be named like a field.
+                yield from ((key, text) for key, text in item.items() if "/" in key)
+            else:
+                yield from _fields(item)
+
+
+def _unknown_labels(kind: Kind, parts: Sequence[JSON]) -> list[str]:
+    pods = [workloads.new_pod(part) for part in parts if workloads.replicas(part)]
+    prefixes = (kind.name_label.partition("/")[0], *_BUILT_IN_LABELS)
+    selected = {key for pod in pods for key in selected_keys(pod) if key.startswith(prefixes)}
+    return sorted(key for key in selected if any(key not in labels_of(pod) for pod in pods))
