@@ -1,7 +1,7 @@
 """A client of the Kubernetes API that exchanges JSON data.
 
-It does not use the models of the ``kubernetes`` package: they would drop fields that are newer than
-the package. That package costs 16 MB and 0.3 s, so it is imported only for a proxy.
+The ``kubernetes`` package carries the requests, see :mod:`.transport`. Its models are not used:
+they would drop fields that are newer than the package.
 """
 
 from __future__ import annotations
@@ -9,12 +9,9 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import socket
 import ssl
 import time
-import warnings
 from collections.abc import Iterator, Mapping
-from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import urlencode, urlsplit
@@ -24,10 +21,10 @@ import urllib3
 
 from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable
 from dra_core.wire import json_text
+from dra_service.kube import deadlines
 from dra_service.kube.api_errors import api_error
-from dra_service.kube.credentials import Credentials, pool_through
+from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Flags, resolve
-from dra_service.kube.quick_reads import QuickReads
 
 _log = structlog.get_logger(__name__)
 
@@ -43,18 +40,14 @@ METADATA_ONLY: Final = (
 )
 #: Characters that JSON allows in a string, and YAML refuses or takes for the end of a line.
 _ESCAPED_IN_YAML: Final = re.compile(r"[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
-#: Timeouts in seconds: to connect, and to receive a complete response.
-_CONNECT, _ANSWER = 5.0, 20.0
-#: Connections that are kept open for parallel requests.
-_CONNECTIONS: Final = 16
+#: Seconds to receive a complete response.
+_ANSWER: Final = 20.0
 _PAGE: Final = 500
 _NOT_CONNECTED: Final = (
     urllib3.exceptions.NewConnectionError,
     urllib3.exceptions.ConnectTimeoutError,
     urllib3.exceptions.ProxyError,
 )
-#: A dead connection is noticed after 25 seconds. macOS calls the first option TCP_KEEPALIVE.
-_KEEP_ALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 
 
 class ApiClient:
@@ -70,8 +63,6 @@ class ApiClient:
         #: How often a request is repeated if the server asks for that. Controllers have their own
         #: schedules, and must not wait here.
         self.retries = 0
-        self._pool: tuple[ssl.SSLContext, urllib3.PoolManager] | None = None
-        self._quick = QuickReads(self.url, credentials.server_name, _socket_options())
 
     @classmethod
     def connect(
@@ -80,12 +71,6 @@ class ApiClient:
         """Create a client, but send no request. Raises InvalidValue for unusable credentials."""
         names = {} if context is None else {"context": context}
         return cls(Credentials(resolve(Flags(kubeconfig, names))), user_agent)
-
-    def _http(self) -> urllib3.PoolManager:
-        tls, known = self.credentials.tls(), self._pool
-        if known is None or known[0] is not tls:
-            known = self._pool = tls, _pool(self.credentials, tls)
-        return known[1]
 
     def request(
         self,
@@ -107,26 +92,21 @@ class ApiClient:
         return json_object(what, whole)
 
     def get(self, path: str) -> JSON:
-        """Read one small object, with less processor time than :meth:`request`."""
-        what, credentials = f"GET {path}", self.credentials
-        if credentials.proxy or self.retries:
+        """Read one small object within ``timeout`` seconds, however slowly the server sends.
+
+        The read is repeated once if the connection breaks, as a kept one does after a load
+        balancer has forgotten it. Otherwise a pod would wait for the kubelet's next attempt.
+        """
+        deadline = time.monotonic() + self.timeout
+        with deadlines.until(deadline):
+            try:
+                return self.request("GET", path)
+            except ApiUnavailable as error:
+                if error.status or isinstance(error, ApiUnreachable):
+                    raise
+                if time.monotonic() >= deadline:
+                    raise
             return self.request("GET", path)
-        headers = [*credentials.headers(), ("Accept", _JSON), ("User-Agent", self.user_agent)]
-        try:
-            answer = self._quick.get(path, headers, credentials.tls(), self.timeout)
-        except TimeoutError as error:
-            raise ApiUnavailable(f"{what}: no answer from {self.url}: timed out") from error
-        if answer is None or answer.status == HTTPStatus.UNAUTHORIZED:  # may renew credentials
-            return self.request("GET", path)
-        if answer.status == HTTPStatus.OK:
-            if "warning" in answer.headers and self.logs_warnings:
-                _log.warning("API server warning", path=path, warning=answer.headers["warning"])
-            return json_object(what, answer.body)
-        status: JSON = {}
-        with contextlib.suppress(ApiUnavailable):
-            status = json_object("", answer.body)
-        retry_after = answer.headers.get("retry-after", "")
-        raise api_error(what, answer.status, status, answer.reason, retry_after)
 
     def text(self, path: str) -> bytes:
         """Returns a document that is not JSON, such as ``/metrics``."""
@@ -172,7 +152,7 @@ class ApiClient:
         """
         what = f"{method} {path}"
         url = self.url + path + ("?" + urlencode(query) if query else "")
-        data = None if body is None else _encoded(body, content)
+        data = _as_yaml(body) if body and content == APPLY else body
         fixed = {"Accept": accept, "User-Agent": self.user_agent}
         fixed |= {} if body is None else {"Content-Type": content}
         if method == "GET" and self.credentials.compresses and "watch" not in (query or {}):
@@ -201,22 +181,14 @@ class ApiClient:
         what: str,
         method: str,
         url: str,
-        body: bytes | None,
+        body: Mapping[str, Any] | bytes | None,
         *,
         headers: urllib3.HTTPHeaderDict,
         silence: float,
     ) -> urllib3.BaseHTTPResponse:
-        timeout = urllib3.Timeout(connect=min(_CONNECT, silence), read=silence)
         try:
-            return self._http().request(
-                method,
-                url,
-                body=body,
-                headers=headers,
-                preload_content=False,
-                retries=False,
-                timeout=timeout,
-            )
+            transport = self.credentials.transport()
+            return transport.send(method, url, headers, body=body, silence=silence)
         except (urllib3.exceptions.HTTPError, OSError) as error:
             kind = ApiUnreachable if isinstance(error, _NOT_CONNECTED) else ApiUnavailable
             proxy = urlsplit(self.credentials.proxy).netloc.rpartition("@")[2]
@@ -224,36 +196,11 @@ class ApiClient:
             raise kind(f"{what}: no answer from {way}: {_cause(error)}") from error
 
 
-def _encoded(body: Mapping[str, Any], content: str) -> bytes:
+def _as_yaml(body: Mapping[str, Any]) -> bytes:
     """An apply patch is read as YAML, which refuses surrogates even as a pair of escapes."""
-    if content != APPLY:
-        return json.dumps(body).encode()
     units = json.dumps(body, ensure_ascii=False).encode("utf-16", "surrogatepass")
     text = units.decode("utf-16", "replace")
     return _ESCAPED_IN_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", text).encode()
-
-
-def _socket_options() -> list[tuple[int, int, int]]:
-    known = {getattr(socket, n): value for n, value in _KEEP_ALIVE.items() if hasattr(socket, n)}
-    return [
-        (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        *((socket.IPPROTO_TCP, option, value) for option, value in known.items()),
-    ]
-
-
-def _pool(credentials: Credentials, tls: ssl.SSLContext) -> urllib3.PoolManager:
-    if not credentials.verifies:
-        warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
-    pool = pool_through(credentials.proxy, credentials.url)
-    pool.connection_pool_kw |= {
-        "ssl_context": tls,
-        "cert_reqs": ssl.CERT_REQUIRED if credentials.verifies else ssl.CERT_NONE,
-        "server_hostname": credentials.server_name or None,
-        "socket_options": _socket_options(),
-        "maxsize": _CONNECTIONS,
-    }
-    return pool
 
 
 def _cause(error: BaseException) -> str:

@@ -15,8 +15,8 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Final
-from urllib.parse import quote, unquote, urlsplit
+from typing import TYPE_CHECKING, Final
+from urllib.parse import quote, urlsplit
 
 import urllib3
 
@@ -25,6 +25,9 @@ from dra_service.kube import kuberc
 from dra_service.kube.exec_plugin import ExecPlugin
 from dra_service.kube.kubeconfig import Entry, Target, refusal
 from dra_service.kube.oidc import OidcToken
+
+if TYPE_CHECKING:
+    from dra_service.kube.transport import Transport
 
 Headers = list[tuple[str, str]]
 
@@ -85,6 +88,14 @@ class Credentials:
         elif user.get("auth-provider") and not static:
             self._provider = _provider(user["auth-provider"], self.target.origin)
         self._tls = self._certificate, self._context(self._authority, *self._certificate)
+        self._transport = _new_transport(self.url, self.proxy, self._tls[1], self.server_name)
+
+    def transport(self) -> Transport:
+        """Returns the connections to the server. They are replaced when :meth:`tls` changes."""
+        tls = self.tls()
+        if self._transport.tls is not tls:
+            self._transport = _new_transport(self.url, self.proxy, tls, self.server_name)
+        return self._transport
 
     def headers(self) -> Headers:
         authorization = self._authorization()
@@ -240,30 +251,17 @@ def _provider(provider: Entry, origin: tuple[Path, str] | None) -> Callable[[], 
     return OidcToken(provider.get("config") or {}, origin, _connect_to_issuer)
 
 
-def _connect_to_issuer(url: str, tls: ssl.SSLContext) -> urllib3.PoolManager:
+def _connect_to_issuer(url: str, tls: ssl.SSLContext) -> Transport:
     if not (url.startswith("https://") or _is_loopback(url)):
         raise ValueError(f"{url} has no TLS")
-    pool = pool_through(_proxy(url, ""), url)
-    pool.connection_pool_kw["ssl_context"] = tls
-    return pool
+    return _new_transport(url, _proxy(url, ""), tls)
 
 
-def pool_through(proxy: str, url: str) -> urllib3.PoolManager:
-    """Returns a pool of connections to ``url``, which are direct if ``proxy`` is empty."""
-    if not proxy:
-        return urllib3.PoolManager()
-    import kubernetes.client.rest  # noqa: PLC0415 - it is large, and rarely needed
+def _new_transport(url: str, proxy: str, tls: ssl.SSLContext, server_name: str = "") -> Transport:
+    # Commands that read files import this module too, and need not load ``kubernetes``.
+    from dra_service.kube.transport import Transport  # noqa: PLC0415
 
-    made: Any = kubernetes.client.Configuration()
-    made.host, made.no_proxy = url, ""
-    # As with kubectl, the proxy looks up the name of the server.
-    made.proxy = proxy.replace("socks5://", "socks5h://")
-    parts = urlsplit(proxy)
-    if parts.username and parts.scheme != "socks5":
-        pair = unquote(f"{parts.username}:{parts.password or ''}")
-        made.proxy_headers = urllib3.make_headers(proxy_basic_auth=pair)
-    pool: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(made).pool_manager
-    return pool
+    return Transport(url, proxy, tls, server_name)
 
 
 def _proxy(url: str, given: str) -> str:
@@ -275,6 +273,10 @@ def _proxy(url: str, given: str) -> str:
         given = given.replace("socks5h://", "socks5://")
     if given and not (urlsplit(given).scheme in _PROXIES and urlsplit(given).hostname):
         raise ValueError(f"the URL of the proxy must begin with one of {', '.join(_PROXIES)}")
+    try:
+        urllib3.util.parse_url(given)
+    except ValueError:  # its text would show the password
+        raise ValueError("the URL of the proxy has an invalid host or port") from None
     return given
 
 

@@ -14,13 +14,16 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
-from urllib.parse import quote_plus, urlencode
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote_plus
 
 import urllib3
 
 from dra_service.kube.kubeconfig import Entry
 from dra_service.kube.stored_tokens import provider_config
+
+if TYPE_CHECKING:
+    from dra_service.kube.transport import Transport
 
 #: Seconds before its expiry from which a token is renewed, and for a request to the issuer.
 _EARLY, _TIMEOUT = 10.0, 20.0
@@ -38,7 +41,7 @@ class OidcToken:
         self,
         config: Entry,
         origin: tuple[Path, str] | None,
-        connect: Callable[[str, ssl.SSLContext], urllib3.PoolManager],
+        connect: Callable[[str, ssl.SSLContext], Transport],
     ) -> None:
         for name in ("idp-issuer-url", "client-id"):
             if not config.get(name):
@@ -87,14 +90,13 @@ class OidcToken:
     def _ask(self, config: Entry, url: str, form: Entry | None = None, login: str = "") -> Entry:
         headers = urllib3.make_headers(basic_auth=login or None)
         headers |= {"Content-Type": "application/x-www-form-urlencoded"} if form else {}
-        with self._connect(url, _trust(config)) as pool:
-            method, body = ("POST", urlencode(form)) if form else ("GET", None)
-            answer = pool.request(
-                method, url, body=body, headers=headers, retries=False, timeout=_TIMEOUT
-            )
+        method = "POST" if form else "GET"
+        with contextlib.closing(self._connect(url, _trust(config))) as transport:
+            answer = transport.send(method, url, headers, form=form, silence=_TIMEOUT)
+            content = answer.read()
         found: Any = None
         with contextlib.suppress(ValueError, RecursionError):
-            found = json.loads(answer.data)
+            found = json.loads(content)
         if answer.status != 200 or not isinstance(found, dict):
             raise ValueError(f"{url} has answered with status {answer.status}")
         return found

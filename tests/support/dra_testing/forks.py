@@ -121,6 +121,7 @@ class _Helper:
 def _serve() -> dict[str, Any]:
     """Answers requests until the end of input. Returns only in a child, with its request."""
     importlib.import_module(sys.argv[1])
+    importlib.import_module("dra_service.kube.transport")  # programs load it when they connect
     gc.freeze()  # or each child copies all memory in its first collection
     for line in sys.stdin:
         request = json.loads(line)

@@ -1,4 +1,4 @@
-"""``ApiClient.get`` gives what ``request`` gives, whatever a server or proxy answers."""
+"""What the API client returns, repeats and gives up, whatever a server or proxy answers."""
 
 import contextlib
 import gzip
@@ -6,10 +6,13 @@ import socketserver
 import threading
 import time
 
+import kubernetes.client
 import pytest
 
-from dra_core.errors import ApiError, ApiUnavailable
+from dra_core.errors import ApiError, ApiUnavailable, InvalidValue
 from dra_service.kube.client import ApiClient
+from dra_service.kube.credentials import Credentials
+from dra_service.kube.kubeconfig import Target
 from testcluster import kubeconfig
 
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -26,6 +29,7 @@ ANSWERS = {
     "html": (OK + b"Content-Length: 3\r\n\r\n<p>", False),
     "missing": (b'HTTP/1.1 404 Not Found\r\nContent-Length: 16\r\n\r\n{"message":"no"}', False),
     "busy": (b"HTTP/1.1 429 Slow\r\nRetry-After: 7\r\nContent-Length: 0\r\n\r\n", False),
+    "moved": (b"HTTP/1.1 307 Moved\r\nLocation: /length\r\nContent-Length: 0\r\n\r\n", False),
     "expired": (b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n", False),
 }
 
@@ -37,12 +41,18 @@ class Handler(socketserver.StreamRequestHandler):
             while line := self.rfile.readline():
                 headers = list(iter(lambda: self.rfile.readline().strip(), b""))
                 name = line.split()[1].decode().strip("/").partition("?")[0]
+                self.server.requests.append(name)
+                if self.server.drops:
+                    self.server.drops -= 1
+                    return
+                if name == "body-drips":
+                    self.wfile.write(OK + b"Content-Length: 9000\r\n\r\n")
                 if name == "list" and b"Accept-Encoding: gzip" in headers:
                     body = gzip.compress(b'{"items": ["compressed"]}')
                     head = b"Content-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n\r\n"
                     self.wfile.write(OK + head + b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body))
                     continue
-                for byte in OK * 100 if name == "drips" else ():
+                for byte in OK * 100 if name.endswith("drips") else ():
                     self.wfile.write(bytes([byte]).strip() or b"-")
                     time.sleep(0.05)
                 self.wfile.write(ANSWERS[name][0])
@@ -54,6 +64,8 @@ class Handler(socketserver.StreamRequestHandler):
 def served(tmp_path):
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         server.connections, server.daemon_threads = 0, True
+        server.requests = []
+        server.drops = 0
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         url = f"http://127.0.0.1:{server.server_address[1]}"
         yield server, ApiClient.connect(kubeconfig.write(tmp_path / "config", url))
@@ -61,7 +73,7 @@ def served(tmp_path):
 
 
 @pytest.mark.parametrize("name", [name for name in ANSWERS if name != "list"])
-def test_the_result_is_that_of_the_usual_client(served, name):
+def test_a_deadline_does_not_change_the_result(served, name):
     def outcome(read, *arguments):
         try:
             return read(*arguments)
@@ -88,8 +100,56 @@ def test_the_connection_is_kept(served):
     assert server.connections == 1
 
 
-def test_a_server_that_drips_does_not_outlast_the_timeout(served):
+@pytest.mark.parametrize("path", ["/drips", "/body-drips"])
+def test_a_server_that_drips_does_not_outlast_the_timeout(served, path):
     _, api = served
     api.timeout = 0.3
     with pytest.raises(ApiUnavailable, match="timed out"):
-        api.get("/drips")
+        api.get(path)
+    api.timeout = 20
+    assert api.request("GET", "/length") == {"a": 1}
+
+
+def test_a_read_is_repeated_once_after_a_closed_connection(served):
+    server, api = served
+    api.get("/length")
+    server.drops = 1
+    assert api.get("/chunks") == {"a": 1}
+    with pytest.raises(ApiUnavailable):
+        api.get("/nothing")
+    with pytest.raises(ApiUnavailable):
+        api.get("/busy")
+    assert server.requests == ["length", "chunks", "chunks", "nothing", "nothing", "busy"]
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE"])
+@pytest.mark.parametrize("name", ["nothing", "busy", "moved"])
+def test_a_write_is_sent_once(served, method, name):
+    server, api = served
+    api.get("/length")
+    with pytest.raises(ApiError):
+        api.request(method, f"/{name}")
+    assert server.requests == ["length", name]
+
+
+def test_the_defaults_of_the_package_change_neither_cluster_nor_proxy(
+    served, tmp_path, monkeypatch
+):
+    server, api = served
+    other = kubernetes.client.Configuration(host=f"{api.url}/other", proxy=api.url, no_proxy="")
+    monkeypatch.setattr(kubernetes.client.Configuration, "_default", other)
+    monkeypatch.setattr(kubernetes.client.ApiClient, "_default", kubernetes.client.ApiClient())
+    # kubectl uses no proxy for loopback, and the package would. A proxy gets the whole URL.
+    monkeypatch.setenv("http_proxy", api.url)
+    monkeypatch.setenv("all_proxy", api.url)
+    monkeypatch.setenv("no_proxy", "")
+    assert ApiClient.connect(tmp_path / "config").get("/length") == {"a": 1}
+    assert server.requests == ["length"]
+    assert kubernetes.client.Configuration.get_default() is other
+
+
+def test_an_invalid_proxy_is_refused_without_its_password():
+    cluster = {"server": "https://127.0.0.1", "proxy-url": "http://me:secret@127.0.0.1:99999"}
+    with pytest.raises(InvalidValue, match="proxy has an invalid host or port") as caught:
+        Credentials(Target(cluster))
+    assert "secret" not in str(caught.value)
