@@ -116,9 +116,10 @@ def best_rate(work: Callable[[], int], rounds: int) -> tuple[float, int]:
 def compile_time(expression: str) -> float:
     """Microseconds of one compilation, the median of a few."""
     times = []
-    for _ in range(15):
+    for blanks in range(1, 16):
+        text = expression + " " * blanks  # equal texts are parsed only once
         begin = time.perf_counter()
-        compile_expression(ExpressionKind.SELECTOR, expression, Environment())
+        compile_expression(ExpressionKind.SELECTOR, text, Environment())
         times.append(time.perf_counter() - begin)
     return statistics.median(times) * 1e6
 

@@ -139,12 +139,14 @@ def write_workloads(folder: Path) -> None:
         (folder / f"{name}.json").write_text(json.dumps(deployment))
 
 
-def report_start(folder: Path) -> None:
+def report_start(folder: Path, earlier: Sequence[str]) -> None:
     (folder / "class.json").write_text(json.dumps(gpu_cluster.device_class("gpu", "gpu")))
-    runs = {
-        f"dra {arguments}": measure([*DRA, *arguments.split()], folder, 5)
-        for arguments in ("--help", "lint class.json")
-    }
+    shutil.copytree(ROOT / "manifests" / "examples", folder / "examples")
+    runs = {}
+    for arguments in ("--help", "cel true", "lint class.json", "lint examples"):
+        runs[f"dra {arguments}"] = measure([*DRA, *arguments.split()], folder, 5)
+        if earlier:
+            runs[f"earlier: dra {arguments}"] = measure([*earlier, *arguments.split()], folder, 5)
     if shutil.which("kubectl"):
         runs["kubectl --help"] = measure(["kubectl", "--help"], folder, 5)
     title = f"{os.cpu_count()} CPUs, Python {platform.python_version()}"
@@ -262,7 +264,7 @@ def main() -> int:
         earlier: Sequence[str] = ()
         if os.environ.get("AGAINST"):
             earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
-        report_start(folder)
+        report_start(folder, earlier)
         with served_clusters.serve("1", progress) as one_node:
             for cluster in clusters:
                 with served_clusters.serve(cluster, progress) as served:

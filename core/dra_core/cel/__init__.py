@@ -11,8 +11,8 @@ Results and estimated costs are the same as in Kubernetes; docs/use/cel.md has t
     compile_derived("device.driver").attribute(device)
 
 Compiled programs are cached, and any thread can use them. Other packages import only from this
-module. The parser, the checker and the function libraries are loaded when the first expression is
-compiled, google-re2 with the first regular expression.
+module. cel-python, the checker and the function libraries are loaded when the first expression is
+compiled.
 """
 
 from dra_core.cel.check.environment import Environment, ExpressionKind

@@ -24,7 +24,17 @@ from dra_testing.soak import cases
 
 ROOT = Path(__file__).resolve().parents[3]
 CLASS = "apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: gpu}\nspec: {}\n"
-HEAVY = ("kubernetes", "urllib3", "grpc", "structlog", "asyncio", "ssl", "importlib.metadata")
+HEAVY = (
+    "celpy",
+    "lark",
+    "kubernetes",
+    "urllib3",
+    "grpc",
+    "structlog",
+    "asyncio",
+    "ssl",
+    "importlib.metadata",
+)
 PROGRAMS = ("dra_driver", "dra_operator", "dra_sandbox")
 READERS = [
     "lint",
@@ -59,6 +69,13 @@ def test_lint_imports_no_client_and_no_allocator():
     assert status == 0
     assert not modules & {*HEAVY, *PROGRAMS, "dra_service", "dra_core.allocation"}
     assert {m for m in modules if m.startswith("dra_cli.commands.")} == {"dra_cli.commands.lint"}
+
+
+@pytest.mark.parametrize("command", ["devices", "doctor"])
+def test_a_file_without_selectors_needs_neither_client_nor_parser(command):
+    _, modules = imported(command, "-f", "-", text=CLASS)
+    assert "dra_core.cluster.snapshot" in modules
+    assert not modules & {"kubernetes", "celpy"}
 
 
 def test_the_list_of_commands_has_the_first_sentence_of_each():

@@ -6,7 +6,7 @@ time, :mod:`dra_core.cel.program` delays the import until the first expression i
 
 from __future__ import annotations
 
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 from dra_core.cel.check.checker import check
 from dra_core.cel.check.constants import check_constants
@@ -20,7 +20,7 @@ from dra_core.cel.evaluate.step_builder import build_steps
 from dra_core.cel.evaluate.steps import Run, Steps
 from dra_core.cel.syntax.lexer import QUOTED, tokenize
 from dra_core.cel.syntax.parser import parse
-from dra_core.cel.syntax.tree import Checked
+from dra_core.cel.syntax.tree import Checked, Parsed, copied
 
 
 class Compiled:
@@ -50,12 +50,25 @@ def compile_expression(kind: ExpressionKind, expression: str, environment: Envir
         raise CompileError(expression[:80], (Issue(0, text),))
     _check_quoted(expression, environment)
     known = declarations(environment)
-    checked = check(parse(expression), known)
+    parsed = _parse_once(expression)
+    if isinstance(parsed, CompileError):
+        raise CompileError(parsed.source, parsed.issues)
+    checked = check(copied(parsed), known)  # the checker changes its tree
     check_constants(checked)
     error = environment.type_error(kind, checked.type)
     if error:
         raise CompileError(checked.parsed.source, (Issue(0, error),))
     return Compiled(checked, build_steps(checked, known), environment)
+
+
+@lru_cache(maxsize=256)
+def _parse_once(expression: str) -> Parsed | CompileError:
+    """A text is compiled for each environment, and one with an error again for each use."""
+    try:
+        return parse(expression)
+    except CompileError as error:
+        # A raised error would keep the frames of its callers alive.
+        return CompileError(error.source, error.issues)
 
 
 def _check_quoted(expression: str, environment: Environment) -> None:

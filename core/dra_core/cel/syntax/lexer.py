@@ -23,6 +23,7 @@ STRING: Final = "string"
 INVALID: Final = "invalid"
 END: Final = "end"
 _SIGN: Final = "sign"
+LITERALS: Final = (INT, DOUBLE, STRING, "true", "false", "null")
 
 #: Keywords. Unlike the other reserved identifiers they cannot even be names of fields.
 _KEYWORDS: Final = frozenset({"in", "true", "false", "null"})

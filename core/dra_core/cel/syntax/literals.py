@@ -6,6 +6,7 @@ import math
 import re
 from typing import Final
 
+from dra_core.cel.syntax.lexer import DOUBLE, INT, STRING
 from dra_core.cel.values import INT_MAX, INT_MIN, UINT_MAX, Uint
 
 #: No 64-bit number has more digits. Python refuses to read integers with thousands of digits.
@@ -13,6 +14,18 @@ _DIGITS_MAX: Final = 20
 
 _ESCAPE: Final = re.compile(r"\\(?:([0-3][0-7][0-7])|[xX](..)|u(.{4})|U(.{8})|(.))", re.DOTALL)
 _CHARACTERS: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+_KEYWORDS: Final = {"true": True, "false": False, "null": None}
+
+
+def value_of(kind: str, text: str) -> object:
+    """Returns the value of a token. A number may have a minus sign. Raises ``ValueError``."""
+    if kind == STRING:
+        return string(text)
+    if kind == INT:
+        return integer(text.removeprefix("-"), negative=text.startswith("-"))
+    if kind == DOUBLE:
+        return double(text)
+    return _KEYWORDS[kind]
 
 
 def _whole(text: str) -> int | None:
@@ -37,12 +50,12 @@ def integer(text: str, *, negative: bool = False) -> int:
     return value
 
 
-def double(text: str, *, negative: bool = False) -> float:
+def double(text: str) -> float:
     """Parses a double. Raises ``ValueError`` if it is too large; a tiny number becomes 0."""
     value = float(text)
     if math.isinf(value):
         raise ValueError("number is too large for a double")
-    return -value if negative else value
+    return value
 
 
 def string(text: str) -> str | bytes:

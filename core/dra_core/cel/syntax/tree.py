@@ -132,6 +132,27 @@ class Checked:
         return self.types[self.root.id]
 
 
+def copied(parsed: Parsed) -> Parsed:
+    """Returns a tree with the same node IDs that can be changed without changing ``parsed``."""
+    pending: list[Any] = []
+
+    def shallow_copy(part: Any) -> Any:
+        twin = type(part)(*[getattr(part, name) for name in part.__match_args__])
+        pending.append(twin)
+        return twin
+
+    root = shallow_copy(parsed.root)
+    while pending:
+        parent = pending.pop()
+        for name in parent.__match_args__:
+            value = getattr(parent, name)
+            if isinstance(value, Node):
+                setattr(parent, name, shallow_copy(value))
+            elif isinstance(value, list):
+                setattr(parent, name, [shallow_copy(item) for item in value])
+    return Parsed(parsed.source, root, parsed.positions)
+
+
 def children(node: Node) -> Iterator[Node]:
     match node:
         case Select():

@@ -6,19 +6,25 @@ many more with it.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import json
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+import celpy
 import pytest
 
+from dra_core.cel import compile_derived, compile_selector
 from dra_core.cel.errors import CompileError
+from dra_core.cel.evaluate import compiler
 from dra_core.cel.syntax import lexer
+from dra_core.cel.syntax.actions import RESERVED
 from dra_core.cel.syntax.builder import MAX_COPIES
-from dra_core.cel.syntax.parser import MAX_CODE_POINTS, RESERVED, parse
+from dra_core.cel.syntax.parser import MAX_CODE_POINTS, parse
 from dra_core.cel.syntax.tree import (
     Call,
     Const,
@@ -438,6 +444,9 @@ def test_the_longest_text_is_a_token(source: str, tokens: list[str]) -> None:
         ("[a)", 2, "unexpected ')', expected an operator, ',' or ']'"),
         ("[,a]", 2, "unexpected 'a', expected ']'"),
         ("[a,,]", 3, "unexpected ',', expected an expression"),
+        ("{a,}", 2, "unexpected ',', expected an operator or ':'"),
+        ("[?]", 2, "unexpected ']', expected an expression"),
+        ("[a ? b,]", 6, "unexpected ',', expected an operator or ':'"),
         ("{a}", 2, "unexpected '}', expected an operator or ':'"),
         ("{a: b: c}", 5, "unexpected ':', expected an operator, ',' or '}'"),
         ("{a: ?b}", 4, "unexpected '?', expected an expression"),
@@ -514,6 +523,7 @@ def test_reserved_names_are_those_of_the_language() -> None:
 
 def test_a_syntax_error_hides_neither_earlier_issues_nor_a_later_invalid_token() -> None:
     assert [at for at, _ in issues("for + 1 2 + #")] == [0, 8, 12]
+    assert [at for at, _ in issues("if a")] == [0, 3]
 
 
 def test_issues_are_shown_with_their_line() -> None:
@@ -715,11 +725,45 @@ def test_parsing_ends_after_a_hundred_issues() -> None:
     assert len(issues("[" + "for," * 300 + "]")) == 100
 
 
-def test_a_selector_is_parsed_in_far_less_than_a_millisecond() -> None:
-    def once() -> float:
+def test_a_selector_takes_less_time_than_the_parse_tree_of_cel_python():
+    def seconds(read):
         begin = time.process_time()
-        for _ in range(100):
-            parse(T)
-        return (time.process_time() - begin) / 100
+        for _ in range(20):
+            read(T)
+        return time.process_time() - begin
 
-    assert min(once() for _ in range(5)) < 0.0003
+    theirs = celpy.CELParser().parse
+    assert min(seconds(parse) / seconds(theirs) for _ in range(5)) < 1
+
+
+@pytest.mark.parametrize("source", ["sets.contains([1], [1])", "1 +", "1 + true"])
+def test_equal_texts_are_parsed_once(source, monkeypatch):
+    def counted(text):
+        texts.append(text)
+        return parse(text)
+
+    texts = []
+    source += " // of this test alone"
+    monkeypatch.setattr(compiler, "parse", counted)
+    for compile_text in (compile_selector, compile_derived, compile_selector):
+        with contextlib.suppress(CompileError):
+            compile_text(source)
+    assert texts == [source]
+
+
+def test_checking_leaves_the_kept_tree_as_it_was_parsed():
+    source = "[{1: sets.contains([1], [1])}].all(x, type(x) != net.IP && .device.driver != '')"
+    compile_selector(source)
+    assert shown(compiler._parse_once(source).root) == shown(parse(source).root)
+
+
+def test_a_vendor_can_use_cel_python_beside_us():
+    code = """
+import celpy
+from dra_core.cel import compile_selector
+compile_selector("true")
+environment = celpy.Environment(runner_class=celpy.CompiledRunner)
+assert environment.program(environment.compile("1 + 2")).evaluate({}) == 3
+compile_selector("false")
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
