@@ -26,8 +26,31 @@ from typing import Final
 from dra_core.control.custom_fields import Field
 '''
 #: A default in the schema would be stored in each object, where an earlier release would refuse a
-#: field that it does not know. So most stand in the description.
-_DEFAULT = re.compile(r"The default is (?!all|never)([\w%]+)[.,]")
+#: field that it does not know. So most stand here, and the field's description must name them.
+DEFAULTS: dict[str, object] = {
+    "MAINTENANCE.evict": True,
+    "POLICY.when.taints.needs": "Reset",
+    "POLICY.when.alerts.uuidLabel": "UUID",
+    "POLICY.when.alerts.pciAddressLabel": "pci_bus_id",
+    "POLICY.when.alerts.nodeLabel": "hostname",
+    "POLICY.when.alerts.needs": "Reset",
+    "POLICY.when.blind.after": "2m",
+    "POLICY.when.for": "1m",
+    "POLICY.together.counterSets": True,
+    "POLICY.drain.evict": True,
+    "POLICY.drain.maxTerminating": 5,
+    "POLICY.repair.timeout": "15m",
+    "POLICY.test.timeout": "15m",
+    "POLICY.attempts": 2,
+    "POLICY.relapseWindow": "1h",
+    "POLICY.waitTimeout": "30m",
+    "POLICY.massFaultShare": "50%",
+    "POLICY.maxUnavailable": 1,
+    "POLICY.maxFailed": 0,
+    "REPAIR.trigger": "Manual",
+}
+#: A description may say this of a field that has no value when it is left out.
+_NO_VALUE = r"The default is (all|never)\b"
 
 Schema = dict[str, Any]
 
@@ -42,22 +65,48 @@ def _properties(schema: Schema) -> dict[str, Schema]:
     return dict(schema.get("items", schema).get("properties", {}))
 
 
-def _arguments(schema: Schema) -> Iterator[str]:
-    if "default" in schema:
-        yield f"default={schema['default']!r}"
-    elif described := _DEFAULT.search(schema.get("description", "")):
-        yield f"default={yaml.safe_load(described[1])!r}"
-    elif schema.get("type") == "boolean":
-        yield "default=False"
+def _default(path: str, schema: Schema) -> object:
+    """Returns None if there is none. Raises ValueError if the description says otherwise."""
+    implied = False if schema.get("type") == "boolean" else None
+    default = schema.get("default", DEFAULTS.get(path, implied))
+    description = schema.get("description", "")
+    if path not in DEFAULTS and not re.search(r"\bdefaults?\b", description, re.IGNORECASE):
+        return default
+    if default is None:
+        if not re.search(_NO_VALUE, description):
+            raise ValueError(f"{path}: its description names a default; add that to DEFAULTS")
+        return None
+    sentence = f"The default is {default if isinstance(default, str) else json.dumps(default)}"
+    if not re.search(rf"{re.escape(sentence)}[.,](\s|$)", description):
+        raise ValueError(f'{path}: its description must say "{sentence}."; or change DEFAULTS')
+    return default
+
+
+def _check_paths_of_defaults() -> None:
+    specs = {name: _spec(name) for name in CRDS}
+    for path in DEFAULTS:
+        fields = specs
+        for name in path.split("."):
+            if name not in fields:
+                raise ValueError(f"{path}: no CRD has this field; remove it from DEFAULTS")
+            fields = _properties(fields[name])
+
+
+def _arguments(path: str, schema: Schema) -> Iterator[str]:
+    if (default := _default(path, schema)) is not None:
+        yield f"default={default!r}"
     if limit := schema.get("maxItems") or schema.get("maxLength"):
         yield f"limit={limit}"
 
 
-def _field(schema: Schema, indent: str = "") -> str:
-    arguments = list(_arguments(schema))
+def _field(path: str, schema: Schema, indent: str = "") -> str:
+    arguments = list(_arguments(path, schema))
     if properties := _properties(schema):
         inner = indent + "    "
-        lines = (f"{inner}{name!r}: {_field(item, inner)},\n" for name, item in properties.items())
+        lines = (
+            f"{inner}{name!r}: {_field(f'{path}.{name}', item, inner)},\n"
+            for name, item in properties.items()
+        )
         arguments.append(f"fields={{\n{''.join(lines)}{indent}}}")
     return f"Field({', '.join(arguments)})".replace("'", '"')
 
@@ -71,7 +120,16 @@ def _with_variables(path: Path, **values: object) -> str:
     return text
 
 
+def _copies() -> Iterator[tuple[Path, str]]:
+    """The chart and the wheel each need the CRDs inside their own folder."""
+    for source in CRDS.values():
+        notice = f"# Copied from manifests/components/{source} by `make manifests`. Do not edit.\n"
+        for folder in ("manifests/chart/files", "sandbox/dra_sandbox"):
+            yield ROOT / folder / Path(source).name, notice + (COMPONENTS / source).read_text()
+
+
 def files() -> dict[Path, str]:
+    _check_paths_of_defaults()
     maintenance = _properties(_spec("MAINTENANCE"))
     policy = _properties(_spec("POLICY"))
     parts = {
@@ -80,13 +138,15 @@ def files() -> dict[Path, str]:
     for_maintenances = COMPONENTS / "operator/admission.yaml"
     for_policies = COMPONENTS / "operator-repair/repair-admission.yaml"
     return {
-        MODULE: HEADER + "".join(f"\n{name}: Final = {_field(_spec(name))}\n" for name in CRDS),
+        MODULE: HEADER
+        + "".join(f"\n{name}: Final = {_field(name, _spec(name))}\n" for name in CRDS),
         for_maintenances: _with_variables(
             for_maintenances,
             specFields=list(maintenance),
             deviceFields=list(_properties(maintenance["devices"])),
         ),
         for_policies: _with_variables(for_policies, specFields=list(policy), parts=parts),
+        **dict(_copies()),
     }
 
 

@@ -4,10 +4,9 @@ HELM ?= helm
 .PHONY: manifests
 manifests: venv  ## Derive fields from the CRDs, copy shared files into the chart, render install.yaml (helm)
 	@$(PY) core/generate_crd_fields.py
-	@cd manifests && cp base/driver-admission.yaml components/operator/{admission,devicemaintenance,priorityclass}.yaml \
-	  components/operator-repair/{repair-admission,devicerepairpolicy,devicerepair}.yaml \
+	@cd manifests && cp base/driver-admission.yaml components/operator/{admission,priorityclass}.yaml \
+	  components/operator-repair/repair-admission.yaml \
 	  components/operator-reboots/reboot-admission.yaml \
 	  components/monitoring/{alerts.yaml,dashboard.json} chart/files
-	@cp manifests/chart/files/device{maintenance,repairpolicy,repair}.yaml sandbox/dra_sandbox
 	@rendered=$$($(HELM) template dragoman manifests/chart --namespace dragoman-system --set standalone=true); \
 	  printf '# Generated from the chart by `make manifests`. Do not edit.\n%s\n' "$$rendered" >manifests/install.yaml

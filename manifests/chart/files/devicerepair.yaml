@@ -1,3 +1,4 @@
+# Copied from manifests/components/operator-repair/devicerepair.yaml by `make manifests`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

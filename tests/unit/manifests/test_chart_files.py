@@ -20,8 +20,11 @@ def test_the_chart_has_the_files_of_the_overlays(name):
         "components/monitoring",
     )
     (source,) = (file for folder in folders if (file := MANIFESTS / folder / name).exists())
-    copy = MANIFESTS / "chart" / "files" / name
-    assert copy.read_text() == source.read_text(), "run: make manifests"
+    copy = (MANIFESTS / "chart" / "files" / name).read_text()
+    if "kind: CustomResourceDefinition" in copy:
+        notice, _, copy = copy.partition("\n")
+        assert notice.startswith(f"# Copied from {source.relative_to(MANIFESTS.parent)} ")
+    assert copy == source.read_text(), "run: make manifests"
 
 
 def test_the_chart_has_the_version_of_the_package():

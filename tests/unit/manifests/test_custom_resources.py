@@ -42,6 +42,28 @@ def test_what_is_derived_from_the_crds_is_up_to_date():
     assert not outdated, "run make manifests"
 
 
+@pytest.mark.parametrize(
+    ("path", "kind", "description"),
+    [
+        ("POLICY.maxUnavailable", "string", "The default is 1.5h."),
+        ("POLICY.waitTimeout", "string", "How long to wait."),
+        ("POLICY.new", "string", "The default is 1.5h."),
+        ("POLICY.new", "boolean", "Defaults to true."),
+    ],
+)
+def test_a_description_that_differs_from_the_default_is_refused(path, kind, description):
+    generator = runpy.run_path(str(FILES.parents[2] / "core/generate_crd_fields.py"))
+    with pytest.raises(ValueError, match=f"{path}: its description"):
+        generator["_field"](path, {"type": kind, "description": description})
+
+
+def test_the_default_of_a_field_that_does_not_exist_is_refused():
+    generator = runpy.run_path(str(FILES.parents[2] / "core/generate_crd_fields.py"))
+    generator["DEFAULTS"]["POLICY.drain.renamed"] = 1
+    with pytest.raises(ValueError, match="no CRD has this field"):
+        generator["files"]()
+
+
 def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_none():
     when = {"taints": [{"key": "k"}], "alerts": [{"name": "A"}], "blind": {"alert": "B"}}
     spec = {"when": when, "drain": {}, "together": {"attributes": ["a"]}}
