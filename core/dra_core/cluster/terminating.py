@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from datetime import datetime
+from typing import Final, Protocol
 
 from dra_core.errors import listed
 from dra_core.wire import JSON
@@ -18,24 +19,36 @@ from dra_core.wire.pods import (
 )
 from dra_core.wire.tables import ALLOCATION
 
-if TYPE_CHECKING:
-    from dra_core.cluster.snapshot import ClusterSnapshot
-
 _UNITS: Final = {"d": 86400, "h": 3600, "min": 60}
 
 
-def is_overdue(pod: JSON, cluster: ClusterSnapshot) -> bool:
+class Cluster(Protocol):
+    """What this module reads of a ClusterSnapshot, which uses it to describe a device's holder."""
+
+    now: datetime
+
+    @property
+    def knows_nodes(self) -> bool: ...
+
+    def knows(self, kind: str) -> bool: ...
+
+    def find(self, kind: str, namespace: str, name: str) -> JSON | None: ...
+
+    def drivers_on(self, node: str) -> set[str]: ...
+
+
+def is_overdue(pod: JSON, cluster: Cluster) -> bool:
     if not is_deleting(pod) or has_ended(pod) or not node_of(pod):
         return False
     return _seconds_late(pod, cluster) >= 0
 
 
-def _seconds_late(pod: JSON, cluster: ClusterSnapshot) -> float:
+def _seconds_late(pod: JSON, cluster: Cluster) -> float:
     deadline = TIME.read(pod["metadata"]["deletionTimestamp"], "metadata.deletionTimestamp")
     return (cluster.now - deadline).total_seconds()
 
 
-def describe(pod: JSON, cluster: ClusterSnapshot) -> str:
+def describe(pod: JSON, cluster: Cluster) -> str:
     """Completes a sentence that begins with the name of a deleted pod."""
     if is_overdue(pod, cluster):
         state = f"should have ended {_ago(_seconds_late(pod, cluster))}"
@@ -54,7 +67,7 @@ def _ago(seconds: float) -> str:
     return "just now"
 
 
-def _awaited(pod: JSON, cluster: ClusterSnapshot) -> str:
+def _awaited(pod: JSON, cluster: Cluster) -> str:
     name = node_of(pod)
     node = cluster.find("Node", "default", name)
     text = f"it waits for the kubelet of {name} to stop it"
@@ -74,7 +87,7 @@ def _awaited(pod: JSON, cluster: ClusterSnapshot) -> str:
     return text
 
 
-def drivers(pod: JSON, cluster: ClusterSnapshot) -> set[str]:
+def drivers(pod: JSON, cluster: Cluster) -> set[str]:
     """Returns the drivers of the pod's devices, also of those with admin access."""
     namespace = pod["metadata"].get("namespace") or "default"
     names = [*claim_names(pod).values(), extended_claim_status(pod).get("resourceClaimName")]
