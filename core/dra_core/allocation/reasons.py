@@ -76,7 +76,7 @@ class Code(enum.StrEnum):
     #: No device belongs to the class.
     #: Fix: is the driver running? does the class select it?
     NO_DEVICES = "no-devices"
-    #: All devices of a driver on a node are invalid, or the API server refuses them.
+    #: A driver offers nothing on a node: discovery fails, or its devices or pool are refused.
     #: Fix: correct the driver, or roll it back.
     DEVICES_REJECTED = "devices-rejected"
     #: Enough devices fit, but not on one node.

@@ -1,4 +1,4 @@
-"""Finds drivers that publish no devices because all are rejected. Only their Events say so."""
+"""Finds drivers that publish no devices because of an error. Only their Events say so."""
 
 from __future__ import annotations
 
@@ -9,18 +9,19 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.taints import UNREGISTERED_KEY
+from dra_core.wire import JSON
 
-REASON: Final = "DevicesRejected"
+_ERRORS: Final = ("DevicesRejected", "InvalidPool", "DiscoveryFailed", "PoolNameConflict")
 NOT_REGISTERED: Final = "NotRegistered"
 #: The Events with which a driver says why it offers nothing.
-REASONS: Final = (REASON, NOT_REGISTERED)
+REASONS: Final = (*_ERRORS, NOT_REGISTERED)
 #: The Events with which it says that the API server does not store all that it publishes.
 DROPPED_FIELDS: Final = ("FeatureUnavailable", "FieldsDropped")
 
 
 def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
     """Returns a text that quotes the last Event. Nodes that have devices again do not count."""
-    events = [e for e in cluster.objects.get("Event", {}).values() if e.get("reason") == REASON]
+    events = list(filter(_is_error, cluster.objects.get("Event", {}).values()))
     if not events:
         return {}
     offering = offering_nodes(cluster)
@@ -30,12 +31,20 @@ def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
         node = str(about.get("name")) if about.get("kind") == "Node" else ""
         is_gone = node and cluster.knows_nodes and not cluster.find("Node", "default", node)
         if (driver, node) not in offering and not is_gone:
-            notes[driver].setdefault(node, event.get("message"))
+            notes[driver].setdefault(node, f"Event {event['reason']}: {event.get('message')}")
     return {
         driver: f"offers no devices on {listed(sorted(filter(None, of_node))) or 'any node'}; "
-        f"Event {REASON}: {next(iter(of_node.values()))}"
+        f"{next(iter(of_node.values()))}"
         for driver, of_node in notes.items()
     }
+
+
+def _is_error(event: JSON) -> bool:
+    # Other controllers use such reasons, too, for objects of their own kinds.
+    group = str((event.get("involvedObject") or {}).get("apiVersion")).rpartition("/")[0]
+    is_built_in = "." not in group or group.endswith(".k8s.io")
+    reason = event.get("reason")
+    return reason == "DevicesRejected" or (reason in _ERRORS and is_built_in)
 
 
 def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:

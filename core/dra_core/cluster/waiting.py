@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -30,6 +31,7 @@ from dra_core.errors import InvalidValue, counted, listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
     claim_names,
+    condition_of,
     extended_claim_status,
     generated_claims,
     has_condition,
@@ -39,6 +41,9 @@ from dra_core.wire.pods import (
 
 #: Their facts differ from pod to pod, though the reason is the same.
 _OWN: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
+#: Their texts can quote the scheduler, or another program, which their facts do not tell.
+_OF_SCHEDULER: Final = frozenset({Code.SCHEDULER, Code.NO_CLAIMS, Code.VOLUME})
+_QUOTING: Final = _OF_SCHEDULER | {Code.AUTOSCALER, Code.QUEUED, Code.CONTAINER_FAILED}
 #: Facts with the names of a pod's claims or containers.
 _NAMES: Final = frozenset({"claim", "claims", "spec"})
 _REPLICA_FAILURE: Final = ("ReplicaFailure", "True")
@@ -151,6 +156,7 @@ def _groups(
 ) -> tuple[Finding, ...]:
     """Returns the explanation of one pod for each reason, with the names of all in ``pods``."""
     known: dict[str, tuple[Finding, object]] = {}
+    first_messages: dict[str, str] = {}
     groups: dict[object, tuple[Finding, list[str]]] = {}
     nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
     anti_affinities: list[tuple[JSON, JSON]] = []
@@ -167,16 +173,17 @@ def _groups(
         )
         shape = name if node_of(pod) else _shape(pod, claims, cluster)
         shape += str([applies(term, other, pod) for term, other in anti_affinities])
-        if custom := custom_workloads.workload_of(pod):  # a change is tried on all its roles
-            shape += str(custom)
-        elif owner := workloads.owner_of(pod):  # a change is tried on all its replicas
-            shape += str(sorted(nodes_of[owner].items()))
-            if any(nodes_of[owner]):  # those that run would give up their own devices
-                shape += str(owner)
+        shape += _replicas(pod, nodes_of)
+        # Most explanations do not quote the scheduler, and hold whatever it has said.
+        message = _without_own_names(str(condition_of(pod, "PodScheduled").get("message")), pod)
+        if first_messages.setdefault(shape, message) != message:
+            first, _ = known[shape]
+            if _OF_SCHEDULER.intersection(circumstances.codes([first])):
+                shape += message
         if shape not in known:
             found = _explained(pod, cluster)
             asked = [claim["spec"] for claim in _stored(pod, claims, cluster) if claim]
-            known[shape] = found, json.dumps([asked, *_reasons(found)], default=str)
+            known[shape] = found, json.dumps([asked, *_reasons(found, pod)], default=str)
         found, reasons = known[shape]
         if not (devices_only and found.code is Code.POD_STARTING):
             groups.setdefault(reasons, (found, []))[1].append(name)
@@ -184,6 +191,19 @@ def _groups(
         replace(found, text=_for_all(found, names), facts={**found.facts, "pods": names})
         for found, names in sorted(groups.values(), key=lambda group: -len(group[1]))
     )
+
+
+def _replicas(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
+    """Describes the pods of the same owner, since a change is tried on all of them."""
+    if custom := custom_workloads.workload_of(pod):  # with all its roles
+        return str(custom)
+    owner = workloads.owner_of(pod)
+    if not owner:
+        return ""
+    nodes = str(sorted(nodes_of[owner].items()))
+    if any(nodes_of[owner]):  # those that run would give up their own devices
+        return nodes + str(owner)
+    return nodes
 
 
 def _for_all(found: Finding, names: Sequence[str]) -> str:
@@ -225,8 +245,12 @@ def _shape(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> str:
     namespace = namespace_of(pod)
     if not updaters and all(found) and not _depends_on_namespace(pod, cluster):
         namespace = ""
-    remarks = (*circumstances.autoscaler(pod, cluster), *omissions.of_pod(pod, cluster))
-    surroundings = [list(_reasons(remark)) for remark in remarks]
+    remarks = (
+        *circumstances.autoscaler(pod, cluster),
+        *circumstances.queue(pod, cluster),
+        *omissions.of_pod(pod, cluster),
+    )
+    surroundings = [list(_reasons(remark, pod)) for remark in remarks]
     return json.dumps([namespace, spec, labels, made, parts, updaters, surroundings], default=str)
 
 
@@ -247,9 +271,19 @@ def _depends_on_namespace(pod: JSON, cluster: ClusterSnapshot) -> bool:
     return any(cluster.names(kind, namespace_of(pod)) for kind in ("ResourceQuota", "LimitRange"))
 
 
-def _reasons(finding: Finding) -> Iterator[object]:
+def _reasons(finding: Finding, pod: JSON) -> Iterator[object]:
     """Yields what two pods have in common if they wait for the same reason."""
     facts = {} if finding.code in _OWN else finding.facts
     yield finding.code, {name: value for name, value in facts.items() if name not in _NAMES}
+    if finding.code in _QUOTING:
+        yield _without_own_names(finding.text, pod)
     for detail in finding.details:
-        yield from _reasons(detail)
+        yield from _reasons(detail, pod)
+
+
+def _without_own_names(text: str, pod: JSON) -> str:
+    """Drops the names of the pod, its volumes, claims and Kueue Workload, so equal pods compare."""
+    own = {f"{namespace_of(pod)}/{pod['metadata']['name']}", *volume_claims(pod)}
+    own.update(claim_names(pod).values())
+    words = re.findall(r"[\w./-]+", re.sub(r"Workload \S+ says", "", text))
+    return " ".join(word for word in words if word.rstrip(".") not in own)

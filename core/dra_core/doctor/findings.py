@@ -28,7 +28,8 @@ class Code(enum.StrEnum):
     # Published devices
     #: Slices of a pool are missing, so none of its devices is allocated.
     POOL_INCOMPLETE = "pool-incomplete"
-    #: The slices of a pool contradict each other, so none of its devices is allocated.
+    #: The slices of a pool contradict each other, so none of its devices is allocated. Or the
+    #: node selector of a device has several terms, which the scheduler refuses.
     POOL_INVALID = "pool-invalid"
     #: The drivers of several nodes write the same pool.
     POOL_OF_SEVERAL_NODES = "pool-of-several-nodes"
@@ -67,7 +68,7 @@ class Code(enum.StrEnum):
     DRIVER_NOWHERE = "driver-nowhere"
     #: A driver has ResourceSlices, but no device in any of them.
     DRIVER_EMPTY = "driver-empty"
-    #: All devices of a driver on a node are invalid, or the API server refuses them.
+    #: A driver offers nothing on a node: discovery fails, or its devices or pool are refused.
     DEVICES_REJECTED = "devices-rejected"
     #: The API server drops fields of a driver's devices, mostly because a feature gate is off.
     FIELDS_DROPPED = "fields-dropped"

@@ -44,6 +44,10 @@ def pools(view: View) -> Iterator[Finding]:
             yield Finding(Code.POOL_INVALID, subject, listed(pool.problems, 1))
         elif pool.problems and view.lasts(written):
             yield Finding(Code.POOL_INCOMPLETE, subject, listed(pool.problems, 1))
+        problems = map(view.cluster.devices.node_selector_problem, pool.devices)
+        if problem := next(filter(None, problems), ""):
+            text = f"{problem}; the scheduler fails each pod for which it chooses that device"
+            yield Finding(Code.POOL_INVALID, subject, text)
 
 
 def hardware(view: View) -> Iterator[Finding]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from dra_core.allocation.placement.nodes import pinned_nodes
-from dra_core.cluster import driver_pods, repair_phases, workloads
+from dra_core.cluster import driver_pods, rejections, repair_phases, workloads
 from dra_core.cluster.snapshot import key_of
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
@@ -96,7 +96,9 @@ def awaited(view: View) -> Iterator[Finding]:
             for name in absent.keys() & _needed_classes(pod, view):
                 waiting[absent[name]].add("/".join(key))
     in_use = {device.driver for device in view.cluster.devices.allocated()}
-    for driver in sorted(waiting.keys() - in_use):  # some drivers hide the devices in use
+    # Some drivers hide the devices in use. One that sends Events runs, and has its own finding.
+    running = in_use | rejections.by_driver(view.cluster).keys()
+    for driver in sorted(waiting.keys() - running):
         pods = listed(sorted(waiting[driver]))
         text = f"pods wait for its devices, and it has no ResourceSlice on any node: {pods}"
         if not view.cluster.knows("ResourceSlice"):

@@ -107,6 +107,18 @@ class Devices:
         self._forget(pool)
         self._node_pools.setdefault(found.spec.node_name or "", set()).add(pool)
 
+    def node_selector_problem(self, published: PublishedDevice) -> str:
+        """Describes a device's node selector that an API server stores and no scheduler can use."""
+        _, selector, _ = published.node_selection
+        if selector is None or len(selector.terms) <= 1:
+            return ""
+        slices = self.slices(published.id.pool_id)
+        names = (item.metadata.name for item in slices if item.spec is published.slice)
+        return (
+            f"the nodeSelector of device {published.id.device} in ResourceSlice {next(names, '')} "
+            f"has {len(selector.terms)} terms, and its driver must publish exactly one"
+        )
+
     def node_names(self) -> list[str]:
         """Returns the names of the nodes that have slices."""
         return sorted(filter(None, self._node_pools))

@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from dra_core.allocation.allocator.search import Choice
-from dra_core.allocation.reasons import Aborted
+from dra_core.allocation.allocator.search import Choice, pins_to_node
 from dra_core.model.claims import Allocation, AllocationResult, Claim, DeviceAllocation
 from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.model.requests import DeviceConfiguration
@@ -63,12 +62,10 @@ def _node_selector(choices: Sequence[Choice], node: str) -> NodeSelector | None:
     expressions: dict[object, NodeSelectorRequirement] = {}
     fields: dict[object, NodeSelectorRequirement] = {}
     for option, published in choices:
-        name, selector, _ = published.node_selection
-        if name or (published.device.binds_to_node and not option.features.stable):
+        _, selector, _ = published.node_selection
+        if pins_to_node(option, published):
             this_node = NodeSelectorRequirement("metadata.name", "In", (node,))
             return NodeSelector((NodeSelectorTerm(match_fields=(this_node,)),))
-        if selector and len(selector.terms) > 1:
-            raise Aborted(f"the nodeSelector of device {published.id} has more than one term")
         for term in selector.terms if selector else ():
             for known, added in (
                 (expressions, term.match_expressions),

@@ -83,7 +83,26 @@ def allocate(
             raise Aborted(text)
         if answer.chosen is None:
             raise AllocatorFailed(text)
+    _check_node_selectors(answer, devices)
     return answer
+
+
+def pins_to_node(option: Option, published: PublishedDevice) -> bool:
+    """Returns whether a claim with this device can be used on one node alone."""
+    name, _, _ = published.node_selection
+    return bool(name or (published.device.binds_to_node and not option.features.stable))
+
+
+def _check_node_selectors(answer: Answer, devices: Devices) -> None:
+    """The scheduler joins those of a claim's devices, until one pins the claim to its node."""
+    pinned = set()
+    for wish, offer in answer.chosen or ():
+        if wish.claim in pinned:
+            continue
+        if pins_to_node(wish.option, offer.published):
+            pinned.add(wish.claim)
+        elif problem := devices.node_selector_problem(offer.published):
+            raise Aborted(problem)
 
 
 def search(
