@@ -44,6 +44,7 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
         spec = {"deviceSelector": selector, "taint": {"key": TAINT_KEY, "effect": "NoSchedule"}}
         rule = {"apiVersion": API_VERSION, "kind": "DeviceTaintRule", "spec": spec}
         snapshot.devices.rule_changed("ADDED", rule | {"metadata": {"name": str(device)}})
+    yield from (f"{text}." for text in sorted(simulation.assumptions))
     outcomes = simulation.run([], evicted)
     stuck = [outcome for outcome in outcomes if not outcome.fits]
     if outcomes and not stuck:

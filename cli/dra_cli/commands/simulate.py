@@ -105,7 +105,7 @@ def simulate(
             terminal.notice(finding.text)
         if given.hooks:
             notice(f"hooks of Helm are left out: {listed(given.hooks, 10)}")
-        outcomes = _run(given, snapshot, without, replicas)
+        outcomes = _run(given, snapshot, without, replicas, notice)
     fits = all(outcome.fits for outcome in outcomes) and not given.refused
     if output != "text":
         terminal.data(
@@ -117,7 +117,11 @@ def simulate(
 
 
 def _run(
-    given: manifests.Manifests, snapshot: ClusterSnapshot, without: Sequence[str], count: int | None
+    given: manifests.Manifests,
+    snapshot: ClusterSnapshot,
+    without: Sequence[str],
+    count: int | None,
+    notice: Notice,
 ) -> list[Outcome]:
     wanted = given.wanted
     if not wanted and not without and not given.rules:
@@ -138,6 +142,8 @@ def _run(
     displaced = [pod for name in dict.fromkeys(without) for pod in _remove(name, simulation)]
     for name in given.rules:
         displaced += simulation.enforce_rule(name)
+    for text in sorted(simulation.assumptions):
+        notice(text)
     if count is not None:
         wanted = [_scaled(item, count) for item in wanted]
     with terminal.progress("simulating"):

@@ -17,7 +17,7 @@ from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools import cards
 from dra_core.wire import JSON, reduced
-from dra_core.wire.pods import condition_of, has_ended
+from dra_core.wire.pods import condition_of, has_ended, pod_group_of
 
 #: Attributes in which drivers name the model, the best first.
 _MODELS: Final = ("productName", "model", "modelName", "product", "accelerator", "pciDevice")
@@ -90,7 +90,9 @@ def _attribute(published: PublishedDevice, name: str) -> str:
 
 def is_noted(pod: JSON) -> bool:
     """Returns whether the list of devices says more about the pod than its claims tell."""
-    return bool(reduced.unhealthy(pod)) or (has_ended(pod) and reduced.needs_devices(pod))
+    if reduced.unhealthy(pod):
+        return True
+    return (has_ended(pod) or bool(pod_group_of(pod))) and reduced.needs_devices(pod)
 
 
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
@@ -103,8 +105,8 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
             found = describe(published, pool, cluster.devices)
             if claims := found.claims:
                 pods = dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster))
-                ended = (f"pod {p} has ended" for c in claims for p in cluster.ended_users(c))
-                notes = (*_attachment(published, claims[0], cluster), *found.notes, *ended)
+                holders = _holder_notes(claims, cluster)
+                notes = (*_attachment(published, claims[0], cluster), *found.notes, *holders)
                 found = replace(found, pods=tuple(pods), notes=notes)
             if found.state is State.FREE and (plugin or not is_sure):
                 found = replace(found, state=State.UNKNOWN, notes=plugin)
@@ -241,12 +243,18 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
     return ListedDevice(published, state, claims, (), notes, marks=marks, taints=tuple(every))
 
 
-def _pods(claim: str, cluster: ClusterSnapshot) -> Iterator[str]:
-    namespace, _, name = claim.partition("/")
-    found = cluster.find("ResourceClaim", namespace, name) or {}
-    for user in (found.get("status") or {}).get("reservedFor") or []:
-        if user.get("resource") == "pods":
-            yield f"{namespace}/{user['name']}"
+def _pods(claim: str, cluster: ClusterSnapshot) -> list[str]:
+    namespace = claim.partition("/")[0]
+    return [f"{namespace}/{name}" for name in cluster.pods_of_claim(claim)]
+
+
+def _holder_notes(claims: tuple[str, ...], cluster: ClusterSnapshot) -> Iterator[str]:
+    for claim in claims:
+        namespace = claim.partition("/")[0]
+        for group in cluster.groups_of_claim(claim):
+            yield f"held by PodGroup {namespace}/{group}"
+        for pod in cluster.ended_users(claim):
+            yield f"pod {pod} has ended"
 
 
 def _attachment(published: PublishedDevice, claim: str, cluster: ClusterSnapshot) -> Iterator[str]:

@@ -26,6 +26,7 @@ from dra_core.cluster.pod_claims import PodClaims, find_claim, pod_claims, unkno
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.starting import devices_of, explain_on_node, failed_container
 from dra_core.control.binding import binding_state
+from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
 from dra_core.wire import JSON
@@ -297,8 +298,11 @@ def _not_usable(claim: Claim, places: Places) -> Finding | None:
     ]
     if not reasons and places.fleet.known:
         names = [v for term in selector.terms for item in term.match_fields for v in item.values]
-        users = [user.name for user in claim.status.reserved_for] if claim.status else []
+        consumers = claim.status.reserved_for if claim.status else ()
+        users = [user.name for user in consumers]
         fix = f"{'pods' if users[1:] else 'pod'} {listed(users, 10)}" if users else "the claim"
+        if groups := pod_groups(consumers):
+            fix = f"PodGroup {listed(groups)} and its pods"
         text = (
             f"claim {name} is allocated on {f'node {names[0]}' if names else 'a node'}, which no "
             f"longer exists; to release it, delete {fix}"
@@ -339,7 +343,7 @@ def explain_claim(
     found = find_claim(namespace, name, cluster)
     if isinstance(found, Finding):
         return found
-    users = [user.name for user in found.status.reserved_for] if found.status else []
+    users = cluster.pods_of_claim(f"{namespace}/{name}")
     waiting = [pod for pod in _pods_of(found, namespace, cluster) if pod not in users]
     whole = f"claim {namespace}/{name}"
     if found.results is not None:
@@ -352,6 +356,8 @@ def explain_claim(
                 ", but no pod uses it",
                 [*details, Finding(Code.CLAIM_LEFT_OVER, left_over)],
             )
+        if groups := cluster.groups_of_claim(f"{namespace}/{name}"):
+            by += f"; PodGroup {listed(groups)} holds it"
         by += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
         return Finding(Code.ALLOCATED, f"{whole} is allocated{by}", details=tuple(details))
     if waiting:

@@ -47,6 +47,8 @@ class Simulation:
 
     def __init__(self, cluster: ClusterSnapshot) -> None:
         self.cluster = cluster
+        #: What a user would have to do, beside evicting pods, for the answer to hold.
+        self.assumptions: set[str] = set()
         quotas.note_unseen_use(cluster)
 
     def replace(self, item: Wanted) -> int:
@@ -160,14 +162,16 @@ class Simulation:
                 own = (t for item in results if item.device_id == device for t in item.tolerations)
                 if taint and any(tolerates(toleration, taint) for toleration in own):
                     continue
-                for user in status.get("reservedFor") or []:
-                    pod = self.cluster.find("Pod", namespace, user["name"])
-                    if pod and user.get("resource") == "pods" and not has_ended(pod):
-                        found[namespace, user["name"]] = pod
+                for user in self.cluster.pods_of_claim(key):
+                    pod = self.cluster.find("Pod", namespace, user)
+                    if pod and not has_ended(pod):
+                        found[namespace, user] = pod
         return list(found.values())
 
     def evict(self, pods: Iterable[JSON]) -> list[JSON]:
         """Removes pods and frees their claims. Returns each as its controller would recreate it."""
+        pods = list(pods)
+        self.assumptions.update(evictions.assumptions(pods, self.cluster))
         return evictions.evict(pods, self.cluster)
 
     def enforce_rule(self, name: str) -> list[JSON]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
@@ -15,11 +16,13 @@ from dra_core.allocation.allocator.node_selectors import unknown_node
 from dra_core.allocation.placement.nodes import Amounts
 from dra_core.allocation.placement.places import Fleet
 from dra_core.cluster import terminating
+from dra_core.control import eviction
 from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
-from dra_core.wire import JSON
+from dra_core.model.usage import Controller
+from dra_core.wire import JSON, reduced
 from dra_core.wire.codec import TIME
-from dra_core.wire.pods import has_ended, is_deleting, node_of, status_of
+from dra_core.wire.pods import has_ended, is_deleting, node_of, pod_group_of, status_of
 
 #: Namespace and name.
 Key = tuple[str, str]
@@ -74,6 +77,8 @@ class ClusterSnapshot:
         self._numbers = itertools.count(1)
         self._kinds: set[str] = set()
         self._fleet: Fleet | None = None
+        #: By PodGroup, the names of its pods.
+        self._members: dict[Key, set[str]] = {}
 
     @property
     def minor(self) -> int:
@@ -113,6 +118,8 @@ class ClusterSnapshot:
 
     def _store(self, kind: str, item: JSON, *, deleted: bool) -> None:
         key = key_of(item)
+        if kind == "Pod":
+            self._set_group(key, "" if deleted else pod_group_of(item))
         if kind == "Pod" and self._fleet:
             before = self.find(kind, *key)
             if before and node_of(before) and not has_ended(before):
@@ -128,6 +135,13 @@ class ClusterSnapshot:
         if kind == "ResourceClaim":
             status = {} if deleted else item.get("status") or {}
             self.devices.set_allocation("/".join(key), status.get("allocation") or {})
+
+    def _set_group(self, pod: Key, group: str) -> None:
+        namespace, name = pod
+        if before := self.find("Pod", namespace, name):
+            self._members.get((namespace, pod_group_of(before)), set()).discard(name)
+        if group:
+            self._members.setdefault((namespace, group), set()).add(name)
 
     def _read_header(self, spec: JSON) -> None:
         self.header = spec
@@ -243,6 +257,38 @@ class ClusterSnapshot:
         ]
         return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
 
+    def pods_of_claim(self, claim: str) -> list[str]:
+        """Returns the names of the pods for which ``namespace/name`` is reserved.
+
+        A pod that the claim names counts even if it was not read, or has ended. Of a PodGroup,
+        the pods count that use the claim by the rule of evictions and drains.
+        """
+        namespace, _, name = claim.partition("/")
+        stored = self.find("ResourceClaim", namespace, name) or {}
+        users = status_of(stored).get("reservedFor") or []
+        pods = [user["name"] for user in users if user.get("resource") == "pods"]
+        for group in self.groups_of_claim(claim):
+            in_use = reduced.claim(stored)
+            # Files that people write or shorten may lack namespaces and owners.
+            owner = in_use.controller or Controller(
+                eviction.SCHEDULING_GROUP, "PodGroup", group, ""
+            )
+            in_use = replace(in_use, namespace=namespace, controller=owner)
+            for member in sorted(self._members.get((namespace, group), ())):
+                pod = reduced.pod(self.objects["Pod"][namespace, member])
+                if eviction.uses(in_use, replace(pod, namespace=namespace)):
+                    pods.append(member)
+        return list(dict.fromkeys(pods))
+
+    def groups_of_claim(self, claim: str) -> list[str]:
+        """Returns the names of the PodGroups that hold ``namespace/name``, with or without pods."""
+        namespace, _, name = claim.partition("/")
+        stored = self.find("ResourceClaim", namespace, name) or {}
+        users = status_of(stored).get("reservedFor") or []
+        if all(user.get("resource") == "pods" for user in users):
+            return []  # the usual case, in which the claim need not be decoded
+        return eviction.pod_groups(reduced.claim(stored).reserved_for)
+
     def ended_users(self, claim: str) -> list[str]:
         """Returns the pods for which a claim is reserved, and that have ended or are gone.
 
@@ -272,18 +318,25 @@ class ClusterSnapshot:
         return stored["metadata"], users, are_gone
 
     def _user(self, claim: str) -> str:
-        """Returns ``pod <name>`` if exactly one pod uses the claim, otherwise ``claim <name>``."""
+        """Names the PodGroup or the only pod that holds the claim, or else the claim."""
         metadata, users, gone = self._claim(claim)
         if gone:
             noun = "the deleted claim" if "deletionTimestamp" in metadata else "claim"
             return f"{noun} {claim} (no pods)"
+        if groups := self.groups_of_claim(claim):
+            holder = f"PodGroup {claim.partition('/')[0]}/{listed(groups)}"
+            pods = self.pods_of_claim(claim)
+            return f"{holder} ({counted(len(pods), 'pod')})" if pods else holder
         if len(users) == 1 and users[0].get("resource") == "pods":
             return f"pod {claim.partition('/')[0]}/{users[0]['name']}"
         return f"claim {claim} ({counted(len(users), 'pod') if users else 'no pods'})"
 
     def _terminating(self, claim: str) -> str:
-        _, users, _ = self._claim(claim)
-        pods = [self.find("Pod", claim.partition("/")[0], user["name"]) for user in users]
+        if self.groups_of_claim(claim):
+            return ""  # the end of its pods frees nothing
+        pods = [
+            self.find("Pod", claim.partition("/")[0], name) for name in self.pods_of_claim(claim)
+        ]
         leaving = [pod for pod in pods if pod and is_deleting(pod)]
         if not leaving or len(leaving) < len(pods):
             return ""

@@ -14,6 +14,7 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
+from dra_core.model.claims import Consumer
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.pools.taints import (
@@ -29,6 +30,8 @@ from dra_core.pools.taints import (
 _CLEANUP, _LONGEST_SHUTDOWN = 15, 300
 #: Seconds that the scheduler has to notice a new taint.
 SCHEDULER_DELAY: Final = 2.0
+#: The API group of PodGroups.
+SCHEDULING_GROUP: Final = "scheduling.k8s.io"
 #: Why a new pod got a tainted device, and what to do.
 JOINED_CLAIM: Final = (
     "new pods use the claim, which keeps its device as long as it has a pod; scale the workload to "
@@ -148,21 +151,34 @@ def _generated_for(claim: ClaimInUse, pod: Pod) -> bool:
     owner = claim.controller
     if owner is None:
         return False
-    by_group = owner.kind == "PodGroup" and owner.api_group == "scheduling.k8s.io"
+    by_group = owner.kind == "PodGroup" and owner.api_group == SCHEDULING_GROUP
     return owner.uid == pod.uid or (by_group and bool(pod.group) and owner.name == pod.group)
 
 
+def pod_groups(consumers: Iterable[Consumer]) -> list[str]:
+    """Returns the names of the PodGroups among the items of ``status.reservedFor``."""
+    return [
+        consumer.name
+        for consumer in consumers
+        if consumer.api_group == SCHEDULING_GROUP and consumer.resource == "podgroups"
+    ]
+
+
 def _reserved(claim: ClaimInUse, pod: Pod) -> bool:
-    return any(
-        consumer.uid == pod.uid
-        or (
-            consumer.api_group == "scheduling.k8s.io"
-            and consumer.resource == "podgroups"
-            and bool(pod.group)
-            and consumer.name == pod.group
-        )
-        for consumer in claim.reserved_for
-    )
+    if pod.group and pod.group in pod_groups(claim.reserved_for):
+        return True
+    return any(consumer.uid == pod.uid for consumer in claim.reserved_for)
+
+
+def held_by_group(claims: Iterable[ClaimInUse]) -> str:
+    """Returns advice if a PodGroup holds one of the claims, since removing pods frees none."""
+    for claim in claims:
+        if names := pod_groups(claim.reserved_for):
+            return (
+                f"PodGroup {claim.namespace}/{names[0]} holds the claim, which keeps its device "
+                "even without pods; delete the PodGroup and its pods"
+            )
+    return ""
 
 
 def termination_seconds(pod: Pod) -> int:

@@ -13,7 +13,13 @@ from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import custom_fields
 from dra_core.control.crd_fields import MAINTENANCE
-from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
+from dra_core.control.eviction import (
+    JOINED_CLAIM,
+    SCHEDULER_DELAY,
+    TAINT_IGNORED,
+    held_by_group,
+    outlasts,
+)
 from dra_core.errors import InvalidField, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
@@ -285,7 +291,7 @@ def obstacle(
     Does not check PodDisruptionBudgets.
     """
     if not group.pods:
-        return "still allocated, but no running pod uses it"
+        return held_by_group(group.claims) or "still allocated, but no running pod uses it"
     if not group.running:
         finalizers = sorted({name for pod in group.pods for name in pod.finalizers})
         return f"terminating, finalizers: {', '.join(finalizers)}" if finalizers else "terminating"
@@ -314,6 +320,8 @@ def _reason_returned(group: Group, since: datetime) -> str:
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:
         return ""
+    if advice := held_by_group(group.claims):
+        return advice
     joined = len(group.pods) > 1 or any(outlasts(claim, late[0]) for claim in group.claims)
     return JOINED_CLAIM if joined else TAINT_IGNORED
 

@@ -31,7 +31,9 @@ def unused(view: View) -> Iterator[Finding]:
     for (namespace, name), claim in view.cluster.objects.get("ResourceClaim", {}).items():
         metadata, status = claim["metadata"], claim.get("status") or {}
         subject = f"ResourceClaim {namespace}/{name}"
-        users = [user["name"] for user in _users(view, namespace, status)]
+        groups = view.cluster.groups_of_claim(f"{namespace}/{name}")
+        names = (user["name"] for user in _users(view, namespace, status))
+        users = [f"PodGroup {user}" if user in groups else user for user in names]
         if deleted := metadata.get("deletionTimestamp"):
             if view.lasts([deleted]):
                 finalizers = listed(metadata.get("finalizers") or ["nothing"])

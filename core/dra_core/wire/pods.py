@@ -44,6 +44,12 @@ def created_at(pod: Mapping[str, Any]) -> str:
     return str(pod["metadata"].get("creationTimestamp") or "")
 
 
+def pod_group_of(pod: JSON) -> str:
+    """Returns the name of the pod's PodGroup, or ""."""
+    group = (pod.get("spec") or {}).get("schedulingGroup") or {}
+    return str(group.get("podGroupName") or "")
+
+
 def node_of(pod: Mapping[str, Any]) -> str:
     """Returns the name of the pod's node, or "" if it has none yet."""
     return pod["spec"].get("nodeName") or ""

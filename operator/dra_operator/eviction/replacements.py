@@ -71,7 +71,8 @@ class Replacements:
         originals = self._originals.get(_key(cause.device, cause.taint))
         replaces = originals is not None and pod.uid not in originals
         if eviction.outlasts(claim, pod):
-            return eviction.JOINED_CLAIM if replaces or self._is_newer(pod, cause) else ""
+            advice = eviction.held_by_group([claim]) or eviction.JOINED_CLAIM
+            return advice if replaces or self._is_newer(pod, cause) else ""
         if replaces and cause.tolerated_seconds:
             return _TOLERATED
         noticed = created >= times.add_seconds(due, eviction.SCHEDULER_DELAY)

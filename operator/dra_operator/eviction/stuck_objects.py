@@ -16,7 +16,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.control.eviction import termination_seconds
+from dra_core.control.eviction import termination_seconds, uses
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.pools import Pool
@@ -100,7 +100,7 @@ class StuckObjects:
         pools = {
             (result.driver, result.pool)
             for claim in claims
-            if claim is not None and any(user.uid == pod.uid for user in claim.reserved_for)
+            if claim is not None and uses(claim, pod)
             for result in claim.results
         }
         return sorted(pool for pool in pools if not self._cluster.is_published(pool))

@@ -16,7 +16,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.control.eviction import SCHEDULER_DELAY
+from dra_core.control.eviction import SCHEDULER_DELAY, held_by_group
 from dra_core.control.maintenance import (
     MAX_SELECTED,
     Group,
@@ -333,7 +333,7 @@ class Drain:
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
         if self._maintenance.deadline:
-            details[:0] = [f"{group}: {_REFILLED}" for group in seen.groups if group.is_refilled]
+            details[:0] = [_why_spared(group) for group in seen.groups if group.is_refilled]
         text = f"{counted(len(seen.pods), 'pod')} left on {devices}"
         if overdue:
             text += ", deadline exceeded"
@@ -409,3 +409,9 @@ def _describe_lost(group: Group) -> str:
 def _reason(error: ApiError) -> str:
     """Returns the message of the error. For a refused eviction, returns only the reason."""
     return error.detail if error.status == 429 else str(error)
+
+
+def _why_spared(group: Group) -> str:
+    if advice := held_by_group(group.claims):
+        return f"{group}: {_NOT_ENFORCED}, since {advice}"
+    return f"{group}: {_REFILLED}"
