@@ -6,6 +6,7 @@ selects some of these; docs/benchmarks.md has the method of each.
 * ``start``: the start, a policy and an idle minute, among objects of real size. ``CLUSTERS=…``
   selects the clusters.
 * ``changes``: 10,000 pods and claims and 5,000 slices, of which 100 change each second.
+* ``drains``: what it costs to confirm that devices are empty, among 10,000 claims.
 * ``repairs``: cordons, a policy with a full history, and a change of leader, among 500 nodes.
 * ``mig``: the same with dynamic MIG.
 """
@@ -30,6 +31,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 sys.path.append(str(ROOT / "benchmarks"))
 
+import scale_drains  # noqa: E402
 import scale_repairs  # noqa: E402
 import scale_start  # noqa: E402
 import served_clusters  # noqa: E402
@@ -192,6 +194,15 @@ def changes_part(progress: Progress) -> list[list[str]]:
     return lines
 
 
+def drains_part(progress: Progress) -> list[list[str]]:
+    """Sets no bar."""
+    with control_plane(progress) as (cluster, requests, folder):
+        cost = scale_drains.measure(cluster, load_of(requests, SLICES), PODS, folder, progress)
+    head = ["drains", "reads of all claims", "processor seconds", "to json.loads", "until Done, s"]
+    table(f"Drains of empty devices among {PODS:,} claims", head, cost)
+    return []
+
+
 def repairs_part(progress: Progress, *, dynamic_mig: bool) -> list[list[str]]:
     with control_plane(progress) as (cluster, requests, folder):
         fleet = GpuFleet(requests, dynamic_mig=dynamic_mig)
@@ -251,6 +262,7 @@ def _memory_limit() -> float:
 PARTS: dict[str, Callable[[Progress], list[list[str]]]] = {
     "start": start_part,
     "changes": changes_part,
+    "drains": drains_part,
     "repairs": partial(repairs_part, dynamic_mig=False),
     "mig": partial(repairs_part, dynamic_mig=True),
 }

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Final, cast
 
 from dra_operator import handlers
+from dra_operator.cache.kopf_settings import UNRESOLVED
 from dra_operator.controllers import (
     attachments,
     device_counts,
@@ -47,7 +48,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
         for handler in logging.getLogger("kopf").handlers:
             # Our own CRDs are optional, and the watches report other missing resources.
-            handler.addFilter(lambda record: "Unresolved resources" not in str(record.msg))
+            handler.addFilter(lambda record: UNRESOLVED not in str(record.msg))
         # A page of a list is 100,000 objects that die young, and without cycles.
         gc.freeze()
         gc.set_threshold(200_000, 2, 2)

@@ -37,5 +37,5 @@ async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
 @kopf.on.event(is_watched, group=OWN_GROUP, registry=REGISTRY)
 async def store_object(event: kopf.RawEvent, resource: kopf.Resource, memo: Any, **_: Any) -> None:
     """Pods, ResourceClaims, ResourceSlices, DeviceTaintRules, and objects of our own CRDs."""
-    memo.store.handle(resource.plural, event["type"], event["object"])
-    memo.requests.note_object(resource.plural, event["object"]["metadata"].get("namespace", ""))
+    namespace = event["object"]["metadata"].get("namespace", "")
+    memo.reflector_of(resource.plural, namespace).deliver(event["type"], event["object"])

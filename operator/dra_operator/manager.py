@@ -24,6 +24,9 @@ import structlog
 from dra_core.errors import ApiError
 from dra_core.pools.taints import TolerationSemantics
 from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.confirmations import Confirmations
+from dra_operator.cache.pages import read_page
+from dra_operator.cache.resync import Resync
 from dra_operator.cache.store import Store
 from dra_operator.cache.watches import Handlers, Watches
 from dra_operator.process.config import Settings
@@ -31,7 +34,8 @@ from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.events import KubeEventRecorder
 from dra_operator.process.interfaces import Submit
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, collection
+from dra_operator.process.retries import Retry
 from dra_operator.process.work_queue import WorkQueue
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
@@ -68,6 +72,7 @@ class _Loop:
     when: When
     vital: bool
     begun_at: float = field(default_factory=time.monotonic)
+    retry: Retry = field(default_factory=Retry)
 
 
 class _Clock:
@@ -105,7 +110,16 @@ class Manager:
         )
         #: Returns the URL path of a watched resource.
         self.path = self.watches.status.path
-        self.add("resync", partial(self.watches.resync_if_due, s.resync_interval), When.ALWAYS)
+        self.resync = Resync(
+            self.api, self.store, self.metrics, lambda: self.watches.status.reflectors, self.sleep
+        )
+        self.add("resync", partial(self.resync.run_due, s.resync_interval), When.ALWAYS)
+        self.confirmations = Confirmations(
+            lambda plural, token: read_page(self.api, collection(self.path, plural), token),
+            self.store,
+            self.clock,
+            on_outdated=self.resync.request,
+        )
         self._election: LeaderElection | None = None
         if s.leader_election:
             lease = LeaseClient(self.api, s.lease_namespace, s.lease_name)
@@ -222,8 +236,8 @@ class Manager:
             with boundary:
                 pause = self._call(loop)
             duration.observe(time.monotonic() - loop.begun_at)
-            if pause is None:
-                self.sleep(_PAUSE)  # it has failed; being woken must not make it spin
+            if pause is None:  # it has failed; being woken must not make it spin
+                self.sleep(max(_PAUSE, loop.retry.due_at - time.monotonic()))
             else:
                 wake.wait(min(pause, _VITAL_PAUSE if loop.vital else threading.TIMEOUT_MAX))
 
@@ -238,7 +252,9 @@ class Manager:
         except ApiError as error:
             _log.warning("controller failed", controller=loop.name, error=str(error))
             self.metrics.controller_errors_total.labels(controller=loop.name).inc()
+            loop.retry.fail(time.monotonic(), error)
             return None
+        loop.retry.reset()
         return _PAUSE if pause is None else pause
 
     # -- probes
@@ -259,7 +275,7 @@ class Manager:
         status = self.watches.status
         unwatched = status.unwatched
         required = "; ".join(unwatched[plural] for plural in (PODS, CLAIMS) if plural in unwatched)
-        synced = "caches synced" if status.synced else status.last_error
+        synced = "caches synced" if status.synced else status.last_error or "not listed yet"
         return [
             CheckResult(
                 "CanListAndWatch", not required, required or "pods and claims can be watched"

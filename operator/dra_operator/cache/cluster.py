@@ -71,7 +71,8 @@ class ClusterCache:
         self._rule_taints: dict[str, EffectiveTaint] = {}
         self._rules_by_maintenance: dict[str, set[str]] = {}
         self._rules_by_taint_key: dict[str, set[str]] = {}
-        self._claim_by_name: dict[NamespacedName, str] = {}
+        #: The UIDs in the order of their arrival. All but the last are about to be removed.
+        self._claims_by_name: dict[NamespacedName, tuple[str, ...]] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
         self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}
         self._slices_by_pool: dict[Pool, set[str]] = {}
@@ -130,6 +131,8 @@ class ClusterCache:
             self._unhealthy_pods.add(pod.uid)
         if pod.deleting:
             self._terminating_since.setdefault(pod.uid, self._now())
+        else:  # a restore of etcd can undo a deletion
+            self._terminating_since.pop(pod.uid, None)
         for claim in pod.claims:
             self._pods_by_claim.setdefault((pod.namespace, claim.name), set()).add(pod.uid)
         return frozenset({pod.uid})
@@ -151,10 +154,12 @@ class ClusterCache:
         before = self._claims.get(claim.uid)
         if before == claim:
             return NO_PODS
-        if before is not None:
+        if before is None:
+            name = claim.namespace, claim.name
+            self._claims_by_name[name] = (*self._claims_by_name.get(name, ()), claim.uid)
+        else:
             self._unindex_claim(before)
         self._claims[claim.uid] = claim
-        self._claim_by_name[claim.namespace, claim.name] = claim.uid
         for result in claim.results:
             devices = self._claims_by_device.setdefault((result.driver, result.pool), {})
             devices.setdefault(result.device, set()).add(claim.uid)
@@ -165,8 +170,9 @@ class ClusterCache:
         if claim is None:
             return NO_PODS
         self._unindex_claim(claim)
-        if self._claim_by_name.get((claim.namespace, claim.name)) == uid:
-            del self._claim_by_name[claim.namespace, claim.name]
+        name = claim.namespace, claim.name
+        if namesakes := tuple(other for other in self._claims_by_name.pop(name) if other != uid):
+            self._claims_by_name[name] = namesakes
         return self._pods_of_claim(claim)
 
     def _unindex_claim(self, claim: ClaimInUse) -> None:
@@ -253,8 +259,8 @@ class ClusterCache:
         ]
 
     def find_claim(self, namespace: str, name: str) -> ClaimInUse | None:
-        uid = self._claim_by_name.get((namespace, name))
-        return None if uid is None else self._claims.get(uid)
+        uids = self._claims_by_name.get((namespace, name))
+        return self._claims[uids[-1]] if uids else None
 
     def taints_of(self, device: DeviceId) -> list[EffectiveTaint]:
         in_slice = self._taints_by_pool.get((device.driver, device.pool), {}).get(device.device, ())

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 from dra_core.control import maintenance
@@ -11,7 +12,7 @@ from dra_core.errors import ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_operator.process import installation
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
-from dra_service.kube.client import METADATA_ONLY, ApiClient
+from dra_service.kube.client import ApiClient
 
 _KINDS: Final[Mapping[str, str]] = {
     CLAIMS: "ResourceClaim",
@@ -47,10 +48,18 @@ class ServedResources:
 class ResourceDiscovery:
     """Finds the resources to watch in ``namespaces`` (all if empty). Methods may raise ApiError.
 
-    ``own`` names those of the operator's CRDs that are wanted.
+    ``own`` names those of the operator's CRDs that are wanted. Each request is sent by
+    ``repeat``, so that one which fails does not cost the answers to the others.
     """
 
-    def __init__(self, api: ApiClient, namespaces: tuple[str, ...], own: Sequence[str]) -> None:
+    def __init__(
+        self,
+        api: ApiClient,
+        namespaces: tuple[str, ...],
+        own: Sequence[str],
+        repeat: Callable[[Callable[[], Any]], Any],
+    ) -> None:
+        self._repeat = repeat
         self._api = api
         self._own = own
         self._namespaces = namespaces
@@ -72,7 +81,7 @@ class ResourceDiscovery:
                 unwatched[plural] = f"the operator's service account is not allowed to {denied}"
             else:
                 watched[plural] = resource
-        return ServedResources(self._api.minor_version(), watched, unwatched)
+        return ServedResources(self._repeat(self._api.minor_version), watched, unwatched)
 
     def has_all(self, served: ServedResources) -> bool:
         """Returns whether no resource is missing that a further discovery could find."""
@@ -81,7 +90,7 @@ class ResourceDiscovery:
 
     def _served(self) -> dict[str, Resource]:
         try:
-            group = self._api.request("GET", f"/apis/{GROUP}")
+            group = self._repeat(partial(self._api.request, "GET", f"/apis/{GROUP}"))
         except ApiNotFound:
             return {}
         versions = {str(item.get("version")) for item in group.get("versions") or []}
@@ -96,13 +105,13 @@ class ResourceDiscovery:
 
     def _plurals(self, group: str, version: str) -> set[str]:
         try:
-            listed = self._api.request("GET", f"/apis/{group}/{version}")
+            listed = self._repeat(partial(self._api.request, "GET", f"/apis/{group}/{version}"))
         except ApiNotFound:
             return set()
         return {str(item.get("name")) for item in listed.get("resources") or []}
 
     def _denied(self, resource: Resource) -> str:
-        for namespace in self._scopes(resource):
+        for namespace in self.scopes(resource):
             for verb in ("list", "watch"):
                 if not self._is_allowed(resource, verb, namespace):
                     where = f" in namespace {namespace}" if namespace else ""
@@ -111,32 +120,11 @@ class ResourceDiscovery:
 
     def _is_allowed(self, resource: Resource, verb: str, namespace: str) -> bool:
         asked = {"group": resource.group, "resource": resource.plural, "namespace": namespace}
-        return installation.is_allowed(self._api, verb=verb, **asked)
+        return bool(self._repeat(partial(installation.is_allowed, self._api, verb=verb, **asked)))
 
-    def _scopes(self, resource: Resource) -> tuple[str, ...]:
+    def scopes(self, resource: Resource) -> tuple[str, ...]:
+        """Returns the namespaces that have a watch each; "" is the whole cluster."""
         return (self._namespaces or ("",)) if resource.plural in _NAMESPACED else ("",)
-
-    def paths(self, served: ServedResources) -> dict[str, str]:
-        """Returns the plural name for each URL path that is to be watched."""
-        watched = served.watched.values()
-        return {r.path(namespace): r.plural for r in watched for namespace in self._scopes(r)}
-
-    def count(self, resource: Resource) -> int:
-        total = 0
-        for namespace in self._scopes(resource):
-            page = self._api.request("GET", resource.path(namespace), {"limit": "1"})
-            remaining = (page.get("metadata") or {}).get("remainingItemCount") or 0
-            total += len(page.get("items") or []) + int(remaining)
-        return total
-
-    def list_uids(self, resource: Resource) -> tuple[set[str], int]:
-        uids, newest = set(), 0
-        for namespace in self._scopes(resource):
-            for page in self._api.pages(resource.path(namespace), accept=METADATA_ONLY):
-                for item in page.get("items") or []:
-                    uids.add(str(item["metadata"]["uid"]))
-                    newest = max(newest, resource_version(item["metadata"]))
-        return uids, newest
 
 
 def resource_version(metadata: Mapping[str, Any]) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import Any, Final
 
 import kopf
@@ -10,6 +11,8 @@ import kopf
 PAGE_SIZE: Final = 100
 #: A finalizer that no object has: see :func:`settings`.
 FINALIZER: Final = "dragoman.invalid/unused"
+#: Begins kopf's warning about a handler whose resource is not served.
+UNRESOLVED: Final = "Unresolved resources"
 
 
 def settings() -> kopf.OperatorSettings:
@@ -26,7 +29,8 @@ def settings() -> kopf.OperatorSettings:
     kopf_settings.queueing.idle_timeout = 1.0
     kopf_settings.networking.connect_timeout = 5.0
     kopf_settings.networking.request_timeout = 120.0
-    kopf_settings.networking.error_backoffs = (1, 1, 2, 3, 5)
+    # kopf repeats a failed request at once and without end. WatchRequests makes it wait.
+    kopf_settings.networking.error_backoffs = itertools.repeat(0)
     return kopf_settings
 
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import ssl
 import weakref
-from collections.abc import AsyncIterator, Callable
 from http import HTTPStatus
 from typing import Any, Final, cast
 from urllib.parse import urlsplit
@@ -16,7 +14,6 @@ import aiohttp_socks
 
 from dra_core.errors import ApiError
 from dra_core.wire import JSON, json_text
-from dra_operator.process.resources import PODS
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 
@@ -27,18 +24,11 @@ _SOCKS_ERRORS: Final = (
     aiohttp_socks.ProxyTimeoutError,
 )
 
-#: Gets a resource and the objects on a page of its list. Returns those that kopf is to handle.
-PageFilter = Callable[[str, list[JSON]], list[JSON]]
-#: Gets the type of an event and its pod. Returns whether kopf is to handle it.
-PodFilter = Callable[[str, JSON], bool]
-
 
 def create_session(
     api: ApiClient,
     transports: weakref.WeakSet[asyncio.Transport],
     observer: aiohttp.ClientMiddlewareType,
-    page_filter: PageFilter | None = None,
-    pod_filter: PodFilter | None = None,
 ) -> aiohttp.ClientSession:
     """``transports`` gets each connection, so that they can be closed when kopf stops."""
     credentials = api.credentials
@@ -63,14 +53,6 @@ def create_session(
             raise aiohttp.ClientConnectionError(f"proxy: {error}") from error
         if response.status == HTTPStatus.UNAUTHORIZED:  # kopf then asks for a new session
             credentials.renew(request.headers.get("Authorization", ""))
-        if response.status == HTTPStatus.GONE and "continue" in request.url.query:
-            # After this error kopf repeats the one list. The status would end all of its watches.
-            response.close()
-            raise aiohttp.ClientPayloadError("the list has expired")
-        cast("_Response", response).page_filter = page_filter
-        if response.ok and "watch" in request.url.query:
-            events = _Events(response.content, pod_filter if request.url.name == PODS else None)
-            response.content = cast("aiohttp.StreamReader", events)
         return response
 
     options: dict[str, Any] = {"limit": 0, "ssl": tls}
@@ -86,51 +68,19 @@ def create_session(
         headers={"User-Agent": api.user_agent},
         skip_auto_headers=() if credentials.compresses else ("Accept-Encoding",),
         middlewares=(observer, authorize),
-        response_class=_Response,
+        response_class=Response,
     )
 
 
-class _Response(aiohttp.ClientResponse):
-    page_filter: PageFilter | None = None
+class Response(aiohttp.ClientResponse):
+    #: The page of a list, with only those objects that kopf is to deliver.
+    page: JSON | None = None
 
     async def json(self, **_: Any) -> Any:
-        """kopf reads lists with this, which must not fail for what one user has stored."""
-        data = json_text.loads(await self.read())
-        if self.page_filter and self.ok and "items" in data:
-            data["items"] = self.page_filter(self.url.name, data["items"] or [])
-        return data
-
-
-class _Events:
-    """The body of a watch, whose lines kopf parses by itself. Makes each of them readable."""
-
-    def __init__(self, content: aiohttp.StreamReader, is_wanted: PodFilter | None) -> None:
-        self._is_wanted = is_wanted
-        self._content = content
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._content, name)
-
-    async def iter_chunked(self, size: int) -> AsyncIterator[bytes]:
-        rest = b""
-        async for chunk in self._content.iter_chunked(size):
-            *lines, rest = (rest + chunk).split(b"\n")
-            for line in lines:
-                yield self._filtered(line) + b"\n"
-            await asyncio.sleep(0)  # the other watches run in this loop, too
-        yield self._filtered(rest)
-
-    def _filtered(self, line: bytes) -> bytes:
-        """In place of an unwanted event kopf gets a bookmark, from which it resumes the watch."""
-        line = json_text.readable(line)
-        if self._is_wanted is None or not line:
-            return line
-        event = json.loads(line)
-        is_change = event["type"] in ("ADDED", "MODIFIED", "DELETED")
-        if not is_change or self._is_wanted(event["type"], event["object"]):
-            return line
-        metadata = {"resourceVersion": event["object"]["metadata"].get("resourceVersion")}
-        return json.dumps({"type": "BOOKMARK", "object": {"metadata": metadata}}).encode()
+        """kopf reads lists with this."""
+        page = self.page
+        self.page = None  # kopf keeps a response for longer than its page
+        return page or json_text.loads(await self.read())
 
 
 class _CurrentTls(ssl.SSLContext):

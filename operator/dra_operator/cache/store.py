@@ -16,9 +16,7 @@ from dra_core.wire import reduced
 from dra_core.wire.versions import to_v1
 from dra_operator.cache.cluster import NO_PODS, CachedObject, ClusterCache, PodUIDs
 from dra_operator.cache.custom_objects import CustomObject, CustomObjects
-from dra_operator.cache.discovery import resource_version
 from dra_operator.cache.pools import StoredSlice
-from dra_operator.cache.progress import WatchProgress
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
@@ -72,9 +70,6 @@ class Store:
         self.maintenances = CustomObjects()
         self.policies = CustomObjects()
         self._custom = {MAINTENANCES: self.maintenances, POLICIES: self.policies}
-        #: The UIDs of pods that were passed to kopf. Their events may not have arrived yet.
-        self._wanted_pods: set[str] = set()
-        self.progress = WatchProgress()
         self._metrics = metrics
         self._subscribers: dict[str, list[tuple[ErrorBoundary, Subscriber]]] = {
             plural: [] for plural in (*_READERS, *self._custom)
@@ -100,29 +95,14 @@ class Store:
                 return frozenset(self._custom[plural].by_uid)
             return self.cluster.uids(plural)
 
-    def wanted_pods(self) -> frozenset[str]:
-        return frozenset(self._wanted_pods)
-
-    def wants_pod(self, kind: str | None, data: Mapping[str, Any]) -> bool:
-        """Returns False, and counts the event as handled, if the pod has never needed a device."""
-        uid = str(data["metadata"]["uid"])
-        if uid in self._wanted_pods or _may_need_devices(data):
-            self._wanted_pods.add(uid)
-            return True
-        self.progress.record(PODS, kind, uid, resource_version(data["metadata"]))
-        return False
-
     def handle(self, plural: str, kind: str | None, data: Mapping[str, Any]) -> None:
         """Store an object. ``kind`` is the type of a watch event, or None for a listed object."""
         uid = str(data["metadata"]["uid"])
-        try:
-            if plural in self._custom:
-                item = None if kind == "DELETED" else CustomObject.of(data)
-                self._set_custom(plural, uid, item)
-            else:
-                self._decode(plural, kind, uid, data)
-        finally:  # only now, so that the store is complete once it counts as synced
-            self.progress.record(plural, kind, uid, resource_version(data["metadata"]))
+        if plural in self._custom:
+            item = None if kind == "DELETED" else CustomObject.of(data)
+            self._set_custom(plural, uid, item)
+        else:
+            self._decode(plural, kind, uid, data)
 
     def _decode(self, plural: str, kind: str | None, uid: str, data: Mapping[str, Any]) -> None:
         try:
@@ -160,8 +140,6 @@ class Store:
                     self._set_custom(plural, uid, None)
                 else:
                     self._remove(plural, uid)
-                if plural == PODS:
-                    self._wanted_pods.discard(uid)
 
     def _remove(self, plural: str, uid: str) -> None:
         with self.lock:
@@ -182,10 +160,3 @@ class Store:
         for boundary, subscriber in self._subscribers[change.plural]:
             with boundary:
                 subscriber(change)
-
-
-def _may_need_devices(pod: Mapping[str, Any]) -> bool:
-    try:
-        return reduced.needs_devices(pod)
-    except (AttributeError, LookupError, TypeError):
-        return True  # it is reported when it is decoded, and must not end the watch

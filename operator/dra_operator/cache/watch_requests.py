@@ -1,4 +1,7 @@
-"""Tells from kopf's HTTP requests, and the objects that it delivers, whether its watches work.
+"""Stands between kopf and the API server: paces the retries, and tells whether the watches work.
+
+kopf repeats a request after a ``ClientConnectionError``, and gives up its watch after most other
+errors. So each failure becomes that error here, and the repeated request waits for its backoff.
 
 With little processor time, kopf can take minutes for one page of a list, or for the events that it
 has received before a watch was closed. It sends no request meanwhile.
@@ -6,34 +9,52 @@ has received before a watch was closed. It sends no request meanwhile.
 
 from __future__ import annotations
 
+import asyncio
+import math
 import time
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
-from typing import Final
+from typing import Final, cast
 
 import aiohttp
+import structlog
 
-#: Seconds without any request or object after which kopf has given up a watch. It retries within 5.
-SILENCE: Final = 8.0
-#: Seconds that kopf may take for its first request of a resource: a few others come before it.
-START_LIMIT: Final = 45.0
+from dra_core.errors import ApiError, ApiExpired, ApiUnreachable
+from dra_operator.cache.pages import checked_page
+from dra_operator.cache.reflector import Reflector
+from dra_operator.cache.session import Response
+from dra_operator.cache.watch_events import WatchEvents
+from dra_operator.process.retries import Retry
+from dra_service.kube.api_errors import api_error
+from dra_service.kube.client import json_object
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds without any request or object after which kopf has given up a watch.
+SILENCE: Final = 45.0
 #: Seconds between a page of a list and the next request.
 _GAP: Final = 3.0
+#: With these, the server says that it cannot watch from that version: too old, or too large.
+_UNWATCHABLE: Final = (HTTPStatus.GONE, HTTPStatus.GATEWAY_TIMEOUT)
 
 
 @dataclass(slots=True)
-class _Requests:
+class _Stream:
     """The requests that list and watch one URL. Times are monotonic."""
 
-    given_up_at: float = field(default_factory=lambda: time.monotonic() + START_LIMIT)
-    listed_at: float = float("-inf")
-    #: When the last page or object arrived.
-    progressed_at: float = float("-inf")
-    #: Whether the last request that has ended was for a page.
-    is_listing: bool = False
+    reflector: Reflector
+    active_at: float
+    listed_at: float = -math.inf
     running: int = 0
     watch: aiohttp.ClientResponse | None = None
+    #: They are counted apart, or a list that works would end the backoff of a watch that does not.
+    list_retry: Retry = field(default_factory=Retry)
+    watch_retry: Retry = field(default_factory=Retry)
+    #: Why the last request failed, if it did.
+    error: str = ""
 
     @property
     def is_watching(self) -> bool:
@@ -41,92 +62,157 @@ class _Requests:
 
 
 class WatchRequests:
-    """A middleware for aiohttp that follows the requests of one run of kopf. Not thread-safe.
+    """A middleware for aiohttp, for one run of kopf. Not thread-safe.
 
-    ``paths`` has the resource for each URL path: with several namespaces a resource has several.
+    ``reflectors`` has one for each URL path: with several namespaces a resource has several.
     """
 
-    def __init__(self, paths: Mapping[str, str]) -> None:
-        self._paths = paths
-        self._requests = {path: _Requests() for path in paths}
-        #: By resource and namespace, which is "" for the whole cluster.
-        self._by_scope = {
-            (plural, _namespace(path)): self._requests[path] for path, plural in paths.items()
-        }
-        #: Why the last request failed, if it did.
-        self.error = ""
+    def __init__(self, reflectors: Mapping[str, Reflector]) -> None:
+        self._streams = {path: _Stream(item, time.monotonic()) for path, item in reflectors.items()}
+        #: Of kopf's own discovery, which comes before the first list.
+        self._discovery_retries: defaultdict[str, Retry] = defaultdict(Retry)
+        self._discovering = 0
 
     async def __call__(
         self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
         # The URL of an API server behind a proxy has a path of its own.
-        path = next((path for path in self._paths if request.url.path.endswith(path)), None)
+        path = next((path for path in self._streams if request.url.path.endswith(path)), None)
         if path is None:
-            return await handler(request)
-        state = self._requests[path]
-        state.running += 1
+            return await self._discover(request, handler)
+        stream = self._streams[path]
+        is_watch = "watch" in request.url.query
+        stream.running += 1
         try:
-            response = await handler(request)
-        except (aiohttp.ClientError, TimeoutError) as error:
-            self.error = f"GET {path}: no answer: {error}"
-            raise
+            await _sleep_until(max(stream.list_retry.due_at, stream.watch_retry.due_at))
+            if is_watch:
+                return await _watch(stream, request, handler)
+            return await _list(stream, request, handler)
+        except ApiError as error:
+            stream.error = str(error)
+            retry = stream.watch_retry if is_watch else stream.list_retry
+            retry.fail(time.monotonic(), error)
+            if isinstance(error, ApiUnreachable):  # it may come back from a backup
+                stream.reflector.needs_comparison = True
+            if isinstance(error, ApiExpired):  # after this error kopf begins the list anew
+                raise aiohttp.ClientPayloadError(str(error)) from error
+            raise aiohttp.ClientConnectionError(str(error)) from error
         finally:
-            state.running -= 1
-            state.is_listing = "watch" not in request.url.query
-            state.given_up_at = time.monotonic() + SILENCE
-        self.error = "" if response.ok else f"GET {path}: {response.status} {response.reason}"
-        if response.status == HTTPStatus.TOO_MANY_REQUESTS:
-            state.given_up_at += START_LIMIT  # kopf waits as long as the server asks it to
-        elif response.ok and not state.is_listing:
-            state.watch = response
-        elif response.ok:
-            state.listed_at = time.monotonic()
-            state.progressed_at = state.listed_at
-            state.given_up_at += START_LIMIT  # the body is still to be read
-        return response
+            stream.running -= 1
+            stream.active_at = time.monotonic()
 
-    def note_object(self, plural: str, namespace: str) -> None:
-        state = self._by_scope.get((plural, namespace)) or self._by_scope[plural, ""]
-        state.progressed_at = time.monotonic()
-        state.given_up_at = max(state.given_up_at, state.progressed_at + SILENCE)
+    async def _discover(
+        self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        retry = self._discovery_retries[request.url.path]
+        self._discovering += 1
+        try:
+            await _sleep_until(retry.due_at)
+            return await _send(request, handler, HTTPStatus.NOT_FOUND)
+        except ApiError as error:
+            retry.fail(time.monotonic(), error)
+            raise aiohttp.ClientConnectionError(str(error)) from error
+        finally:
+            self._discovering -= 1
+
+    def end_outdated_watches(self) -> None:
+        """kopf then lists their resources again."""
+        for stream in self._streams.values():
+            if stream.watch is not None and stream.reflector.needs_list:
+                stream.watch.close()
 
     def postpone(self, seconds: float) -> None:
         """The event loop has stood still for so long, and with it kopf."""
-        for state in self._requests.values():
-            state.given_up_at += seconds
+        for stream in self._streams.values():
+            stream.active_at += seconds
 
-    def listing(self) -> frozenset[str]:
-        return frozenset(self._paths[p] for p, state in self._requests.items() if state.is_listing)
-
-    def progressed_at(self, plural: str) -> float:
-        """Returns when a page or object last arrived, in any namespace."""
-        return max(state.progressed_at for state in self._of(plural))
+    @property
+    def error(self) -> str:
+        """Why one of the watches does not work, or ""."""
+        return next((stream.error for stream in self._streams.values() if stream.error), "")
 
     def alive_at(self, plural: str) -> float:
         """Returns when every namespace last had a watch or made progress."""
-        waiting = [state.progressed_at for state in self._of(plural) if not state.is_watching]
+        streams = (item for item in self._streams.values() if item.reflector.plural == plural)
+        waiting = [item.reflector.progressed_at for item in streams if not item.is_watching]
         return min(waiting, default=time.monotonic())
-
-    def _of(self, plural: str) -> list[_Requests]:
-        return [state for path, state in self._requests.items() if self._paths[path] == plural]
 
     def not_working(self) -> set[str]:
         """Returns the resources that are neither being watched nor being listed quickly."""
         now = time.monotonic()
         return {
-            self._paths[path]
-            for path, state in self._requests.items()
-            if not state.is_watching and now > state.listed_at + _GAP
+            stream.reflector.plural
+            for stream in self._streams.values()
+            if not stream.is_watching and now > stream.listed_at + _GAP
         }
 
     def given_up(self) -> set[str]:
         """Returns the resources for which kopf sends no requests. Call this every second."""
         now = time.monotonic()
-        for state in self._requests.values():
-            if state.running or state.is_watching:
-                state.given_up_at = now + SILENCE
-        return {self._paths[p] for p, state in self._requests.items() if now > state.given_up_at}
+        plurals = set()
+        for stream in self._streams.values():
+            if stream.running or stream.is_watching or self._discovering:
+                stream.active_at = now
+            if now > max(stream.active_at, stream.reflector.progressed_at) + SILENCE:
+                plurals.add(stream.reflector.plural)
+        return plurals
 
 
-def _namespace(path: str) -> str:
-    return path.partition("/namespaces/")[2].partition("/")[0]
+async def _list(
+    stream: _Stream, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    response = await _send(request, handler)
+    if not response.ok:
+        return response
+    path = request.url.path
+    page = checked_page(path, json_object(f"GET {path}", await response.read()))
+    is_first = "continue" not in request.url.query
+    page["items"] = stream.reflector.receive_page(page, is_first=is_first)
+    cast("Response", response).page = page
+    stream.listed_at = time.monotonic()
+    stream.list_retry.reset()
+    stream.error = ""
+    return response
+
+
+async def _watch(
+    stream: _Stream, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    response = await _send(request, handler, *_UNWATCHABLE)
+    if response.status in _UNWATCHABLE:  # only an event can make kopf list again
+        stream.reflector.needs_list = True
+        response.status = HTTPStatus.OK
+    if response.ok:
+        on_error = partial(_note_failed_watch, stream)
+        events = WatchEvents(response.content, stream.reflector, stream.watch_retry.reset, on_error)
+        response.content = cast("aiohttp.StreamReader", events)
+        stream.watch = response
+        stream.error = ""
+    return response
+
+
+def _note_failed_watch(stream: _Stream, error: ApiError) -> None:
+    _log.info("watch ended", resource=stream.reflector.plural, error=str(error))
+    stream.error = str(error)
+    stream.watch_retry.fail(time.monotonic(), error)
+
+
+async def _send(
+    request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType, *expected: HTTPStatus
+) -> aiohttp.ClientResponse:
+    """Raises ApiError, except for the ``expected`` statuses and 401, after which kopf logs in."""
+    what = f"GET {request.url.path}"
+    try:
+        response = await handler(request)
+        if not (response.ok and "watch" in request.url.query):
+            await response.read()
+    except (aiohttp.ClientError, OSError) as error:
+        raise ApiUnreachable(f"{what}: no answer: {error}") from error
+    if response.ok or response.status in (HTTPStatus.UNAUTHORIZED, *expected):
+        return response
+    retry_after = response.headers.get("Retry-After", "")
+    raise api_error(what, response.status, {}, response.reason, retry_after)
+
+
+async def _sleep_until(due_at: float) -> None:
+    await asyncio.sleep(max(0.0, due_at - time.monotonic()))

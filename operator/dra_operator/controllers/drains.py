@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from dra_operator.eviction.pod_client import PodClient
@@ -10,9 +11,11 @@ from dra_operator.maintenance.controller import NAME, MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.manager import Manager, When
 from dra_operator.process.installation import DeletionRights
+from dra_service.process import threads
 
-#: A drain that waits for a slow request holds up no other one.
 _THREADS: Final = 4
+#: While all threads wait for slow requests, further ones start, so that other drains go on.
+_THREADS_MAX: Final = 64
 
 
 def setup(manager: Manager) -> None:
@@ -27,6 +30,7 @@ def setup(manager: Manager) -> None:
             metrics=manager.metrics,
             clock=manager.clock,
             may_write=lambda: watches.is_current() and manager.may_write(),
+            confirmations=manager.confirmations,
             missing_rights=DeletionRights(api, ()).check,
         ),
         manager.queue,
@@ -34,3 +38,14 @@ def setup(manager: Manager) -> None:
     watches.on_start.append(controller.queue_all)
     for _ in range(_THREADS):
         manager.add(NAME, controller.run_due, When.SYNCED)
+
+    def run_once() -> None:
+        controller.run_due()
+
+    def add_threads() -> None:
+        held_up = manager.queue.held_up_threads(NAME)
+        for _ in range(min(held_up, _THREADS_MAX - held_up)):
+            with suppress(RuntimeError):  # the limit of processes is reached
+                threads.start(NAME, run_once)
+
+    manager.add(f"{NAME} threads", add_threads)

@@ -31,7 +31,7 @@ def setup(manager: Manager) -> None:
         mode=lambda: mode.mode,
         may_write=manager.may_write,
         wake=manager.waker(NAME),
-        request_resync=manager.watches.request_resync,
+        request_resync=manager.resync.request,
     )
     limits = Limits(
         pods_per_second=s.pods_per_second,

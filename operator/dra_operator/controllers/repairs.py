@@ -33,6 +33,7 @@ def setup(manager: Manager) -> None:
         Dependencies(
             client=RepairClient(manager.api, manager.path, namespace),
             store=manager.store,
+            confirmations=manager.confirmations,
             obstacle=obstacle,
             events=manager.events("Repair"),
             metrics=manager.metrics,

@@ -21,6 +21,7 @@ import structlog
 
 from dra_core.control.eviction import EvictionDecision
 from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import Pod
 from dra_operator.cache.cluster import RulePreview
 from dra_operator.cache.store import Change, Store
 from dra_operator.eviction import attempts
@@ -86,6 +87,8 @@ class EvictionController:
     def _changed(self, change: Change) -> None:
         if isinstance(change.item, DeviceTaintRule):
             self._held_rules.update(change.item, listed=change.listed)
+        if _is_deletion_undone(change) and (plan := self._queue.plans.get(change.uid)):
+            self._drop(plan)
         self._schedule_all(change.pods)
         if change.item is None and change.plural == RULES:
             self._terminated.pop(change.uid, None)
@@ -333,3 +336,10 @@ class EvictionController:
         count = Counter(plan.state for plan in self._queue.plans.values())
         for state in EvictionState:
             self._dependencies.metrics.evictions.labels(state=state.value).set(count[state])
+
+
+def _is_deletion_undone(change: Change) -> bool:
+    """A restore of etcd can bring a terminating pod back as it was before its eviction."""
+    if not (isinstance(change.before, Pod) and isinstance(change.item, Pod)):
+        return False
+    return change.before.deleting and not change.item.deleting

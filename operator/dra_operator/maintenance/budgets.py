@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from dra_core.model.usage import Pod
 from dra_core.wire import JSON
@@ -38,3 +40,26 @@ def _label_selector(selector: JSON) -> str:
         for term in selector.get("matchExpressions") or []
     ]
     return ",".join(terms)
+
+
+class BudgetLocks:
+    """Keeps two groups from taking half of a budget each, between check and eviction."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._busy_namespaces: set[str] = set()
+
+    @contextmanager
+    def attempt(self, pods: Sequence[Pod]) -> Iterator[bool]:
+        """Yields whether the pods may be evicted now. Waiting would cost a thread of all drains."""
+        namespaces = {pod.namespace for pod in pods} if len(pods) > 1 else set()
+        with self._lock:
+            is_free = self._busy_namespaces.isdisjoint(namespaces)
+            if is_free:
+                self._busy_namespaces |= namespaces
+        try:
+            yield is_free
+        finally:
+            if is_free:
+                with self._lock:
+                    self._busy_namespaces -= namespaces

@@ -7,12 +7,11 @@ share claims and are evicted together).
 
 from __future__ import annotations
 
-import threading
+import math
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
 
@@ -28,9 +27,10 @@ from dra_core.errors import ApiError, ApiNotFound, InvalidValue, counted
 from dra_core.model.taints import Effect
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting
+from dra_operator.cache.confirmations import Confirmations, Drained, taints_of
 from dra_operator.cache.custom_objects import CustomObject
 from dra_operator.cache.store import Store
-from dra_operator.maintenance.budgets import exceeded_budget
+from dra_operator.maintenance.budgets import BudgetLocks, exceeded_budget
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.observed import Observed, allows_evictions, observe
 from dra_operator.maintenance.selection import Selectors
@@ -38,6 +38,7 @@ from dra_operator.maintenance.status import MAX_DETAILS, Report, status
 from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, PodApi
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import POLICIES, RULES
+from dra_operator.process.retries import retry_after
 
 _log = structlog.get_logger(__name__)
 
@@ -46,9 +47,11 @@ EVICTION: Final = "DeviceMaintenanceEviction"
 _RULES_MAX, _CHECKS_MAX = 100, 20
 #: Seconds until a refused eviction is tried again, at least and at most.
 _RETRY, _RETRY_MAX = 2.0, 30.0
-#: Seconds between steps while a drain goes on, and while nothing changes.
+#: Seconds until the next step: if this one has left work, and if only a change can bring any.
 _BUSY: Final = 1.0
 _IDLE: Final = 60.0
+#: Seconds between checks of a missing right, and of a rule that the watch has not brought.
+_RECHECK: Final = 10.0
 _ENABLE_RULES: Final = (
     "without a taint, new pods would get the same devices. Before Kubernetes 1.37, "
     "DeviceTaintRules need --runtime-config and --feature-gates; dra drain names their values"
@@ -76,10 +79,18 @@ class Dependencies:
     clock: Clock
     #: Returns whether this instance leads and its caches are synced.
     may_write: Callable[[], bool]
+    confirmations: Confirmations
     #: Returns why the operator may not have pods deleted, or "". Raises ApiError.
     missing_rights: Callable[[], str] = str
-    #: Held from the check of a group's budgets until its eviction, so that no two take half each.
-    group_lock: AbstractContextManager[object] = field(default_factory=threading.Lock)
+    budget_locks: BudgetLocks = field(default_factory=BudgetLocks)
+
+
+class _Refusal(NamedTuple):
+    """Why the eviction of a group was refused, and when, in monotonic seconds."""
+
+    reason: str = ""
+    at: float = -math.inf
+    retry_after: float = 0.0
 
 
 class Drain:
@@ -93,11 +104,14 @@ class Drain:
         self._selectors = Selectors(())
         #: Monotonic time since which all devices are tainted.
         self._tainted_since: float | None = None
-        #: By group: when its eviction was refused, and why.
-        self._refused: dict[str, tuple[float, str]] = {}
+        #: By group.
+        self._refused: dict[str, _Refusal] = {}
         self._evicted_at = dependencies.clock.monotonic()
         #: By group of a dry run: when it was checked, and why its eviction would be refused.
         self._previewed: dict[str, tuple[float, str]] = {}
+        #: Of the present step: the seconds until the next, and the failures that did not end it.
+        self._pause = _IDLE
+        self._errors: list[ApiError] = []
 
     def step(self, stored: JSON) -> float:
         """Reconcile once. Returns the seconds until the next step. Raises ApiError.
@@ -105,10 +119,12 @@ class Drain:
         The store tells whether there is anything to do. Writes rest on what the server has now.
         """
         seen = self._observe(Maintenance.read(stored))
+        self._pause = _until_deadline(seen)
+        self._errors.clear()
         if self._is_settled(seen):
             if seen.rules and self._tainted_since is None:
                 self._tainted_since = self._dependencies.clock.monotonic()
-            return _until_deadline(seen)
+            return self._pause
         try:
             data = self._dependencies.client.read_maintenance(seen.maintenance.name)
         except ApiNotFound:
@@ -116,15 +132,41 @@ class Drain:
         if data["metadata"]["uid"] != seen.maintenance.uid or is_deleting(data):
             return _RETRY_MAX
         self._maintenance = Maintenance.read(data)
+        self._act()
+        if self._errors:  # the queue then backs off
+            raise max(self._errors, key=retry_after)
+        return self._pause
+
+    def _act(self) -> None:
         if self._maintenance.generation != self._maintenance.status.get("observedGeneration"):
             self._forget_refusals()
         seen = self._observe(self._maintenance)
         if seen.evicts and not self._may_evict():
             seen = replace(seen, is_paused=True)
+        if seen.missing_rights:
+            self._step_again(_RECHECK)
         report = _refusal(seen) or self._reconcile(seen)
+        if report and report.phase is Phase.DONE:
+            report = self._confirm(report, seen)
         if report is not None:
             self._write(report, seen)
-        return _IDLE if self._maintenance.dry_run else _BUSY
+
+    def _step_again(self, seconds: float) -> None:
+        self._pause = min(self._pause, seconds)
+
+    def _confirm(self, done: Report, seen: Observed) -> Report | None:
+        """Returns what the status may say, or None if it is to stay for a moment."""
+        drained = Drained(seen.devices, taints_of(seen.rules.values()))
+        doubt = self._dependencies.confirmations.doubt(drained)
+        if doubt is None:
+            return done
+        self._step_again(doubt.seconds)
+        if doubt.is_brief:
+            return None
+        phase = Phase.DRAINING if seen.maintenance.evict else Phase.CORDONED
+        if doubt.plural == RULES:
+            phase = Phase.PENDING
+        return replace(done, phase=phase, message=doubt.message)
 
     def _forget_refusals(self) -> None:
         self._refused.clear()
@@ -163,7 +205,7 @@ class Drain:
         try:
             return allows_evictions(CustomObject.of(self._dependencies.client.read_policy(name)))
         except ApiError as error:
-            _log.debug("failed to read policy, drain suspended", policy=name, error=str(error))
+            self._errors.append(error)
             return False
 
     def _reconcile(self, seen: Observed) -> Report | None:
@@ -182,6 +224,7 @@ class Drain:
         if self._tainted_since is None:
             self._tainted_since = now
         if now < self._tainted_since + SCHEDULER_DELAY:
+            self._step_again(self._tainted_since + SCHEDULER_DELAY - now)
             return None
         report = self._drain(seen) if seen.evicts else _at_rest(seen)
         return replace(report, details=[*overdue_errors, *report.details])
@@ -216,7 +259,7 @@ class Drain:
         recent = {name: item for name, item in self._previewed.items() if now < item[0] + _IDLE}
         self._previewed = recent
         if str(group) not in recent:
-            recent[str(group)] = now, self._check(group)
+            recent[str(group)] = now, self._check(group).reason
         return recent[str(group)][1]
 
     def _taint(self, seen: Observed, *, overdue: bool) -> list[str]:
@@ -229,12 +272,15 @@ class Drain:
             [taint for taint in taints if (taint[1] is Effect.NO_EXECUTE) == overdue]
             for taints in (seen.rules.keys() - seen.taints, seen.taints - seen.rules.keys())
         )
+        if outdated or missing:
+            self._step_again(_RECHECK)  # sooner, when the watch brings the rules
         try:
             for taint in islice(outdated, _RULES_MAX):
                 client.delete_rule(seen.rules[taint].metadata.name)
             for taint in islice(missing, _RULES_MAX):
                 client.create_rule(self._maintenance.rule(*taint))
         except ApiError as error:
+            self._errors.append(error)
             return [f"failed to write a DeviceTaintRule: {error}"]
         return []
 
@@ -246,15 +292,27 @@ class Drain:
         for group in filter(self._is_due, seen.groups):
             self._evict(group, evicting)
         for group in islice(self._evictable(seen, evicting), _CHECKS_MAX):
-            with self._dependencies.group_lock if len(group.running) > 1 else nullcontext():
-                if reason := self._check(group):
-                    self._refused[str(group)] = self._dependencies.clock.monotonic(), reason
-                    continue
-                self._refused.pop(str(group), None)
-                evicting.update(pod.uid for pod in group.running)
-                self._write(self._progress(seen, evicting), seen)
-                self._evict(group, evicting)
+            with self._dependencies.budget_locks.attempt(group.running) as is_locked:
+                if is_locked:
+                    self._check_and_evict(group, evicting, seen)
+        if any(self._evictable(seen, evicting)):
+            self._step_again(_BUSY)
+        now = self._dependencies.clock.monotonic()
+        for group in seen.groups:
+            has_begun = any(pod.uid in evicting for pod in group.running)
+            if has_begun or not self._is_due(group):
+                self._step_again(max(_BUSY, self._due_at(group) - now))
         return self._progress(seen, evicting)
+
+    def _check_and_evict(self, group: Group, evicting: set[str], seen: Observed) -> None:
+        refusal = self._check(group)
+        if refusal.reason:
+            self._refused[str(group)] = refusal
+            return
+        self._refused.pop(str(group), None)
+        evicting.update(pod.uid for pod in group.running)
+        self._write(self._progress(seen, evicting), seen)
+        self._evict(group, evicting)
 
     def _evictable(self, seen: Observed, evicting: set[str]) -> Iterator[Group]:
         """Yields the groups of pods that can be evicted together now, if their budgets allow it.
@@ -262,7 +320,7 @@ class Drain:
         Groups whose eviction was refused recently are tried last.
         """
         deleting = {pod.uid for pod in seen.pods if pod.deleting}
-        for group in sorted(seen.groups, key=self._refused_at):
+        for group in sorted(seen.groups, key=self._due_at):
             if not self._is_due(group):
                 return
             new = {pod.uid for pod in group.running} - evicting
@@ -271,32 +329,39 @@ class Drain:
                 yield group
 
     def _is_due(self, group: Group) -> bool:
-        """Returns whether it is time to retry the group's eviction after it was refused.
+        return self._dependencies.clock.monotonic() >= self._due_at(group)
+
+    def _due_at(self, group: Group) -> float:
+        """Returns when to retry the group's eviction after it was refused.
 
         The interval between retries grows with the time since the last successful eviction.
         """
-        now = self._dependencies.clock.monotonic()
-        pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
-        return now >= self._refused_at(group) + pause
+        refusal = self._refusal_of(group)
+        pause = min(_RETRY + max(0.0, refusal.at - self._evicted_at) // 10, _RETRY_MAX)
+        return refusal.at + max(pause, refusal.retry_after)
 
-    def _refused_at(self, group: Group) -> float:
-        return self._refused.get(str(group), (float("-inf"), ""))[0]
+    def _refusal_of(self, group: Group) -> _Refusal:
+        return self._refused.get(str(group), _Refusal())
+
+    def _refused_by(self, error: ApiError, advice: str = "") -> _Refusal:
+        now = self._dependencies.clock.monotonic()
+        return _Refusal(_reason(error) + advice, now, retry_after(error))
 
     def _obstacle(self, group: Group, seen: Observed) -> str:
         return obstacle(group, self._maintenance, seen.devices, seen.rules)
 
-    def _check(self, group: Group) -> str:
-        """Dry-run the eviction of the group's pods. Returns the reason for a refusal, or ""."""
+    def _check(self, group: Group) -> _Refusal:
+        """Dry-run the eviction of the group's pods. The reason is "" if it would succeed."""
         pods = group.running
         try:
             if len(pods) > 1 and (reason := exceeded_budget(self._dependencies.client, pods)):
-                return reason
+                return _Refusal(reason, self._dependencies.clock.monotonic())
             for pod in pods:
                 self._dependencies.pods.evict(pod, dry_run=True)
         except ApiError as error:
             is_budget_of_repair = self._maintenance.policy and isinstance(error, EvictionRefused)
-            return _reason(error) + (_BUDGET_ADVICE if is_budget_of_repair else "")
-        return ""
+            return self._refused_by(error, _BUDGET_ADVICE if is_budget_of_repair else "")
+        return _Refusal()
 
     def _evict(self, group: Group, evicting: set[str]) -> None:
         """Evict the group's pods whose UIDs are in ``evicting``. Safe to repeat.
@@ -311,7 +376,7 @@ class Drain:
             try:
                 dependencies.pods.evict(pod)
             except ApiError as error:
-                self._refused[str(group)] = dependencies.clock.monotonic(), _reason(error)
+                self._refused[str(group)] = self._refused_by(error)
                 refused += isinstance(error, EvictionRefused)
                 continue
             self._evicted_at = dependencies.clock.monotonic()
@@ -329,7 +394,7 @@ class Drain:
         details = [
             f"{group}: {reason}"
             for group in seen.groups
-            if (reason := self._obstacle(group, seen) or self._refused.get(str(group), (0, ""))[1])
+            if (reason := self._obstacle(group, seen) or self._refusal_of(group).reason)
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
         if self._maintenance.deadline:

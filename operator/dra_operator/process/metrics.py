@@ -189,7 +189,7 @@ class Metrics(MetricSet):
         )
         self.missed_deletions_total = self.counter(
             "missed_deletions_total",
-            "Deleted objects that a resync removed from the cache, by resource.",
+            "Deleted objects that a new list removed from the cache, by resource.",
             "resource",
         )
 

@@ -6,7 +6,7 @@ import math
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 import structlog
@@ -15,11 +15,14 @@ from dra_core.errors import ApiConflict, ApiError
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.interfaces import Clock
 from dra_operator.process.metrics import Metrics
+from dra_operator.process.retries import Retry, retry_after
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds. Changes and errors cause at most one run of a key in this time.
+#: Seconds. Changes and conflicts cause at most one run of a key in this time.
 _INTERVAL: Final = 1.0
+#: Seconds after which a run counts as slow.
+_SLOW: Final = 0.5
 
 #: Gets a key. Returns the seconds until its next deadline, or None if its object is gone.
 Reconciler = Callable[[str], float | None]
@@ -30,6 +33,9 @@ class _Entry:
     due_at: float = math.inf
     begun_at: float = -math.inf
     is_running: bool = False
+    retry: Retry = field(default_factory=Retry)
+    #: A change cuts a backoff short, but not the wait that the server has asked for.
+    not_before: float = -math.inf
 
 
 class WorkQueue:
@@ -50,7 +56,7 @@ class WorkQueue:
         with self._lock:
             for key in keys:
                 entry = self._entries[controller].setdefault(key, _Entry())
-                due_at = max(now, entry.begun_at + _INTERVAL)
+                due_at = max(now, entry.begun_at + _INTERVAL, entry.not_before)
                 if due_at < entry.due_at:
                     entry.due_at = due_at
                     self._wake(controller)
@@ -70,11 +76,21 @@ class WorkQueue:
             due = [key for key, entry in entries.items() if entry.due_at <= now]
         for key in due:
             if self._take(entries, key):
-                self._finish(entries, key, self._run(controller, key, reconcile))
+                self._finish(entries, key, self._run(controller, key, entries[key], reconcile))
         with self._lock:
             waiting = (entry.due_at for entry in entries.values() if not entry.is_running)
             pause = min(waiting, default=math.inf) - self._clock.monotonic()
         return max(0.0, min(pause, _INTERVAL))
+
+    def held_up_threads(self, controller: str) -> int:
+        """Returns how many keys are running, if all of them are slow and another one is due."""
+        now = self._clock.monotonic()
+        with self._lock:
+            entries = self._entries[controller].values()
+            running = [entry for entry in entries if entry.is_running]
+            is_due = any(entry.due_at <= now and not entry.is_running for entry in entries)
+        are_slow = all(now >= entry.begun_at + _SLOW for entry in running)
+        return len(running) if is_due and are_slow else 0
 
     def _take(self, entries: dict[str, _Entry], key: str) -> bool:
         now = self._clock.monotonic()
@@ -82,18 +98,27 @@ class WorkQueue:
             entry = entries.get(key)
             if entry is None or entry.is_running or entry.due_at > now:
                 return False  # another thread was quicker
-            entries[key] = _Entry(begun_at=now, is_running=True)
+            entries[key] = _Entry(begun_at=now, is_running=True, retry=entry.retry)
             return True
 
-    def _run(self, controller: str, key: str, reconcile: Reconciler) -> float | None:
+    def _run(self, controller: str, key: str, entry: _Entry, reconcile: Reconciler) -> float | None:
+        failure = None
         with ErrorBoundary(self._metrics, controller, key=key):
             try:
-                return reconcile(key)
+                seconds = reconcile(key)
             except ApiError as error:
                 log = _log.debug if isinstance(error, ApiConflict) else _log.warning
                 log("failed to reconcile", controller=controller, key=key, error=str(error))
                 self._metrics.controller_errors_total.labels(controller=controller).inc()
-        return _INTERVAL
+                failure = error
+            else:
+                entry.retry.reset()
+                return seconds
+        if isinstance(failure, ApiConflict):
+            return _INTERVAL
+        now = self._clock.monotonic()
+        entry.not_before = now + retry_after(failure)
+        return entry.retry.fail(now, failure)
 
     def _finish(self, entries: dict[str, _Entry], key: str, seconds: float | None) -> None:
         with self._lock:
@@ -101,5 +126,6 @@ class WorkQueue:
             entry.is_running = False
             if seconds is not None:
                 entry.due_at = min(entry.due_at, self._clock.monotonic() + seconds)
+                entry.due_at = max(entry.due_at, entry.not_before)
             elif entry.due_at == math.inf:
                 del entries[key]

@@ -9,6 +9,7 @@ from dra_core.control import pauses
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_steps import Wait
 from dra_core.wire import JSON
+from dra_operator.cache.confirmations import Drained
 from dra_operator.repair.client import RepairClient
 
 
@@ -28,6 +29,8 @@ class DeleteMaintenance:
 class CreatePod:
     body: JSON
     claim: JSON | None = None
+    #: What the API server must confirm first, for a pod that touches the card.
+    needs: Drained | None = None
 
 
 @dataclass(frozen=True, slots=True)

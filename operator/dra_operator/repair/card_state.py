@@ -23,6 +23,7 @@ from dra_core.pools.taints import EffectiveTaint, single_device
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_core.wire.pods import is_deleting
+from dra_operator.cache.confirmations import Drained, taints_of
 from dra_operator.cache.pools import PoolState
 
 #: Keys of the taints that dragoman's drivers give to a failed device.
@@ -133,6 +134,11 @@ class CardState:
     def obstacle(self) -> Wait | None:
         """Returns None if a pod of the repair may start."""
         return self.other_holder() or self.undrained()
+
+    def as_drained(self) -> Drained:
+        """Returns what the lack of an obstacle rests on."""
+        rules = (rule for rule in self.state.rules if self._is_own(rule.spec.taint))
+        return Drained(self.devices, taints_of(rules))
 
     def other_holder(self) -> Wait | None:
         """Of two repairs that have come to hold one card, the older one goes first."""

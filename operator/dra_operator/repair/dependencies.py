@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
+from dra_operator.cache.confirmations import Confirmations
 from dra_operator.cache.store import Store
 from dra_operator.process import config
 from dra_operator.process.interfaces import Clock, EventRecorder
@@ -47,6 +48,7 @@ class RepairSettings:
 class Dependencies:
     client: RepairClient
     store: Store
+    confirmations: Confirmations
     settings: RepairSettings
     #: Returns why no device can be drained in this cluster, or "".
     obstacle: Callable[[], str]

@@ -24,8 +24,8 @@ def create(observed: Observed, job: Job, card: CardState) -> CreatePod:
     attributes = (d.device.attributes for d in _devices([card.state.pool]) if d.id in failed)
     body = repair_pods.pod(template, job, observed.policy.name, repair, next(attributes, {}))
     if not job.device_class:
-        return CreatePod(body)
-    return CreatePod(body, _claim(observed, job, card, observed.device_classes))
+        return CreatePod(body, needs=card.as_drained())
+    return CreatePod(body, _claim(observed, job, card, observed.device_classes), card.as_drained())
 
 
 def why_untestable(

@@ -3,7 +3,7 @@
 A step decides from the store. If that would write anything, it reads from the API server and
 decides again, and only the second decision is carried out (ADR 28).
 
-The status is the lock of the brake. It is written with the resourceVersion that was read, so two
+Writing the status with the resourceVersion that was read enforces ``maxUnavailable``: two
 instances cannot both start a repair in the last free place. The DeviceRepairs follow it.
 """
 
@@ -21,7 +21,7 @@ from dra_core.control.repair_steps import Wait
 from dra_core.errors import ApiError, ApiNotFound, InvalidValue
 from dra_core.wire.pods import is_deleting
 from dra_operator.repair import actions, planning
-from dra_operator.repair.actions import Step
+from dra_operator.repair.actions import CreatePod, Step
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
 from dra_operator.repair.observed import Observed, Setup
@@ -113,6 +113,9 @@ class PolicyRunner:
         reconciler = RepairReconciler(observed, repair)
         created = []
         for action in step.actions:
+            needs = action.needs if isinstance(action, CreatePod) else None
+            if needs and (doubt := self._dependencies.confirmations.doubt(needs)):
+                return repair if doubt.is_brief else reconciler.outcome(Wait(doubt.message))
             if not self._dependencies.may_write():
                 return repair
             try:

@@ -478,7 +478,7 @@ def test_a_stalled_watch_makes_the_operator_unhealthy(harness: EvictionHarness) 
 
         def stalled() -> bool:
             status, text = operator.get("/healthz")
-            return status == 503 and "no events for more than" in text
+            return status == 503 and "not watched for more than" in text
 
         wait_for("it is unhealthy", stalled, timeout=100)
 

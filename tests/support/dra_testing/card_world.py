@@ -97,7 +97,7 @@ class CardWorld(World):
             create_rule=self._create_rule,
             delete_rule=lambda name: self.rules.pop(name, None),
         )
-        parts = self.store, dict, self.events, self.metrics, self, lambda: True
+        parts = self.store, dict, self.events, self.metrics, self, lambda: True, self.confirmations
         self.drainer = MaintenanceController(drain.Dependencies(client, self, *parts), self.queue)
 
     def run(self, seconds, job=lambda _: "Succeeded", *, start=True):

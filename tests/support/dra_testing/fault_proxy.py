@@ -80,7 +80,7 @@ class Rule:
     answers with this HTTP status and does not ask the server. With ``silent`` it never answers.
     With ``cut`` it forwards the request, and closes the connection without an answer. With
     ``strip`` it removes the fields with these names from the body, like a server whose feature gate
-    is off.
+    is off. ``rewrite`` changes the answer, or each line of a watch, which ends at an empty one.
     """
 
     match: Callable[[Call], bool]
@@ -92,6 +92,7 @@ class Rule:
     cut: bool = False
     strip: tuple[str, ...] = ()
     act: Callable[[Call], None] = lambda _: None
+    rewrite: Callable[[bytes], bytes] | None = None
     used: int = 0
 
 
@@ -252,32 +253,32 @@ class _Handler(JsonHandler):
                 return
             if rule.strip and call.sent is not None:
                 body = json.dumps(_stripped(call.sent, rule.strip)).encode()
-        self._forward(call, body, cut=rule is not None and rule.cut)
+        self._forward(call, body, rule or Rule(lambda _: True))
 
     do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = _handle  # noqa: N815 - http.server's names
 
-    def _forward(self, call: Call, body: bytes, *, cut: bool) -> None:
+    def _forward(self, call: Call, body: bytes, rule: Rule) -> None:
         connection = self.proxy.connect()
         headers = {k: v for k, v in self.headers.items() if k.lower() not in _HOP}
         try:
             connection.request(call.method, self.path, body or None, headers)
             answer = connection.getresponse()
             call.answered(answer.status)
-            if cut:
+            if rule.cut:
                 if not call.watch:
                     answer.read()
                 self.close_connection = True
                 return
-            self._hand_back(call, answer)
+            self._hand_back(call, answer, rule)
         finally:
             connection.close()
 
-    def _hand_back(self, call: Call, answer: http.client.HTTPResponse) -> None:
+    def _hand_back(self, call: Call, answer: http.client.HTTPResponse, rule: Rule) -> None:
         self.send_response(answer.status)
         for name, value in answer.getheaders():
             if name.lower() not in _HOP | {"date", "server"}:
                 self.send_header(name, value)
-        rewrite = self.proxy.rewrite
+        rewrite = rule.rewrite or self.proxy.rewrite
         if not call.watch:
             call.received = content = answer.read()
             content = rewrite(content) if rewrite else content

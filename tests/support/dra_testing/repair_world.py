@@ -12,6 +12,7 @@ from dra_core.control.repair_pods import role_of
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
 from dra_core.wire import reduced
 from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.confirmations import Confirmations
 from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
@@ -80,6 +81,7 @@ class World(RecordStore):
         self._stored = {}
         self._undelivered = {}
         self.queue = WorkQueue(self, self.metrics)
+        self.confirmations = Confirmations(self.read_page, self.store, self, lambda _: None)
         self._start_controllers()
         self.sync()
         self.catch_up()
@@ -89,6 +91,7 @@ class World(RecordStore):
         dependencies = Dependencies(
             client=self,
             store=self.store,
+            confirmations=self.confirmations,
             prometheus=settings.pop("prometheus", None),
             settings=RepairSettings(self.namespace, **settings),
             obstacle=str,
@@ -142,7 +145,7 @@ class World(RecordStore):
                 self.store.handle(plural, kind, item)
 
     def expire_watch(self, plural):
-        """Its events are lost. kopf lists again, and a resync finds what was deleted."""
+        """Its events are lost. A new list replaces what the store had."""
         self.sync()
         self._undelivered.pop(plural, None)
         self.lagging.discard(plural)
@@ -285,6 +288,14 @@ class World(RecordStore):
             if name != "p" or not self.has_policy:
                 raise ApiNotFound(name)
             return copied(self.policy)
+
+    def read_page(self, plural, _token):
+        with self._request():
+            if plural == RULES:
+                items = list(self.rules.values())
+            else:
+                items = [item for key, item in self._objects().items() if key[0] == plural]
+            return {"apiVersion": V1, "metadata": {}, "items": items}
 
     def policies(self):
         with self._request():

@@ -106,8 +106,6 @@ def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
 def test_objects_that_are_gone_take_no_memory() -> None:
     """An operator runs for months, and each pod can have claims of its own."""
     counts = DeviceCounts(Metrics())
-    counts.store.progress.is_synced(SLICES, 0)
-    counts.store.progress.is_synced(CLAIMS, 0)
     # Another thread of a pytest-xdist worker can receive its next tests at any time.
     of_xdist = re.compile("/(execnet|xdist)/")
 

@@ -2,10 +2,11 @@
 
 import threading
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from dra_core.errors import ApiUnavailable
+from dra_core.errors import ApiBusy, ApiUnavailable
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.work_queue import WorkQueue
 
@@ -54,7 +55,22 @@ def test_a_key_that_fails_is_retried_and_stops_no_other(queue, clock, error):
             raise error
 
     queue.add("c", ["bad", "good"])
-    assert times_of_runs(queue, clock, reconcile) == [0, *range(7)]
+    assert times_of_runs(queue, clock, reconcile) == [0, 0, 1, 3]
+
+
+@pytest.mark.parametrize(
+    ("error", "times"), [(ApiBusy("429", 3), [0, 3, 6]), (ApiUnavailable("down"), [*range(7)])]
+)
+def test_changes_cut_a_backoff_short_but_not_a_retry_after(queue, clock, error, times):
+    failing = Mock(side_effect=error)
+    assert times_of_runs(queue, clock, failing, lambda: queue.add("c", ["a"])) == times
+
+
+def test_a_success_ends_the_backoff(queue, clock):
+    error = ApiUnavailable("down")
+    queue.add("c", ["a"])
+    reconcile = Mock(side_effect=[error, error, 1, error, None])
+    assert times_of_runs(queue, clock, reconcile) == [0, 1, 3, 4, 5]
 
 
 def test_a_slow_key_delays_no_other_and_never_runs_twice_at_a_time(queue, clock):

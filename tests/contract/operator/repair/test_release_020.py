@@ -12,7 +12,7 @@ from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.fleet_world import CLIENTS, HOUR, FleetWorld
 
 #: What belongs to one instance of the operator, and not to the cluster.
-OWN = {"controller", "drainer", "store", "queue", "metrics", "events", "_numbers"}
+OWN = {"controller", "drainer", "store", "queue", "confirmations", "metrics", "events", "_numbers"}
 RELEASED = """
 import itertools, pickle, sys
 from pathlib import Path

@@ -1,174 +1,22 @@
 """kopf with the operator's handlers, when each object takes seconds. The seconds are virtual."""
 
-import json
-import threading
-import time
-from collections import Counter
-from datetime import UTC, datetime
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from types import SimpleNamespace
 from unittest.mock import Mock
-from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from dra_operator import handlers
-from dra_operator.cache import watch_requests, watches
-from dra_operator.cache.cluster import ClusterCache
-from dra_operator.cache.store import Store
-from dra_operator.process.metrics import Metrics
+from dra_operator.cache import reflector
 from dra_operator.process.resources import PODS
-from dra_service.kube.client import ApiClient
+from dra_testing.kopf_world import PAGE, SECONDS_FOR_A_POD, pod, running
 from testcluster.polling import wait_for
-
-PAGE = 60
-SECONDS_FOR_A_POD = 2
-VERBS = ["list", "watch", "patch"]
-RESOURCES = [
-    {"name": PODS, "singularName": "", "kind": "Pod", "namespaced": True},
-    {"name": "namespaces", "singularName": "", "kind": "Namespace", "namespaced": False},
-]
-DISCOVERY = {
-    "/version": {"major": "1", "minor": "37", "gitVersion": "v1.37.2"},
-    "/api": {"versions": ["v1"]},
-    "/apis": {"groups": []},
-    "/api/v1": {"resources": [item | {"verbs": VERBS} for item in RESOURCES]},
-}
-
-
-def pod(number, version=1):
-    name = f"pod-{number}"
-    return {
-        "metadata": {"name": name, "namespace": "a", "uid": name, "resourceVersion": str(version)},
-        "spec": {"resourceClaims": [{"name": "x", "resourceClaimName": "c"}]},
-    }
-
-
-class ApiServer(BaseHTTPRequestHandler):
-    """Serves pods alone."""
-
-    def do_POST(self):
-        self.rfile.read(int(self.headers["Content-Length"]))
-        self.answer({"status": {"allowed": True}})
-
-    def do_GET(self):
-        world = self.server.world
-        url = urlsplit(self.path)
-        query = dict(parse_qsl(url.query))
-        if url.path != "/api/v1/pods":
-            self.answer(DISCOVERY.get(url.path, {}), status=200 if url.path in DISCOVERY else 404)
-        elif "watch" in query:
-            world.watched_from = query["resourceVersion"]
-            self.watch(world)
-        elif query["limit"] == str(PAGE):
-            self.page(world, query.get("continue"))
-        else:
-            self.answer({"items": world.pods})
-
-    def page(self, world, token):
-        first, begun = json.loads(token) if token else (0, world.now)
-        if not token:
-            world.lists += 1
-        elif world.hangs:
-            world.ended.wait()
-            return
-        elif world.now > begun + world.expiry:
-            world.on_expiry()
-            self.answer({"kind": "Status", "code": 410, "reason": "Expired"}, status=410)
-            return
-        metadata = {"resourceVersion": "1"}
-        if first + PAGE < len(world.pods):
-            metadata["continue"] = json.dumps([first + PAGE, begun])
-        self.answer({"metadata": metadata, "items": world.pods[first : first + PAGE]})
-
-    def watch(self, world):
-        events = [{"type": "ADDED", "object": item} for item in world.backlog]
-        world.backlog = []
-        if events:
-            self.answer(*events)
-            return
-        self.send_response(200)
-        self.end_headers()
-        world.watching.set()
-        world.ended.wait()
-
-    def answer(self, *documents, status=200):
-        body = "".join(f"{json.dumps(item)}\n" for item in documents).encode()
-        self.send_response(status)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
-
-
-class World:
-    def __init__(self, api):
-        self.now = 0.0
-        self.pods = [pod(number) for number in range(3 * PAGE)]
-        self.backlog = []
-        self.hangs = False
-        self.expiry = float("inf")
-        self.on_expiry = lambda: None
-        self.lists = 0
-        self.handled = Counter()
-        #: What /healthz has said after each pod, and the pods that were there at the sync.
-        self.faults = set()
-        self.synced_with = set()
-        self.watching = threading.Event()
-        self.ended = threading.Event()
-        self.store = Store(ClusterCache(lambda: datetime.now(UTC)), Metrics())
-        self.store.subscribe("slow", self._handle)
-        self.watches = watches.Watches(
-            api,
-            self.store,
-            Metrics(),
-            namespaces=(),
-            on_synced=lambda: self.synced_with.update(self.store.uids(PODS)),
-            handlers=handlers.REGISTRY,
-        )
-        self.thread = threading.Thread(target=self.watches.run)
-
-    def _handle(self, change):
-        time.sleep(0.001)  # so that a check of the watches is due
-        self.now += SECONDS_FOR_A_POD
-        self.handled[change.uid] += 1
-        self.faults.add(self.watches.find_fault())
-
-    def run_until_watching(self):
-        self.thread.start()
-        wait_for("it watches", self.watching.is_set)
-        wait_for("it is current", self.watches.is_current)
 
 
 @pytest.fixture
 def world(tmp_path, monkeypatch):
-    with ThreadingHTTPServer(("127.0.0.1", 0), ApiServer) as server:
-        cluster = {"server": f"http://127.0.0.1:{server.server_port}"}
-        config = {
-            "current-context": "c",
-            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
-            "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": {}}],
-        }
-        (tmp_path / "config").write_text(json.dumps(config))
-        made = server.world = World(ApiClient.connect(tmp_path / "config", "test"))
-        for module in (watches, watch_requests):
-            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: made.now))
-        monkeypatch.setattr(watches, "_CHECK", 0.001)
-        monkeypatch.setattr(watches.kopf_settings, "PAGE_SIZE", PAGE)
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+    with running(tmp_path, monkeypatch) as made:
         yield made
-        made.watches.stop()
-        made.thread.join()
-        made.ended.set()
-        server.shutdown()
 
 
 def test_a_slow_list_is_alive_and_is_read_once(world):
-    world.watches.status.expected[PODS] = (2, 0.0)  # a resync has seen a later change
     world.run_until_watching()
     assert (world.faults, world.lists) == ({""}, 1)
 
@@ -190,10 +38,10 @@ def test_a_list_that_expires_comes_to_an_end_and_misses_no_change(world):
     world.run_until_watching()
     existing = {item["metadata"]["uid"] for item in world.pods}
     assert (world.faults, world.lists) == ({""}, 2)
-    assert [uid for uid, count in world.handled.items() if count > 1] == ["pod-0"]
-    assert wait_for("the sync is announced", lambda: world.synced_with) >= existing
-    wait_for("the list is over", lambda: not world.watches.status.listing)
-    world.watches.resync_if_due(float("inf"))
+    assert [uid for uid, count in world.handled.items() if count > 1 and uid in existing] == [
+        "pod-0"
+    ]
+    assert wait_for("the sync is announced", lambda: world.synced_with) == existing
     assert world.store.uids(PODS) == existing
 
 
@@ -205,13 +53,15 @@ def test_a_list_that_hangs_is_a_fault(world):
     assert wait_for("it is a fault", lambda: fault_after(world, 20)).startswith("resources not")
 
 
-def test_a_watch_that_is_behind_and_silent_is_a_fault(world):
+def test_a_watch_that_is_behind_and_silent_is_replaced_by_a_list(world):
     world.pods = [pod(0)]
     world.run_until_watching()
     world.pods = [pod(0, version=2)]
-    world.watches.request_resync()
-    world.watches.resync_if_due(float("inf"))
-    wait_for("it is a fault", lambda: "no events" in fault_after(world, 20))
+    world.resync.run_due(0)
+    world.now += reflector.GRACE
+    world.resync.run_due(float("inf"))
+    wait_for("the change has arrived", lambda: world.handled["pod-0"] == 2)
+    assert world.lists == 2
 
 
 def fault_after(world, seconds):

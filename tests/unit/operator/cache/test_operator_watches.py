@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 import time
 from datetime import UTC, datetime
 from typing import Any, cast
 from unittest.mock import AsyncMock, Mock
 
+import aiohttp
 import kopf
 import pytest
 import yarl
@@ -20,7 +22,7 @@ from dra_operator.cache import kopf_settings, watch_requests
 from dra_operator.cache import watches as module
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Change, Store
-from dra_operator.cache.watch_requests import START_LIMIT
+from dra_operator.cache.watch_requests import SILENCE
 from dra_operator.cache.watches import Watches
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
@@ -78,39 +80,6 @@ def test_invalid_objects_are_ignored(store: Store, changes: list[Change]) -> Non
     assert changes == []
 
 
-def test_a_resource_is_synced_once_all_objects_have_arrived(store: Store) -> None:
-    assert store.progress.is_synced(RULES, 0)
-    store.handle(PODS, None, a_pod("u1"))
-    store.handle(PODS, None, a_pod("bare", claims=False))
-    store.handle(PODS, "DELETED", a_pod("u1"))
-    assert not store.progress.is_synced(PODS, 2)
-    store.handle(PODS, "MODIFIED", a_pod("bare"))
-    assert not store.progress.is_synced(PODS, 2)
-    store.handle(PODS, "ADDED", a_pod("u3"))
-    assert store.progress.is_synced(PODS, 2)
-    store.handle(PODS, "DELETED", a_pod("u3"))
-    assert store.progress.is_synced(PODS, 2), "it stays synced"
-
-
-def test_objects_of_an_interrupted_list_are_counted_once(store: Store) -> None:
-    """After a lost connection kopf lists again, from the first page."""
-    for uid in ("u1", "u2", "u1", "u2"):
-        store.handle(PODS, None, a_pod(uid))
-    assert not store.progress.is_synced(PODS, 3)
-    store.handle(PODS, None, a_pod("u3"))
-    assert store.progress.is_synced(PODS, 3)
-
-
-def test_a_list_that_is_read_again_is_noticed(store: Store) -> None:
-    store.handle(PODS, None, a_pod("u1"))
-    assert store.progress.is_synced(PODS, 1)
-    assert store.progress.relisted == set()
-    store.handle(PODS, "MODIFIED", a_pod("u1"))
-    assert store.progress.relisted == set()
-    store.handle(PODS, None, a_pod("u1"))
-    assert store.progress.relisted == {PODS}
-
-
 @pytest.mark.parametrize("setting", ["posting", "scanning", "peering", "storages"])
 def test_kopf_writes_nothing_of_its_own(setting: str) -> None:
     """tests/contract shows the effect on a real server."""
@@ -125,16 +94,6 @@ def test_kopf_writes_nothing_of_its_own(setting: str) -> None:
         "storages": not patch and storage.fetch(body=body) is None,
     }
     assert correct[setting]
-
-
-def test_the_newest_version_includes_ignored_objects(store: Store) -> None:
-    assert store.progress.newest_version(PODS) == 0
-    for kind, version in ((None, "7"), ("ADDED", "12"), ("MODIFIED", "9")):
-        pod = a_pod("u", claims=False)
-        pod["metadata"]["resourceVersion"] = version
-        store.handle(PODS, kind, pod)
-    assert store.progress.newest_version(PODS) == 12
-    assert store.progress.newest_version(CLAIMS) == 0
 
 
 def test_subscribers_share_one_change_and_one_that_fails_stops_no_other(
@@ -160,11 +119,15 @@ class Requests:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *paths: str) -> None:
         self.now = 0.0
         monkeypatch.setattr(watch_requests, "time", Mock(monotonic=lambda: self.now))
-        self.followed = watch_requests.WatchRequests(dict.fromkeys(paths or [PATH], PODS))
+        monkeypatch.setattr(watch_requests, "_sleep_until", AsyncMock())
+        self.reflectors = {path: Mock(plural=PODS, progressed_at=0) for path in paths or [PATH]}
+        self.followed = watch_requests.WatchRequests(self.reflectors)
 
     def send(self, url: str, status: int = 200) -> Mock:
-        response = Mock(status=status, ok=status == 200, closed=False, reason="")
-        asyncio.run(self.followed(Mock(url=yarl.URL(url)), AsyncMock(return_value=response)))
+        response = Mock(status=status, ok=status == 200, closed=False, reason="", headers={})
+        response.read = AsyncMock(return_value=b'{"metadata": {"resourceVersion": "1"}}')
+        with contextlib.suppress(aiohttp.ClientConnectionError):
+            asyncio.run(self.followed(Mock(url=yarl.URL(url)), AsyncMock(return_value=response)))
         return response
 
     def after(self, seconds: float) -> tuple[bool, bool]:
@@ -175,7 +138,7 @@ class Requests:
 
 def test_a_watch_that_does_not_start_is_restarted(monkeypatch: pytest.MonkeyPatch) -> None:
     requests = Requests(monkeypatch)
-    assert requests.after(START_LIMIT - 1) == (False, False)
+    assert requests.after(SILENCE - 1) == (False, False)
     assert requests.after(2) == (False, True)
 
 
@@ -190,14 +153,14 @@ def test_a_watch_works_while_its_response_is_open(monkeypatch: pytest.MonkeyPatc
         requests.send(f"{PATH}?watch=true", 500)
         assert requests.after(5) == (False, False), "kopf retries"
     assert "500" in requests.followed.error
-    assert requests.after(5) == (False, True)
+    assert requests.after(SILENCE) == (False, True)
 
 
 def test_each_namespace_needs_its_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     paths = [f"/api/v1/namespaces/{name}/pods" for name in "ab"]
     requests = Requests(monkeypatch, *paths)
     requests.send(f"{paths[0]}?watch=true")
-    assert requests.after(START_LIMIT + 1) == (False, True)
+    assert requests.after(SILENCE + 1) == (False, True)
 
 
 def test_objects_keep_only_their_own_namespace_alive(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -206,32 +169,34 @@ def test_objects_keep_only_their_own_namespace_alive(monkeypatch: pytest.MonkeyP
     for path in paths:
         requests.send(f"{path}?limit=200")
     requests.now = 100
-    requests.followed.note_object(PODS, "a")
+    requests.reflectors[paths[0]].progressed_at = 100
     assert (requests.followed.alive_at(PODS), requests.followed.given_up()) == (0, {PODS})
-    requests.followed.note_object(PODS, "b")
+    requests.reflectors[paths[1]].progressed_at = 100
     assert (requests.followed.alive_at(PODS), requests.followed.given_up()) == (100, set())
 
 
 class Server:
-    """Answers discovery, and nothing from the first request for objects until ``stop``."""
+    """Answers the first discovery, and then does not tell its version until it is released."""
 
     user_agent = "test"
 
     def __init__(self) -> None:
         self.error: Exception | None = None
+        self.is_discovered = False
         self.asked, self.released = threading.Event(), threading.Event()
 
     def minor_version(self) -> int:
+        if self.is_discovered:
+            self.asked.set()
+            self.released.wait()
+        self.is_discovered = True
         return 37
 
-    def request(self, method: str, path: str, *_: object) -> dict[str, Any]:
+    def request(self, method: str, *_: object) -> dict[str, Any]:
         if self.error:
             raise self.error
         if method == "POST":
             return {"status": {"allowed": True}}
-        if path.startswith("/api/"):
-            self.asked.set()
-            self.released.wait()
         return {}
 
 
@@ -249,6 +214,7 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
 
     monkeypatch.setattr(kopf, "operator", run_kopf)
     monkeypatch.setattr(watch_requests.WatchRequests, "not_working", lambda _: set())
+    monkeypatch.setattr(module, "_DISCOVERY", 0.01)
     server = Server()
     watches = watches_of(server)
     thread = threading.Thread(target=watches.run)

@@ -19,6 +19,7 @@ from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
+from dra_core import wire
 from dra_core.control.maintenance import Maintenance
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
 from dra_core.model.taints import DeviceTaintRule
@@ -26,11 +27,13 @@ from dra_core.model.usage import ClaimInUse, Pod, PodClaim
 from dra_core.names import PodUID
 from dra_core.wire import JSON, reduced
 from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.confirmations import Confirmations
 from dra_operator.cache.store import Store
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
+from dra_operator.process.retries import BACKOFF
 from dra_operator.process.work_queue import WorkQueue
 from dra_testing.soak import FACTOR, cases
 
@@ -57,10 +60,12 @@ class Server:
         self.devices: list[str] = []
         self.pods: dict[str, Pod] = {}
         self.claims: dict[str, ClaimInUse] = {}
+        self.claim_objects = {}
         self.rules: dict[str, DeviceTaintRule] = {}
         #: What happens to the next requests.
         self.faults: list[str] = []
         self.violations: list[str] = []
+        self.failed_at = float("-inf")
 
     def now(self) -> datetime:
         return T0 + timedelta(seconds=self.seconds)
@@ -71,6 +76,8 @@ class Server:
     @contextlib.contextmanager
     def _request(self) -> Iterator[None]:
         fault = self.faults.pop(0) if self.faults else ""
+        if fault:
+            self.failed_at = self.seconds
         if fault == "refused":
             raise ApiUnavailable(fault)
         yield
@@ -93,8 +100,18 @@ class Server:
         with self._request():
             if old != self.maintenance:
                 raise ApiConflict("changed")
+            if status["phase"] == "Done" and self.claims:
+                self.violations.append(f"Done, though there are the claims {sorted(self.claims)}")
             self.data = self.data | {"status": status}
             return self.maintenance
+
+    def read_page(self, plural, _token):
+        with self._request():
+            if plural == RULES:
+                items = [wire.write(item) for item in self.rules.values()]
+            else:
+                items = [self.claim_objects[name] for name in self.claims]
+            return {"apiVersion": V1, "metadata": {}, "items": items}
 
     def slice(self) -> JSON:
         pool = {"name": "node", "generation": 1, "resourceSliceCount": 1}
@@ -163,6 +180,7 @@ class Server:
         }
         metadata = {"namespace": "ns", "name": name, "uid": name}
         claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": metadata, "status": status}
+        self.claim_objects[name] = claim
         self.claims[name] = reduced.claim(claim)
 
     def remove_pods(self, pods: Sequence[Pod]) -> None:
@@ -191,9 +209,18 @@ class Machine(RuleBasedStateMachine):
         """The other replica takes over. Its cache is just as outdated."""
         server = cast("Any", self.server)
         self.store = Store(self.cache, self.errors)
+        confirmations = Confirmations(server.read_page, self.store, server, lambda _: None)
         self.controller = MaintenanceController(
             Dependencies(
-                server, server, self.store, dict, Mock(), self.errors, server, lambda: True
+                server,
+                server,
+                self.store,
+                dict,
+                Mock(),
+                self.errors,
+                server,
+                lambda: True,
+                confirmations,
             ),
             WorkQueue(server, self.errors),
         )
@@ -218,7 +245,8 @@ class Machine(RuleBasedStateMachine):
                 self.restart()
         assert not server.violations
         assert not self.errors.unexpected_errors_total.mock_calls
-        if healthy and server.maintenance:
+        has_retried = server.seconds >= server.failed_at + BACKOFF.maximum
+        if healthy and has_retried and server.maintenance:
             late = server.pods.values() if server.now() >= server.deadline else ()
             overdue = {p.claims[0].name for p in late if p.created and p.created < server.deadline}
             assert server.tainted("NoSchedule") == set(server.devices)

@@ -1,0 +1,229 @@
+"""Asks the API server whether devices are tainted and empty, since a watch can be silent.
+
+Claims cannot be selected by their devices, so a read lists all of them, and answers all who have
+asked before it began. It lists the rules last. A rule that the store had before the read, and that
+the server has at its end, has kept new claims off its device all the time.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from dra_core.errors import ApiError, ApiExpired
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaintRule, Effect
+from dra_core.pools.taints import single_device
+from dra_core.wire import JSON
+from dra_operator.cache.store import Store
+from dra_operator.process.interfaces import Clock
+from dra_operator.process.resources import CLAIMS, RULES
+from dra_operator.process.retries import Retry
+
+#: Seconds between two reads, at least. Drains that end in this time share the next one.
+_INTERVAL: Final = 1.0
+#: Seconds for which a wait for another one's read is not worth a message.
+_BRIEF: Final = 5.0
+#: Seconds for which an answer is kept for its asker, and a question that nobody repeats.
+_ANSWER_AGE: Final = 10.0
+_QUESTION_AGE: Final = 60.0
+_WAITING: Final = "waiting for the API server to confirm that no claim has the devices"
+
+#: Gets a resource and a ``continue`` token. Returns a page of a consistent list. Raises ApiError.
+PageReader = Callable[[str, str], JSON]
+
+
+@dataclass(frozen=True, slots=True)
+class Drained:
+    """What the store says: no claim has these devices, and these rules keep new ones off."""
+
+    devices: frozenset[DeviceId]
+    #: The UID and the device of each rule.
+    taints: frozenset[tuple[str, DeviceId]]
+
+
+def taints_of(rules: Iterable[DeviceTaintRule]) -> frozenset[tuple[str, DeviceId]]:
+    taints = set()
+    for rule in rules:
+        device = single_device(rule.spec)
+        if device and rule.spec.taint.known_effect is Effect.NO_SCHEDULE:
+            taints.add((rule.metadata.uid, device))
+    return frozenset(taints)
+
+
+@dataclass(frozen=True, slots=True)
+class Doubt:
+    """Why the devices do not count as drained yet."""
+
+    message: str
+    #: The resource about which the store is wrong, if the server has answered.
+    plural: str = ""
+    #: Whether the answer is only a moment away.
+    is_brief: bool = False
+    #: When to ask again.
+    seconds: float = _INTERVAL
+
+
+@dataclass(slots=True)
+class _Question:
+    asked_at: float
+    repeated_at: float
+    doubt: Doubt | None = None
+    #: While the server contradicts the store, the reads become rarer.
+    retry: Retry = field(default_factory=Retry)
+
+
+@dataclass(slots=True)
+class _Read:
+    begun_at: float
+    unread: list[str] = field(default_factory=lambda: [CLAIMS, RULES])
+    token: str = ""
+    #: By pool and device: a claim that has it, as ``namespace/name``.
+    claims: dict[tuple[str, str], dict[DeviceId, str]] = field(default_factory=dict)
+    taints: set[tuple[str, DeviceId]] = field(default_factory=set)
+
+
+class Confirmations:
+    """Thread-safe. One caller reads, and no other waits for it: they ask again later.
+
+    ``on_outdated`` gets a resource about which the store was wrong.
+    """
+
+    def __init__(
+        self, read_page: PageReader, store: Store, clock: Clock, on_outdated: Callable[[str], None]
+    ) -> None:
+        self._read_page = read_page
+        self._store = store
+        self._clock = clock
+        self._on_outdated = on_outdated
+        self._lock = threading.Lock()
+        self._questions: dict[Drained, _Question] = {}
+        #: The last complete read, and when it ended.
+        self._latest = _Read(-math.inf)
+        self._ended_at = -math.inf
+        #: Its holder reads, and may change the following.
+        self._reading = threading.Lock()
+        self._unfinished: _Read | None = None
+        self._retry = Retry()
+        self._error = ""
+
+    def doubt(self, drained: Drained) -> Doubt | None:
+        """Returns None if the server confirms it. Ask once the scheduler knows of the taints."""
+        question = self._question(drained)
+        doubt = self._answer(drained, question)
+        if doubt is None:
+            return None
+        seconds = max(question.retry.due_at, self._retry.due_at) - self._clock.monotonic()
+        return replace(doubt, seconds=max(_INTERVAL, seconds))
+
+    def _answer(self, drained: Drained, question: _Question) -> Doubt | None:
+        if self._clock.monotonic() < question.retry.due_at:
+            return question.doubt
+        if not self._has_answer(question):
+            self._read_if_due()
+        if not self._has_answer(question):
+            return self._unanswered(question)
+        question.doubt = self._compare(drained, self._latest)
+        if question.doubt:
+            question.retry.fail(self._clock.monotonic())
+            self._on_outdated(question.doubt.plural)
+        else:
+            with self._lock:
+                self._questions.pop(drained, None)
+        return question.doubt
+
+    def _question(self, drained: Drained) -> _Question:
+        now = self._clock.monotonic()
+        with self._lock:
+            for key, question in list(self._questions.items()):
+                if now > question.repeated_at + _QUESTION_AGE:
+                    del self._questions[key]
+            question = self._questions.setdefault(drained, _Question(now, now))
+            question.repeated_at = now
+            return question
+
+    def _has_answer(self, question: _Question) -> bool:
+        is_recent = self._clock.monotonic() <= self._ended_at + _ANSWER_AGE
+        return is_recent and self._latest.begun_at >= max(question.asked_at, question.retry.due_at)
+
+    def _unanswered(self, question: _Question) -> Doubt:
+        if self._error:
+            return Doubt(f"{_WAITING}: {self._error}")
+        is_brief = self._clock.monotonic() < question.asked_at + _BRIEF
+        return question.doubt or Doubt(_WAITING, is_brief=is_brief)
+
+    def _read_if_due(self) -> None:
+        if not self._reading.acquire(blocking=False):
+            return
+        try:
+            if self._clock.monotonic() >= max(self._retry.due_at, self._ended_at + _INTERVAL):
+                self._read()
+        except ApiError as error:
+            self._error = str(error)
+            self._retry.fail(self._clock.monotonic(), error)
+            if isinstance(error, ApiExpired):
+                self._unfinished = None
+        finally:
+            self._reading.release()
+
+    def _read(self) -> None:
+        """Goes on with the page that failed last time. Raises ApiError."""
+        read = self._unfinished or _Read(self._clock.monotonic())
+        while read.unread:
+            plural = read.unread[0]
+            page = self._read_page(plural, read.token)
+            if plural == CLAIMS:
+                for device, claim in _occupied(page):
+                    read.claims.setdefault(device.pool_id, {})[device] = claim
+            else:
+                read.taints.update(_taints(page))
+            read.token = page["metadata"].get("continue") or ""
+            if not read.token:
+                read.unread.pop(0)
+            self._unfinished = read
+            self._retry.reset()
+        self._unfinished = None
+        self._error = ""
+        self._latest = read
+        self._ended_at = self._clock.monotonic()
+
+    def _compare(self, drained: Drained, read: _Read) -> Doubt | None:
+        if missing := drained.taints - read.taints:
+            _, device = min(missing)
+            text = f"the API server has no DeviceTaintRule for {device}"
+            return Doubt(f"{text}; waiting for the watch of rules to catch up", RULES)
+        for pool in sorted({device.pool_id for device in drained.devices}):
+            for device, claim in read.claims.get(pool, {}).items():
+                if device in drained.devices or self._is_unknown(device):
+                    text = f"the API server says that claim {claim} has {device}"
+                    return Doubt(f"{text}; waiting for the watch of claims to catch up", CLAIMS)
+        return None
+
+    def _is_unknown(self, device: DeviceId) -> bool:
+        """A device of which the store has never heard can be a new partition of a drained card."""
+        with self._store.locked() as cluster:
+            if cluster.uses({device}):
+                return False
+            slices = cluster.pool(device.pool_id).slices
+        return not any(device.device in item.summary.devices for item in slices)
+
+
+def _occupied(page: JSON) -> Iterator[tuple[DeviceId, str]]:
+    """Decoding whole claims would cost several times as much. Admin access does not count."""
+    for claim in page["items"]:
+        allocation = (claim.get("status") or {}).get("allocation") or {}
+        for result in (allocation.get("devices") or {}).get("results") or ():
+            if not result.get("adminAccess"):
+                device = DeviceId(result["driver"], result["pool"], result["device"])
+                yield device, "{namespace}/{name}".format_map(claim["metadata"])
+
+
+def _taints(page: JSON) -> Iterator[tuple[str, DeviceId]]:
+    for rule in page["items"]:
+        selector = rule["spec"].get("deviceSelector") or {}
+        names_one_device = selector.keys() == set(DeviceId._fields)
+        if names_one_device and rule["spec"]["taint"]["effect"] == Effect.NO_SCHEDULE.value:
+            yield rule["metadata"]["uid"], DeviceId(**selector)

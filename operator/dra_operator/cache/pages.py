@@ -1,0 +1,30 @@
+"""Reads single pages of lists, so that a failed request costs one page and not the whole list."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dra_core.errors import ApiUnavailable
+from dra_core.wire import JSON
+from dra_service.kube.client import METADATA_ONLY, ApiClient
+
+#: Objects in a page. Whole ones are large, and a page is in memory at once.
+_WHOLE_OBJECTS: Final = 200
+_METADATA: Final = 500
+
+
+def read_page(api: ApiClient, path: str, token: str, *, metadata_only: bool = False) -> JSON:
+    """The list is consistent, since it names no resourceVersion. Raises ApiError."""
+    query = {"limit": str(_METADATA if metadata_only else _WHOLE_OBJECTS)}
+    if token:
+        query["continue"] = token
+    if metadata_only:
+        return checked_page(path, api.request("GET", path, query, accept=METADATA_ONLY))
+    return checked_page(path, api.request("GET", path, query))
+
+
+def checked_page(path: str, answer: JSON) -> JSON:
+    """Raises ApiUnavailable for any other JSON, which would pass for a list without objects."""
+    if not (answer.get("metadata") or {}).get("resourceVersion"):
+        raise ApiUnavailable(f"GET {path}: the answer is not a list: it has no resourceVersion")
+    return answer | {"items": answer.get("items") or []}

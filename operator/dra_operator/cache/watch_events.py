@@ -1,0 +1,103 @@
+"""The body of a watch, as kopf gets it.
+
+kopf parses the lines by itself. One that it cannot read, or an error other than 410, would end its
+watch of that resource for good.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
+from typing import Any, Final
+
+import aiohttp
+
+from dra_core.errors import ApiBusy, ApiError, ApiUnavailable
+from dra_core.wire import JSON, json_text
+from dra_operator.cache.reflector import Reflector
+from dra_service.kube.api_errors import api_error
+
+#: After this event kopf lists the one resource again.
+_EXPIRED: Final = {"type": "ERROR", "object": {"code": HTTPStatus.GONE}}
+#: A watch has failed if it ends within so many seconds, and has brought no change.
+_SHORT: Final = 1.0
+
+
+class WatchEvents:
+    """Stands in for ``response.content``.
+
+    ``on_working`` is called if the watch has been of use, and then ``on_error`` if it has failed.
+    """
+
+    def __init__(
+        self,
+        content: aiohttp.StreamReader,
+        reflector: Reflector,
+        on_working: Callable[[], None],
+        on_error: Callable[[ApiError], None],
+    ) -> None:
+        self._content = content
+        self._reflector = reflector
+        self._on_working = on_working
+        self._on_error = on_error
+        self._what = f"watch of {reflector.plural}"
+        self._has_changes = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._content, name)
+
+    async def iter_chunked(self, size: int) -> AsyncIterator[bytes]:
+        """A line that the end of the watch has cut off is dropped. The next watch repeats it."""
+        opened_at = time.monotonic()
+        failure: ApiError | None = None
+        rest = b""
+        try:
+            while not self._reflector.needs_list and (chunk := await self._read(size)):
+                *lines, rest = (rest + chunk).split(b"\n")
+                for line in filter(bytes.strip, lines):
+                    yield self._filtered(line) + b"\n"
+                await asyncio.sleep(0)  # the other watches run in this loop, too
+        except ApiError as error:
+            failure = error
+            if not isinstance(error, ApiBusy):  # resuming could meet the same line again
+                self._reflector.needs_list = True
+        finally:
+            has_worked = self._has_changes or time.monotonic() >= opened_at + _SHORT
+            if has_worked:
+                self._on_working()
+        if failure or not has_worked:
+            self._on_error(failure or ApiUnavailable(f"{self._what}: it ended at once"))
+        if self._reflector.needs_list:
+            yield json.dumps(_EXPIRED).encode() + b"\n"
+
+    async def _read(self, size: int) -> bytes:
+        try:
+            return await self._content.read(size)
+        except aiohttp.ClientError:
+            return b""
+
+    def _filtered(self, line: bytes) -> bytes:
+        """In place of an unwanted event kopf gets a bookmark, from which it resumes the watch."""
+        line = json_text.readable(line)
+        try:
+            event = json.loads(line)
+            kind = event["type"]
+            item = event["object"]
+            if kind == "ERROR":
+                raise self._error(item)
+            is_wanted = self._reflector.receive_event(kind, item)
+        except (AttributeError, LookupError, TypeError, ValueError) as error:
+            raise ApiUnavailable(f"{self._what}: a line is not an event") from error
+        if kind != "BOOKMARK":
+            self._has_changes = True
+        if is_wanted:
+            return line
+        metadata = {"resourceVersion": item["metadata"].get("resourceVersion")}
+        return json.dumps({"type": "BOOKMARK", "object": {"metadata": metadata}}).encode()
+
+    def _error(self, status: JSON) -> ApiError:
+        seconds = (status.get("details") or {}).get("retryAfterSeconds", "")
+        return api_error(self._what, status["code"], status, None, str(seconds))

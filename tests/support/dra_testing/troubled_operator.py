@@ -1,0 +1,126 @@
+"""The operator as a process behind a proxy, which can silence, break and expire single watches."""
+
+import contextlib
+import json
+import threading
+
+from dra_core.control.maintenance import KIND, PATH
+from dra_testing import operator_harness, pods
+from dra_testing.fault_proxy import FaultProxy
+from dra_testing.operator_harness import DRIVER, EvictionHarness
+from testcluster import fixtures
+from testcluster.polling import wait_for
+
+LONG = 120.0
+BUSY = {"status": 429, "headers": {"Retry-After": "1"}}
+
+
+@contextlib.contextmanager
+def control_plane(config):
+    """Only the operator evicts there, and only the tests allocate."""
+    controllers = "*,-device-taint-eviction-controller"
+    with fixtures.running(config, controllers=controllers, without=("kube-scheduler",)) as cluster:
+        operator_harness.install_repair(cluster)
+        cluster.apply(operator_harness.MANIFESTS.with_name("operator-attaching") / "rbac.yaml")
+        yield cluster
+
+
+def watch_of(plural):
+    return lambda call: call.watch and call.path.endswith(f"/{plural}")
+
+
+def list_of(plural):
+    return lambda call: call.method == "GET" and not call.watch and call.path.endswith(f"/{plural}")
+
+
+def error_event(code):
+    status = {"kind": "Status", "code": code, "message": "by the fault proxy"}
+    return json.dumps({"type": "ERROR", "object": status}).encode() + b"\n"
+
+
+class TroubledOperator(EvictionHarness):
+    """Its pool has the devices dev-0 to dev-19."""
+
+    def __init__(self, cluster, folder):
+        super().__init__(cluster, folder)
+        self.proxy = FaultProxy(self.kubeconfig(), folder)
+        self._stack = contextlib.ExitStack()
+        self._stack.callback(self.proxy.close)
+        self.process = None
+        self.slice("s", *({"name": f"dev-{number}"} for number in range(20)))
+
+    def start(self, *flags, wait=True):
+        flags = "--mode=evict", "--no-leader-election", "--pool-share=1", *flags
+        self.process = self._stack.enter_context(
+            self.operator(*flags, account=self.proxy.kubeconfig)
+        )
+        if wait:
+            self.process.wait_for("caches synced", timeout=LONG)
+
+    def silence(self, plural, then=lambda line: line):
+        """The next watch stays open, and delivers nothing until the returned event is set."""
+        released = threading.Event()
+        self._stack.callback(released.set)
+        self.proxy.add(
+            watch_of(plural), times=1, rewrite=lambda line: released.wait() and then(line)
+        )
+        return released
+
+    def claim_to_attach(self, name, device):
+        """As the scheduler leaves it while its pod waits for the binding condition."""
+        made = self.cluster.api("POST", self._claims, pods.claim(name, pods.request("r", "any")))
+        result = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device}
+        result["bindingConditions"] = ["example.com/Attached"]
+        result["bindingFailureConditions"] = ["example.com/Failed"]
+        node = {"key": "metadata.name", "operator": "In", "values": [operator_harness.NODE]}
+        allocation = {
+            "devices": {"results": [result]},
+            "nodeSelector": {"nodeSelectorTerms": [{"matchFields": [node]}]},
+            "allocationTimestamp": made["metadata"]["creationTimestamp"],
+        }
+        self.cluster.api(
+            "PUT", f"{self._claims}/{name}/status", made | {"status": {"allocation": allocation}}
+        )
+
+    def calls(self, match):
+        return list(filter(match, list(self.proxy.calls)))
+
+    def drain(self, device, **spec):
+        devices = [{"driver": DRIVER, "pool": self.name, "device": device}]
+        body = {
+            **KIND,
+            "metadata": {"name": f"{self.name}-{device}"},
+            "spec": {"devices": devices, **spec},
+        }
+        self.cluster.api("POST", PATH, body)
+
+    def status(self, device):
+        return self.cluster.api("GET", f"{PATH}/{self.name}-{device}").get("status", {})
+
+    def wait_status(self, device, text):
+        def probe():
+            status = self.status(device)
+            assert text in str(status), status
+            return status
+
+        return wait_for(f"the drain of {device} says {text!r}", probe, LONG)
+
+    def wait_evicted(self, pod):
+        wait_for(f"{pod} is evicted", lambda: pod not in self.remaining(), LONG)
+
+    def reported_phases(self):
+        writes = self.calls(lambda call: call.write and call.path.startswith(f"{PATH}/"))
+        return [call.sent["status"]["phase"] for call in writes if call.method == "PATCH"]
+
+    def delete_claim(self, name, *users):
+        for pod in users:
+            self.cluster.api("DELETE", f"{self._pods}/{pod}")
+        self.cluster.api("DELETE", f"{self._claims}/{name}")
+        path = f"{self._claims}/{name}"
+        wait_for("the claim is gone", lambda: self.cluster.client.call("GET", path).code == 404)
+
+    def close(self):
+        self._stack.close()
+        self.cluster.api("DELETE", PATH)
+        super().close()
+        assert not self.process.events("unexpected error")
