@@ -4,14 +4,14 @@ An Xid overwrites the taint of its card. Only a restart of the driver lifts tain
 of the node. The world knows which hardware is ``broken``, whatever its taint says.
 """
 
-import copy
+import functools
 from pathlib import Path
 
 import yaml
 
 from dra_operator.repair.prometheus import Alert, Answer
 from dra_testing.card_world import DRIVER, CardWorld
-from dra_testing.repair_world import SPEC
+from dra_testing.repair_world import SPEC, copied
 
 RECIPES = Path(__file__).parents[3] / "manifests" / "repair"
 #: NVIDIA's catalog advises to ignore these Xids, or to restart the application.
@@ -27,9 +27,14 @@ ALERT = "NvidiaGpuXid"
 OWNER = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "plugin", "controller": True}
 
 
+@functools.cache
+def _spec_of(recipe):
+    return yaml.safe_load((RECIPES / recipe / "policy.yaml").read_text())["spec"]
+
+
 class NvidiaWorld(CardWorld):
     def __init__(self, *layouts, recipe="nvidia-taints", nodes=("node",), **spec):
-        given = yaml.safe_load((RECIPES / recipe / "policy.yaml").read_text())["spec"]
+        given = copied(_spec_of(recipe))
         given["test"]["deviceClassName"] = "gpu"
         self.broken, self.restarts = set(), []
         #: The driver's pods on each node, and for how many seconds the evicted one has been gone.
@@ -118,7 +123,7 @@ class NvidiaWorld(CardWorld):
 
     def pods_on_node(self, node):
         with self._request():
-            return copy.deepcopy(self.plugins[node])
+            return copied(self.plugins[node])
 
     def evict_pod(self, pod):
         with self._request():

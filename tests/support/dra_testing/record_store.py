@@ -1,7 +1,7 @@
 """DeviceRepairs in memory, as the API server keeps them."""
 
-import copy
 import functools
+import pickle
 import re
 from pathlib import Path
 
@@ -12,6 +12,11 @@ from dra_core.errors import ApiConflict, ApiNotFound
 
 FILES = Path(__file__).parents[3] / "manifests" / "chart" / "files"
 TYPES = {"object": dict, "array": list, "string": str, "integer": int, "boolean": bool}
+
+
+def copied(item):
+    """Many times quicker than copy.deepcopy."""
+    return pickle.loads(pickle.dumps(item))  # noqa: S301 - our own bytes
 
 
 @functools.cache
@@ -48,14 +53,14 @@ class RecordStore:
     def device_repairs(self, selector):
         with self._request():
             return [
-                DeviceRepair(item | {"metadata": copy.deepcopy(item["metadata"])})
+                DeviceRepair(item | {"metadata": copied(item["metadata"])})
                 for item in self.records.values()
                 if _matches(item["metadata"].get("labels", {}), selector)
             ]
 
     def device_repair(self, name):
         with self._request():
-            return DeviceRepair(copy.deepcopy(self.records[name]))
+            return DeviceRepair(copied(self.records[name]))
 
     def create_device_repair(self, body):
         with self._request():
@@ -68,8 +73,8 @@ class RecordStore:
             if record.uuid not in ("", status.get("progress", {}).get("uuid", record.uuid)):
                 self.violations.append(f"{record.name} has changed its card")
             stored = self._changed_record(record)
-            stored["status"] = copy.deepcopy(status)
-            return DeviceRepair(copy.deepcopy(stored))
+            stored["status"] = copied(status)
+            return DeviceRepair(copied(stored))
 
     def label_device_repair(self, record, labels):
         with self._request():

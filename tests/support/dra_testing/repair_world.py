@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import pickle
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
@@ -20,7 +19,7 @@ from dra_operator.process.work_queue import WorkQueue
 from dra_operator.repair.controller import RepairController
 from dra_operator.repair.dependencies import Dependencies, RepairSettings
 from dra_testing import pods
-from dra_testing.record_store import RecordStore, check, schema_of
+from dra_testing.record_store import RecordStore, check, copied, schema_of
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER, KEY = "resource.k8s.io/v1", "gpu.example.com", "gpu.example.com/xid"
@@ -30,11 +29,6 @@ SPEC = {
     "repair": {"template": "fix", "timeout": "20s"},
     "test": {"template": "check", "timeout": "20s", "deviceClassName": "gpu"},
 }
-
-
-def copied(item):
-    """Many times quicker than copy.deepcopy."""
-    return pickle.loads(pickle.dumps(item))  # noqa: S301 - our own bytes
 
 
 class Crash(BaseException):
