@@ -74,20 +74,26 @@ layers: venv  ## import-linter: who may import whom
 	@$(VENV)/bin/lint-imports --no-logo 2>/dev/null || $(VENV)/bin/lint-imports
 
 .PHONY: unit
-unit: venv  ## Unit tests: no process, no network
-	@$(PY) -m pytest -q tests/unit
+unit: venv  ## Unit tests without the long variations
+	@$(PY) -m pytest -q --suite=quick tests/unit
 
 .PHONY: check
 check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minutes
 
 PYTEST := $(PY) -m pytest --no-loadscope-reorder
 
-.PHONY: test
-test: lint layers  ## All that needs Python alone, control planes are sandboxes
+.PHONY: test test-all
+test: lint layers  ## Lint, types and each feature's tests, on sandboxes; needs Python alone
+	@$(MAKE) --no-print-directory -j 2 types test-quick
+
+test-all: lint layers  ## The same with the long variations
 	@$(MAKE) --no-print-directory -j 2 types test-sandbox
 
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
-.PHONY: test-sandbox
+.PHONY: test-quick test-sandbox
+test-quick: venv
+	@$(PYTEST) -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox tests
+
 test-sandbox: venv
 	@$(PYTEST) -n $(or $(WORKERS),4) --suite=sandbox --cluster=sandbox tests
 
@@ -119,7 +125,7 @@ LOWEST := build/lowest-venv
 
 # The lowest version of each dependency in pyproject.toml; the tools of the tests stay as they are pinned.
 .PHONY: test-lowest
-test-lowest:  ## The tests of `make test` with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
+test-lowest:  ## The tests of `make test-all` with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
 	@rm -rf $(LOWEST)
 	@$(MAKE) --no-print-directory venv VENV=$(LOWEST)
 	@sed -n '/^dependencies = /,/^]/s/^ *"\([^>]*\)>=\([^,"]*\).*/\1==\2/p' pyproject.toml | tee $(LOWEST)/lowest.txt

@@ -19,11 +19,17 @@ jobs:
   python:
     strategy:
       fail-fast: false
-      # The oldest Python, and that of the image.
-      matrix: {python: ["3.11", "3.13"], target: [test-sandbox, test-lowest]}
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        target: [test-all]
+        # The lowest dependencies run on the oldest Python, and on that of the image.
+        include: [{python: "3.11", target: test-lowest}, {python: "3.13", target: test-lowest}]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with: {persist-credentials: false}
-      - run: make ${{ matrix.target }} PYTHON="$(echo "$RUNNER_TOOL_CACHE"/Python/${{ matrix.python }}.*/x64/bin/python)"
+      # The runner's own Pythons may lack the newest.
+      - run: |
+          "$CONDA/bin/conda" create -qy -p "$RUNNER_TEMP/python" --override-channels -c conda-forge python=${{ matrix.python }}
+      - run: make ${{ matrix.target }} PYTHON="$RUNNER_TEMP/python/bin/python3"

@@ -97,6 +97,7 @@ def cards(tmp_path_factory):
         yield run
 
 
+@pytest.mark.variation(keep=2)
 @pytest.mark.parametrize("check", [c for c in suite.CHECKS if c not in NEED_MORE])
 def test_a_driver_without_a_bug_passes(cards, check):
     assert cards("Cache", check) == Result(check, "passed")
@@ -215,6 +216,7 @@ def test_the_command_prints_a_line_for_each_check(tmp_path):
     assert "registered with the kubelet" in log.read_text()
 
 
+@pytest.mark.variation
 def test_a_program_that_exits_passes_nothing():
     done, found = conformance("--", "sh", "-c", 'echo "no card on $NODE_NAME"')
     assert done.status == 1
@@ -224,6 +226,7 @@ def test_a_program_that_exits_passes_nothing():
     assert set(found.values()) == {"skipped the driver does not start, or publishes no device"}
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
@@ -289,6 +292,7 @@ def test_a_driver_in_go_is_judged_by_the_same_checks():
     assert found["exclusive-devices"] == found["side-by-side"] == found["reboot"] == "passed"
 
 
+@pytest.mark.variation
 def test_a_slice_that_the_api_server_refuses_is_named():
     """Drivers in Go tell that only their log."""
     spec = {"driver": "x.example.com", "allNodes": True, "devices": [{"name": "Not_Valid"}]}

@@ -19,6 +19,8 @@ from dra_testing import bare_driver
 from dra_testing.command_line import dra
 from testcluster.polling import wait_for
 
+pytestmark = pytest.mark.variation
+
 #: The class in ``bare_driver``, the check that finds its bug, and a part of the message.
 BUGS = [
     ("LosesMount", "restart", "a container loses the mount /b from "),

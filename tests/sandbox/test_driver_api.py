@@ -153,6 +153,7 @@ def test_the_driver_has_its_own_metrics(sandbox):
     assert "\ndra_driver_orphaned_claims " in text
 
 
+@pytest.mark.variation
 def test_the_program_has_its_own_name_and_version():
     program = sys.executable, str(SCRIPT)
     version = run_to_end(["--version"], program=program).stdout

@@ -5,6 +5,8 @@ import pytest
 from dra_sandbox.sandbox import SandboxFailed
 from dra_testing.pods import ONE_DEVICE
 
+pytestmark = pytest.mark.variation
+
 DRIVER = """
 import pathlib, time
 from dra_driver import api

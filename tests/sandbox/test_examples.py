@@ -73,6 +73,7 @@ def test_an_example_shows_what_its_readme_says(name, sandbox, drivers, request):
             assert "DeviceTaintManagerEviction: Marking for deletion" in sandbox.events("strict")
 
 
+@pytest.mark.variation
 def test_the_ports_of_the_example_are_allocated(sandbox):
     sandbox.run("publisher", "dra_driver", "--profile=ports", "--no-node", "--no-leader-election")
     sandbox.apply(examples.FOLDER / "ports")

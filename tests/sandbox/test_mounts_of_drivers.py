@@ -13,6 +13,8 @@ from dra_service.process.folders import describe, remove_tree
 from dra_testing.command_line import dra
 from dra_testing.pods import ONE_DEVICE
 
+pytestmark = pytest.mark.variation
+
 DRIVER = """
 import pathlib, subprocess
 from dra_driver import api

@@ -93,6 +93,7 @@ def test_the_driver_of_the_readme(sandbox, api, python):
     )
 
 
+@pytest.mark.variation
 def test_a_driver_that_reports_changes_and_runs_commands(sandbox, api, python, tmp_path):
     (names := tmp_path / "names").write_text("a")
     flags = f"--option=list={names}", "--rescan-interval=3600", *on_node(sandbox)
@@ -195,6 +196,7 @@ def test_old_keys_of_dra_lint():
     assert [f["source"] for f in report["findings"]] == ["standard input, document 2"]
 
 
+@pytest.mark.variation
 def test_old_keys_of_dra_cel():
     faults = [{"offset": 6, "message": "undefined field 'x'"}]
     assert dra("cel", "device.x", "-o", "json")["faults"] == faults

@@ -36,6 +36,7 @@ def dra(platform, *arguments):
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.parametrize(
     ("command", "printed"),
     [
@@ -57,6 +58,7 @@ def test_a_command_runs_without_linux(embedded_api, tmp_path, command, printed):
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(("platform", "command"), [("darwin", "demo"), ("win32", "state")])
 def test_a_command_for_nodes_says_so(platform, command):
     done = dra(platform, command, "x")

@@ -7,10 +7,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.driver_harness import DriverHarness
 from testcluster.api import Api
 from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.variation
 
 HOST = """
 import concurrent.futures, gc, logging, os, signal, sys, structlog

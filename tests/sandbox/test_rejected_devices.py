@@ -10,6 +10,8 @@ from dra_testing import pods
 from dra_testing.driver_harness import VENDOR_PROGRAM
 from testcluster.polling import wait_for
 
+pytestmark = pytest.mark.variation
+
 NODE, DRIVER = "node-1", "pools.example.com"
 GOOD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3"}}}
 BAD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3.4"}}}

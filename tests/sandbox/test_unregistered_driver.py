@@ -24,6 +24,7 @@ def sandbox(request):
         yield sandbox
 
 
+@pytest.mark.variation
 def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_driver, short_path):
     def start(*flags):
         return start_driver(
@@ -62,6 +63,7 @@ def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_dri
     assert "not-registered" not in findings()
 
 
+@pytest.mark.variation
 def test_it_creates_no_slice_that_no_kubelet_would_delete(sandbox, start_driver, short_path):
     driver = start_driver(
         *("--node-name=node-1", f"--kubeconfig={sandbox.kubeconfig}", "--registration-timeout=600"),

@@ -91,6 +91,7 @@ def test_drain_names_the_flags_of_the_version_and_leaves_nothing(cluster):
     assert ("v1alpha3" in printed, "DRADeviceTaintRules" in printed) == (minor < "36", minor > "34")
 
 
+@pytest.mark.variation
 def test_copies_are_one_row_and_an_unplugged_one_is_reported(cluster, short_path, start_driver):
     sets = short_path / "sets.yaml"
 

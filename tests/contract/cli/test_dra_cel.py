@@ -804,6 +804,7 @@ class TestHostile:
         assert max(before, after) * 1024 < GIB
         assert min(kinds[kind] for kind in ("match", "compileError", "evalError")) >= 10, kinds
 
+    @pytest.mark.variation(keep=1)
     @pytest.mark.parametrize(
         ("expression", "error"),
         [
@@ -829,6 +830,7 @@ class TestHostile:
         assert answered(text)["match"] is True
         assert "10241 bytes long" in report(f"{text} ")["compileError"]
 
+    @pytest.mark.variation
     def test_the_timeout_ends_it(self) -> None:
         """An evaluation below the limit of costs, but longer than it may take."""
         text = "lists.range(100000).all(x, x >= 0)"

@@ -186,6 +186,7 @@ def test_a_slice_deleted_before_the_watch_starts_is_removed(
     assert states == {"DEVICE": "STATE", "old": "removed", "new": "removed"}
 
 
+@pytest.mark.variation
 def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path: Path) -> None:
     harness = Harness(control_plane.api)
     driver, namespace = harness.driver, harness.name

@@ -297,6 +297,7 @@ def run_pod(api: Api) -> None:
     wait_for("it runs", lambda: api.ok("GET", f"{pods}/train")["status"]["phase"] == "Running")
 
 
+@pytest.mark.variation
 def test_nothing_is_found_in_a_healthy_cluster(healthy: Sandbox) -> None:
     report, status = on_cluster(healthy.kubeconfig)
     assert (report["findings"], report["notChecked"], status) == ([], [], 0)

@@ -185,6 +185,7 @@ def test_json_has_codes_and_a_missing_pod_is_an_error(explained: Explained) -> N
     )
 
 
+@pytest.mark.variation
 def test_kubectl_completes_commands_and_names(explained: Explained) -> None:
     explained.harness.claim("train", explained.harness.request())
     program = Path(sys.executable).with_name("kubectl_complete-dra")
@@ -201,6 +202,7 @@ def test_kubectl_completes_commands_and_names(explained: Explained) -> None:
     assert completed("devices", "-f", "a") == [":0"]
 
 
+@pytest.mark.variation
 def test_what_is_suggested_for_the_devices_of_vendors_lets_pods_be_scheduled(
     explained: Explained,
 ) -> None:

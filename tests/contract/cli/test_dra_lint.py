@@ -416,6 +416,7 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
 }
 
 
+@pytest.mark.variation(keep=2)
 @pytest.mark.parametrize("name", HOSTILE)
 def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str) -> None:
     content, message = HOSTILE[name]

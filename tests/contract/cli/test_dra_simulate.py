@@ -195,6 +195,7 @@ def remove(harness: Harness) -> None:
     harness.api("DELETE", f"/api/v1/nodes?labelSelector=harness={harness.name}")
 
 
+@pytest.mark.variation
 def test_as_many_replicas_run_as_were_predicted(cluster: Cluster, dra: Dra, tmp_path: Path) -> None:
     with ThreadPoolExecutor(8) as pool:
         harnesses = dict(

@@ -160,6 +160,7 @@ def answers(other, *source):
     )
 
 
+@pytest.mark.variation
 @pytest.mark.control_plane
 @pytest.mark.sandbox
 @pytest.mark.reference

@@ -17,7 +17,7 @@ from dra_testing.soak import FACTOR
 from testcluster.api import Session
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
 
 GROUP, DRIVER = "/apis/resource.k8s.io/v1", "pools.example.com"
 CLAIMS = f"{GROUP}/namespaces/default/resourceclaims"

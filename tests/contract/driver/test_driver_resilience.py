@@ -61,6 +61,7 @@ class _NoApiServer(http.server.BaseHTTPRequestHandler):
         """Quiet."""
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("status", "content"),
     [(200, b"<html>log in</html>"), (302, b""), (200, b"[]"), (200, b"{}"), (410, b"{}")],

@@ -295,6 +295,7 @@ def refusal(wrong: Wrong) -> str:
     return re.sub(r"has \d+ bytes", "has N bytes", text)
 
 
+@pytest.mark.variation(keep=5)
 @pytest.mark.parametrize("name", WRONG)
 def test_an_invalid_setting_is_reported_on_one_line_with_status_2(name: str) -> None:
     assert refusal(ALL[name]) == json.loads(GOLDEN.read_text())[name]
@@ -309,6 +310,7 @@ def test_an_unusual_setting_is_reported_on_one_line_with_status_2(name: str) -> 
     assert refusal(ALL[name])
 
 
+@pytest.mark.variation(keep=2)
 @pytest.mark.parametrize("text", WRONG_KINDS)
 def test_a_value_of_the_wrong_type_in_the_file_is_named(text: str) -> None:
     assert WRONG_KINDS[text] in refusal(ALL[f"file: {text}"])
@@ -410,6 +412,7 @@ def vendor_program(statement: str) -> tuple[str, ...]:
     return sys.executable, "-c", "\n".join(lines)
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [
@@ -424,6 +427,7 @@ def test_mistakes_of_vendors_are_named(short_path: Path, mistake: str, message: 
     assert message in done.stderr
 
 
+@pytest.mark.variation
 def test_sigterm_ends_a_constructor_that_waits(short_path: Path, start_driver: Start) -> None:
     program = vendor_program("Mine.__init__ = lambda *_: print('x', flush=True) or time.sleep(99)")
     driver = start_driver(*DriverHarness(short_path).arguments(), program=program)

@@ -162,6 +162,7 @@ def test_fork_handlers_of_grpc_are_off() -> None:
     assert subprocess.check_output(command, env=environment, text=True, timeout=20) == "0\n"
 
 
+@pytest.mark.variation
 def test_the_code_forks_only_with_subprocess() -> None:
     sources = [p for part in ("core", "driver") for p in (ROOT / part).rglob("*.py")]
     assert len(sources) > 10

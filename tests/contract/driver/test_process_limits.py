@@ -17,6 +17,8 @@ from dra_testing.limited_user import User
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
+pytestmark = pytest.mark.variation
+
 Start = Callable[..., DriverProcess]
 
 

@@ -57,6 +57,7 @@ def test_a_card_that_is_lost_again_and_again_gets_two_reboots(recipe):
     assert len(world.reboot_requests) == 2
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("names_the_card", [False, True])
 def test_a_missing_metric_is_in_the_status_and_keeps_no_card_out(names_the_card):
     world = FleetWorld(recipe="nvidia-alerts")

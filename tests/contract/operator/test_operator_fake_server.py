@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from dra_testing.api_server_134 import JSON, ApiServer134
 from dra_testing.operator_harness import Operator
 from testcluster.polling import wait_for
@@ -123,6 +125,7 @@ def variants(create: Callable[[str], JSON]) -> Iterator[JSON]:
             yield found
 
 
+@pytest.mark.variation
 def test_no_value_of_any_field_affects_other_objects(tmp_path: Path) -> None:
     with evicting(
         tmp_path,

@@ -269,6 +269,7 @@ def test_a_rule_stays_held_when_other_pods_start_and_when_the_operator_restarts(
         wait_for("all of its pods are evicted", lambda: harness.remaining() == others)
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 @pytest.mark.parametrize("restart", [False, True])
 def test_a_confirmation_is_for_one_spec(harness: EvictionHarness, restart: bool) -> None:
@@ -432,6 +433,7 @@ def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
         assert operator.stop() == 0
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_probes_say_that_the_api_server_is_unavailable(harness: EvictionHarness) -> None:
     """A restart would not help, so /healthz succeeds."""

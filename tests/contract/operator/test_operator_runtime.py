@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import kopf
+import pytest
 
 from dra_testing.api_server_134 import ApiServer134
 from dra_testing.operator_harness import Operator
@@ -46,6 +47,7 @@ def value(operator: Operator, series: str) -> float:
     return float({name: number for name, _, number in lines}[f"dra_operator_{series}"])
 
 
+@pytest.mark.variation
 def test_liveness_does_not_depend_on_the_names_of_kopfs_tasks(tmp_path: Path) -> None:
     shutil.copytree(Path(kopf.__file__).parent, tmp_path / "kopf")
     changed = [p for p in (tmp_path / "kopf").rglob("*.py") if '"watcher for ' in p.read_text()]

@@ -8,6 +8,8 @@ from dra_testing.operator_harness import Operator, pod_spec
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
+pytestmark = pytest.mark.variation
+
 #: Runs ``FILE python -m dra_operator …`` as if FILE were that of its cgroup.
 WITH_LIMIT = """
 import pathlib, sys

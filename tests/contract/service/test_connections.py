@@ -228,6 +228,7 @@ def test_dra(world, arrange, capsys, name):
     assert len(said.splitlines()) == 1
 
 
+@pytest.mark.variation(keep=10)
 @pytest.mark.parametrize("name", CASES)
 def test_the_session_of_kopf(world, arrange, name):
     async def ask(client, namespace):

@@ -17,7 +17,7 @@ import random
 import re
 import shutil
 import sys
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -29,7 +29,8 @@ from testcluster import versions
 _WHOLE = pytest.StashKey["_Run"]()
 #: Fixtures that start a control plane.
 _CLUSTERS = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
-_SUITES = ("sandbox", "kubernetes", "versions", "soak", "kernel")
+#: ``quick`` is ``sandbox`` without its variations.
+_SUITES = ("quick", "sandbox", "kubernetes", "versions", "soak", "kernel")
 #: A version of Kubernetes in the parameters of a test: 1.36.3, 1.36-on, control_plane_136.
 _VERSION = re.compile(r"(?:\b1\.|_1)(\d\d)\b")
 
@@ -94,6 +95,8 @@ def pytest_report_header() -> str:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Cheap tests first, those on the node last; the other way round with several workers."""
     items[:] = [item for item in items if _belongs(item, config)]
+    if config.getoption("--suite") == "quick":
+        items[:] = _without_variations(items)
     order = ["unit", "contract", "e2e"]
     shared = hasattr(config, "workerinput")
 
@@ -107,11 +110,21 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items.sort(key=rank)
 
 
+def _without_variations(items: list[pytest.Item]) -> Iterator[pytest.Item]:
+    cases: collections.Counter[str] = collections.Counter()
+    for item in items:
+        function = item.nodeid.partition("[")[0]
+        cases[function] += 1
+        marker = item.get_closest_marker("variation")
+        if marker is None or cases[function] <= marker.kwargs.get("keep", 0):
+            yield item
+
+
 def _belongs(item: pytest.Item, config: pytest.Config) -> bool:
     """Whether this run has the test."""
     suites = _suites(item)
     if suite := config.getoption("--suite"):
-        return suite in suites
+        return ("sandbox" if suite == "quick" else suite) in suites
     wanted = {"sandbox": {"sandbox"}, "kubernetes": {"kubernetes", "versions"}}
     return bool(
         suites & wanted.get(config.getoption("--cluster"), set(_SUITES) - {"soak", "kernel"})

@@ -21,7 +21,7 @@ from dra_testing.soak import FACTOR
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = [pytest.mark.sandbox, pytest.mark.soak]
+pytestmark = [pytest.mark.sandbox, pytest.mark.soak, pytest.mark.variation]
 
 SECONDS = 6.0 * FACTOR
 CALLERS, DEVICES = 64, 8

@@ -32,6 +32,8 @@ from dra_testing.prepared_claims import Node
 from dra_testing.soak import FACTOR
 from testcluster.cluster import Cluster
 
+pytestmark = pytest.mark.variation
+
 DRIVER = DriverName("vendor.example.com")
 RECORD = Path(__file__).parents[3] / "data" / "driver" / "claim-record-1.json"
 COUNT = 500 * FACTOR

@@ -92,6 +92,7 @@ def test_shares_do_not_consume_more_than_the_device_has(node: Node) -> None:
     assert node.prepare(claims[2]) == ""
 
 
+@pytest.mark.variation
 def test_of_50_claims_for_a_device_one_is_prepared(node: Node) -> None:
     node.start()
     claims = [node.claim("plain-0") for _ in range(50)]
@@ -267,6 +268,7 @@ def test_claims_of_a_driver_without_records_are_kept(node: Node) -> None:
     assert node.files() == set()
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("loss", ["of records", "of content"])
 def test_claims_that_share_a_device_are_recovered_without_their_records(
     node: Node, loss: str
@@ -290,6 +292,7 @@ def test_claims_that_share_a_device_are_recovered_without_their_records(
     assert [node.device_ids(claim) for claim in claims[:2]] == names
 
 
+@pytest.mark.variation
 def test_two_instances_do_not_prepare_the_same_device(node: Node) -> None:
     """As in a rolling update."""
     for pod in ("old", "new"):
@@ -376,6 +379,7 @@ def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:
     assert node.harness.calls()[-1] == f"unprepare {uid}"
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.parametrize("damage", ["empty", "half", "flipped", "version"])
 @pytest.mark.parametrize("with_cdi_file", [True, False])
 def test_a_damaged_record_is_replaced_and_holds_its_devices(
@@ -411,6 +415,7 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     assert node.prepare(other) == ""
 
 
+@pytest.mark.variation
 def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
     deleted, replaced, normal, *unknown = (node.claim(f"plain-{n}") for n in range(6))
     make_node(node.cluster, node.harness.node)

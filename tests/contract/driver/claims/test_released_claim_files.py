@@ -147,6 +147,7 @@ def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_fol
     assert (claim[2] in node.prepare(other)) == (lost == "the records")
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("outage", [False, True])
 def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage):
     """That release changes only CDI files."""

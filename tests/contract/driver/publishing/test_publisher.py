@@ -48,6 +48,7 @@ class TestOnEveryVersion:
         found: Cluster = request.getfixturevalue(request.param)
         return found
 
+    @pytest.mark.variation(keep=1)
     def test_a_pool_grows_without_a_wrong_state(self, harness: PublishingHarness) -> None:
         start(harness, 300)
         slices = harness.slices()
@@ -131,6 +132,7 @@ def test_an_empty_pool_has_one_slice(harness: PublishingHarness) -> None:
     assert len(harness.slices()) == 1
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
     start(harness, 300)
@@ -146,6 +148,7 @@ def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
     assert len(harness.driver.events("pool published")) == 1
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.parametrize(
     "which", [slice(0, 1), slice(1, 2), slice(0, 3)], ids=["first", "middle", "all"]
 )

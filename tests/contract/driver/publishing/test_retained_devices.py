@@ -232,6 +232,7 @@ def taints_of(harness: PublishingHarness, name: str) -> set[str]:
     return {f"{t['key']}={t.get('value', '')}:{t['effect']}" for t in found}
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 @pytest.mark.parametrize("lifted", [True, False], ids=["lifted", "holds"])
 def test_a_restored_device_has_the_taints_that_it_had_last(

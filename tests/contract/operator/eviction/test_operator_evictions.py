@@ -65,6 +65,7 @@ def scheduled(operator: Operator, harness: EvictionHarness, pod: str) -> dict[st
     return [r for r in records if r["pod"] == f"{harness.name}/{pod}"][-1]
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.sandbox
 def test_a_rule_on_a_device_evicts_its_pods_and_no_others(
     operator: Operator, harness: EvictionHarness
@@ -380,6 +381,7 @@ def test_a_rule_that_is_too_wide_is_held_until_it_is_confirmed(
     wait_for("all are gone", lambda: harness.remaining() == set())
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_the_pods_of_a_held_rule_are_evicted_because_of_other_taints(
     operator: Operator, harness: EvictionHarness
@@ -401,6 +403,7 @@ def test_the_pods_of_a_held_rule_are_evicted_because_of_other_taints(
     assert harness.condition("wide")["reason"] == "Held"
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_a_pod_of_two_held_rules_is_evicted_when_it_no_longer_tolerates_a_third(
     operator: Operator, harness: EvictionHarness

@@ -429,6 +429,7 @@ def test_a_terminal_is_asked_before_most_pods_are_evicted(admin: Admin) -> None:
         assert ("[y/N]" in printed) == (typed == "y")
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_a_terminal_is_asked_before_a_pod_is_lost(admin: Admin) -> None:
     admin.use_own_driver()
@@ -477,6 +478,7 @@ def test_a_drain_of_a_whole_driver_from_143b76f_continues(admin: Admin) -> None:
     assert admin.api("GET", f"{PATH}/{name}")["spec"] == stored["spec"]
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 @pytest.mark.parametrize("by", ["expression", "node"])
 def test_a_drain_is_not_done_while_a_device_in_use_cannot_be_judged(admin: Admin, by: str) -> None:
@@ -546,6 +548,7 @@ def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> Non
     assert admin.dra("undrain", "GPU-A").count("deleted") == 2
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.sandbox
 @pytest.mark.parametrize("selector", [{"device": "a"}, {"uuid": "GPU-A"}])
 @pytest.mark.parametrize("name", ["a", "GPU-A"])
@@ -588,6 +591,7 @@ def test_uninstalling_during_a_drain_leaves_no_rule(cluster: Cluster) -> None:
     assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_evictions_stop_when_new_pods_join_a_tainted_claim(
     pytestconfig: pytest.Config, tmp_path: Path
@@ -649,6 +653,7 @@ def test_if_the_scheduler_ignores_rules_evictions_stop(
         admin.wait_status("m", "in spite of the taint", phase="Draining")
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_a_cordon_leaves_pods_alone_until_a_drain_or_its_deadline(admin: Admin) -> None:
     pods = admin.deploy(2)
@@ -671,6 +676,7 @@ def test_a_cordon_leaves_pods_alone_until_a_drain_or_its_deadline(admin: Admin) 
     assert "drains these devices already" in admin.dra("cordon", "--node=node-2")
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_an_interrupted_drain_says_that_it_goes_on(admin: Admin) -> None:
     admin.deploy(1)

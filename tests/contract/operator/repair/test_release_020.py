@@ -11,6 +11,8 @@ import pytest
 from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.fleet_world import CLIENTS, HOUR, FleetWorld
 
+pytestmark = pytest.mark.variation
+
 #: What belongs to one instance of the operator, and not to the cluster.
 OWN = {"controller", "drainer", "store", "queue", "confirmations", "metrics", "events", "_numbers"}
 RELEASED = """

@@ -62,6 +62,7 @@ def gpus(count, *, failed):
     return [{"name": f"gpu-{number}", "taints": taints} for number in range(count)]
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_the_brake_holds_when_200_devices_fail_at_once(running):
     (cluster, operator), name = running, "many.example.com"
@@ -188,6 +189,7 @@ def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path):
     assert "--runtime-config" in status["message"]
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_without_an_operator_a_drain_says_so_at_once():
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
@@ -203,6 +205,7 @@ def test_without_an_operator_a_drain_says_so_at_once():
             process.kill()
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_a_drain_notices_a_dead_operator_and_trusts_no_old_status(monkeypatch):
     monkeypatch.setattr(drain_progress, "_SILENT", 1.0)

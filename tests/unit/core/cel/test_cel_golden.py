@@ -72,6 +72,7 @@ def _fact_difference(line: JSON, ours: JSON) -> str:
     return ""
 
 
+@pytest.mark.variation(keep=1)
 @pytest.mark.parametrize(
     "name",
     [

@@ -25,6 +25,7 @@ def url(text: str) -> UrlValue:
 # -- regular expressions --
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("text", "pattern", "first", "found"),
     [

@@ -577,6 +577,7 @@ def test_the_deepest_of_each_kind(kind: str) -> None:
         assert 0 < at < len(make(more))
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("source", "count"),
     [
@@ -672,6 +673,7 @@ def test_deep_expressions_take_no_room_on_the_stack(kind: str) -> None:
     assert sys.getrecursionlimit() == limit
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     "source",
     [
@@ -712,6 +714,7 @@ def test_long_texts_are_not_parsed() -> None:
     assert len(str(caught.value)) < 300
 
 
+@pytest.mark.variation
 def test_macros_do_not_multiply_the_tree_without_end() -> None:
     parse("a" + ".optMap(x, x)" * 10)
     parse("[" + f"{'a' + '.optMap(x, x)' * 9}, " * 10 + "]")

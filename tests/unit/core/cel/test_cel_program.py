@@ -69,6 +69,7 @@ def test_the_cost_limit_ends_the_evaluation_even_beside_true() -> None:
     assert short.cost == whole.cost
 
 
+@pytest.mark.variation
 def test_the_cost_limit_holds_for_an_expression_with_a_high_estimate() -> None:
     costly = f"{TEN}.all(d, {TEN}.all(e, {LOOPS.replace('a + b', 'd + e + a + b')}))"
     program = compile_selector(costly)

@@ -29,6 +29,8 @@ from dra_testing.attaching_simulation import (
 )
 from dra_testing.soak import FACTOR, cases
 
+pytestmark = pytest.mark.variation
+
 NAMES, DEVICES, NODES = ("a", "b", "c"), ("gpu-0", "gpu-1", "gpu-2"), ("node-1", "node-2")
 OTHERS = (EXTERNAL, "example.com/other")
 DEADLINE, SCHEDULER = 540.0, 600.0

@@ -172,6 +172,7 @@ def test_a_changed_rule_selects_other_devices() -> None:
         assert evict_at(cache) == T0, selector
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("selector", [{"device": "d"}, {}])
 def test_rules_for_other_devices_cost_no_time(selector: dict[str, Any]) -> None:
     cache = cluster(*(a_rule(f"r{n}", driver=DRIVER, pool=f"p{n}") for n in range(5_000)))

@@ -17,6 +17,8 @@ from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
 from dra_testing.load_harness import DEVICES, claim_status, pod_body, pod_status, slice_body
 
+pytestmark = pytest.mark.variation
+
 COUNT = 500
 
 

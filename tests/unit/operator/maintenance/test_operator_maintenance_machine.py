@@ -37,6 +37,8 @@ from dra_operator.process.retries import BACKOFF
 from dra_operator.process.work_queue import WorkQueue
 from dra_testing.soak import FACTOR, cases
 
+pytestmark = pytest.mark.variation
+
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER = "resource.k8s.io/v1", "gpu.example.com"
 

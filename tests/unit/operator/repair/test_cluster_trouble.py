@@ -9,6 +9,8 @@ from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.wire.metadata import created_at
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 
+pytestmark = pytest.mark.variation
+
 
 def failed(cards=2, **spec):
     world = FleetWorld(cards, **{"attempts": 1} | spec)

@@ -9,6 +9,8 @@ from dra_operator.process.resources import MAINTENANCES, POLICIES, SLICES
 from dra_testing.fleet_world import FleetWorld
 from dra_testing.repair_world import copied
 
+pytestmark = pytest.mark.variation
+
 
 def blocked_by_budget(**spec):
     world = FleetWorld(**spec)

@@ -6,6 +6,8 @@ from dra_testing.card_world import XID
 from dra_testing.fleet_world import HOUR, FleetWorld
 from dra_testing.repair_world import copied
 
+pytestmark = pytest.mark.variation
+
 
 @pytest.mark.parametrize("is_cured_by_boot", [True, False])
 @pytest.mark.parametrize("max_nodes", [None, 1])

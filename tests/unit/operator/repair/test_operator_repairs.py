@@ -90,6 +90,7 @@ def test_it_stays_out_without_a_loop_while_the_taint_remains_or_the_slice_is_mis
     assert world.phases() == {GPU: "Returned"}
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("job", "why"),
     [
@@ -337,6 +338,7 @@ def test_a_null_that_kubectl_apply_has_dropped_is_named():
     assert read('{"metadata": {"labels": null}, "status": null}') == read("no JSON") == read("[]")
 
 
+@pytest.mark.variation
 @pytest.mark.soak
 def test_random_histories_keep_the_brake_the_test_and_the_drain():
     finished = 0

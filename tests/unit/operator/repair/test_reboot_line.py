@@ -5,6 +5,8 @@ import pytest
 from dra_core.errors import ApiForbidden
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 
+pytestmark = pytest.mark.variation
+
 
 def with_lost_cards(nodes):
     world = FleetWorld(1, nodes=tuple(nodes), maxFailed=10)

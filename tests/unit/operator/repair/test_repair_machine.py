@@ -10,6 +10,8 @@ from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES,
 from dra_testing.fleet_world import CLIENTS, DAY, HOUR, FleetWorld
 from dra_testing.soak import FACTOR
 
+pytestmark = pytest.mark.variation
+
 
 def seeded(number):
     seed = os.environ["DRAGOMAN_SEED"]

@@ -42,6 +42,7 @@ def test_the_clients_leave_once_the_card_is_empty_and_the_driver_is_the_last():
     assert is_whole(world)
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("is_created", [False, True])
 def test_vanished_slices_do_not_stall_the_reset_beside_a_neighbour(is_created):
     world = failed()
@@ -70,6 +71,7 @@ def test_the_pause_ends_without_the_operator_and_its_reset_never_starts():
     assert not world.resets
 
 
+@pytest.mark.variation
 def test_a_reset_that_hangs_keeps_the_clients_off_and_raises_the_alert():
     world = failed()
     world.hanging.add(world.cards[0])
@@ -86,6 +88,7 @@ def test_a_reset_that_hangs_keeps_the_clients_off_and_raises_the_alert():
     assert 'repair_resets_hanging{policy="p"} 0.0' in world.metrics.text()
 
 
+@pytest.mark.variation
 def test_a_node_has_one_pause_at_a_time_and_the_other_fault_is_not_lost():
     when = {"taints": [{"key": "gpu.nvidia.com/xid", "effects": ["NoSchedule"]}], "for": "0s"}
     world = failed(3, maxUnavailable=2, when=when)
@@ -134,6 +137,7 @@ def test_no_pause_begins_if_the_claim_of_a_client_could_not_be_allocated_again()
     world.settle("Returned")
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("how", ["dry run", "by hand", "holder deleted", "slow client"])
 def test_an_interrupted_pause_lets_the_clients_back(how):
     world = failed(attempts=1)

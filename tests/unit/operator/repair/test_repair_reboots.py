@@ -48,6 +48,7 @@ def test_a_backup_from_the_test_after_a_reboot_asks_for_no_second_one():
     assert (world.asking(), len(world.reboot_requests)) == ([], 1)
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("seconds_after_restore", [0, 1, 5])
 def test_a_reboot_around_a_restore_is_not_asked_for_again(seconds_after_restore):
     world = FleetWorld()
@@ -106,6 +107,7 @@ def test_no_reboot_is_asked_for(options):
     assert "dryRun" in options or "Failed NeedsReboot" in world.outcomes()
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("reason", ["NeedsReplacement", "Relapse", "RepeatedFaults"])
 def test_a_condemned_card_asks_for_no_reboot_and_no_boot_returns_it(reason):
     window = "1h" if reason == "Relapse" else "0s"
@@ -129,6 +131,7 @@ def test_a_condemned_card_asks_for_no_reboot_and_no_boot_returns_it(reason):
     assert not world.conditions
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(("xid", "is_cured"), [(48, True), (48, False), (79, True)])
 def test_after_a_reboot_a_latched_card_is_tested_before_it_is_reset(xid, is_cured):
     world = FleetWorld(maxUnavailable=0, attempts=1)

@@ -9,6 +9,8 @@ from dra_core.errors import ApiForbidden
 from dra_testing.card_world import XID
 from dra_testing.fleet_world import FleetWorld
 
+pytestmark = pytest.mark.variation
+
 DAY = 86400
 PHASES = ["Draining", "Repairing", "Restarting", "Testing", "Recovering", "Returning"]
 

@@ -14,6 +14,8 @@ from dra_testing.card_world import LAYOUTS, XID
 from dra_testing.nvidia_world import ALERT, NO_FAULT_OF_THE_CARD, NvidiaWorld
 from dra_testing.soak import FACTOR
 
+pytestmark = pytest.mark.variation
+
 FATAL = {"taints": [{"key": XID, "effects": ["NoSchedule"]}], "for": "0s"}
 
 

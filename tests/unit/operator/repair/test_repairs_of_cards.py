@@ -15,6 +15,8 @@ from dra_testing.card_world import ADDRESS, DRIVER, LAYOUTS, XID, CardWorld
 from dra_testing.command_line import resource
 from dra_testing.soak import FACTOR
 
+pytestmark = pytest.mark.variation
+
 
 def cures(world, then=lambda _: None):
     """The repair pod removes the fault of the card that it was started on."""

@@ -10,6 +10,8 @@ from dra_testing.host_driver import Host
 from dra_testing.host_kernel import Kernel
 from dra_testing.host_node import Node
 
+pytestmark = pytest.mark.variation
+
 ZIGBEE, CAMERA, DISK = {"vendor": "10c4"}, {"vendor": "046d"}, "2-3"
 
 

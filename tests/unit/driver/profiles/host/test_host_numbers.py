@@ -14,6 +14,8 @@ from dra_testing.host_node import Node
 from dra_testing.host_tree import CAPTURES
 from dra_testing.soak import FACTOR, cases
 
+pytestmark = pytest.mark.variation
+
 METER, RELAY, TWIN1, TWIN2, CH340, DISK = "1-1.1", "1-1.2", "1-1.3", "1-1.4", "3-4", "2-3"
 CARD1, CARD2 = "0000:01:00.0", "0000:02:00.0"
 LINES = {"line": {"usb": [{"serial": "METER001"}, {"serial": "RELAY002"}], "give": ["tty"]}}
