@@ -65,6 +65,7 @@ class Kubelet:
         )
         self._boot_file = folders.boot_id
         self._boot_id = folders.boot_id.read_text()
+        self._ready_since = now()
         self._heartbeat = asyncio.Event()
         self._deletions: dict[str, asyncio.Task[None]] = {}
         self.logs = self._pods.logs
@@ -88,6 +89,7 @@ class Kubelet:
                 if (boot_id := self._boot_file.read_text()) != self._boot_id:
                     await self._pods.reboot()
                     self._boot_id = boot_id
+                    self._ready_since = now()
                     self._heartbeat.set()
 
     def _registration_changed(self, driver: str, registered: bool) -> None:
@@ -120,7 +122,9 @@ class Kubelet:
             self._heartbeat.clear()
             try:
                 await self._create_node()
-                status = node_status(self._name, port, self._server, self._boot_id)
+                status = node_status(
+                    self._name, port, self._server, self._boot_id, self._ready_since
+                )
                 await self._api.request("PATCH", path, status, content=STRATEGIC_PATCH)
                 await self._renew_lease()
             except ApiError as error:
@@ -161,7 +165,7 @@ def node_object(name: str) -> JSON:
     return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}}
 
 
-def node_status(name: str, port: int, server: Server, boot_id: str) -> JSON:
+def node_status(name: str, port: int, server: Server, boot_id: str, ready_since: str = "") -> JSON:
     time = now()
     capacity = {"cpu": str(os.cpu_count() or 1), "memory": "8Gi", "pods": "1000"}
     return {
@@ -193,7 +197,7 @@ def node_status(name: str, port: int, server: Server, boot_id: str) -> JSON:
                     "reason": "KubeletReady",
                     "message": "kubelet is posting ready status",
                     "lastHeartbeatTime": time,
-                    "lastTransitionTime": time,
+                    "lastTransitionTime": ready_since or time,
                 }
             ],
         }
