@@ -160,11 +160,7 @@ def _create(client: ApiClient, target: Target, reason: str, flags: dict[str, boo
         **{name: True for name, is_set in flags.items() if is_set},
     }
     name = maintenance_name(target.device, [secrets.token_hex()])
-    try:
-        client.request("POST", PATH, None, device_repair.new(name, spec))
-    except ApiForbidden as error:
-        advice = "ask an administrator for a role with this permission (docs/operate/repair.md)"
-        raise ApiForbidden(f"{error}; {advice}") from error
+    client.request("POST", PATH, None, device_repair.new(name, spec))
     return name
 
 

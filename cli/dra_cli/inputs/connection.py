@@ -106,16 +106,20 @@ def connection_error(error: DraError) -> str:
     return f"{error}{_advice(error)}"
 
 
+def _role_for(error: DraError, path: str) -> str:
+    if "/devicemaintenances" in path:
+        return "a role with this permission (docs/operate/maintenance.md)"
+    is_list = str(error).startswith("GET") and path.endswith("/devicerepairs")
+    if "/devicerepairs" in path and not is_list:
+        return "the role dra-repair-start (manifests/overlays/repair-start)"
+    return "the role dra-explain (manifests/overlays/explain)"
+
+
 def _advice(error: DraError) -> str:
     status, path = (error.status, error.path) if isinstance(error, ApiError) else (0, "")
     # Only the server's message tells that it was --as that it refused.
     if status == HTTPStatus.FORBIDDEN and "impersonate" not in str(error):
-        if "/devicemaintenances" in path:
-            return (
-                "; ask an administrator for a role with this permission "
-                "(docs/operate/maintenance.md)"
-            )
-        return "; ask an administrator for the role dra-explain (manifests/overlays/explain)"
+        return f"; ask an administrator for {_role_for(error, path)}"
     if status == HTTPStatus.UNAUTHORIZED:
         return "; the cluster has rejected your credentials: log in again, or check --context"
     if status == HTTPStatus.NOT_FOUND and path.rpartition("/")[0] == "/apis/resource.k8s.io/v1":

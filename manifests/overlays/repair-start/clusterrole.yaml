@@ -1,0 +1,20 @@
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: dra-repair-start
+rules:
+  # To ask for the repair, and to follow it.
+  - apiGroups: [dragoman.internal]
+    resources: [devicerepairs]
+    verbs: [create, get, list]
+  # To find the card and its policy.
+  - apiGroups: [dragoman.internal]
+    resources: [devicerepairpolicies]
+    verbs: [list]
+  - apiGroups: [resource.k8s.io]
+    resources: [deviceclasses, devicetaintrules, resourceclaims, resourceslices]
+    verbs: [list]
+  # To name the pods that the repair stops. Without this the command says that it cannot tell.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
