@@ -1,4 +1,4 @@
-"""``make bench NAME=year``: how the faults of a year end, under the recipe nvidia-taints-paused.
+"""``make bench NAME=year``: how the faults of a year end, under the recipe nvidia-alerts-paused.
 
 The real drain and repair controllers run on a fake clock, in the tests' cluster in memory. Only
 nodes with a fault are published, so the recipe's shares are given as numbers.
@@ -26,12 +26,13 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
 from dra_core.control.repair_progress import Repair  # noqa: E402
-from dra_operator.repair import gauges  # noqa: E402
+from dra_core.control.repair_waits import waits_for  # noqa: E402
 from dra_operator.repair.status import Plan  # noqa: E402
 from dra_testing.card_world import Card  # noqa: E402
-from dra_testing.fleet_world import DAY, HOUR, FleetWorld  # noqa: E402
+from dra_testing.fleet_world import DAY, HOUR  # noqa: E402
+from dra_testing.monitored_world import MonitoredWorld  # noqa: E402
 
-GPUS = int(os.environ.get("GPUS") or 16_000)
+GPUS = int(os.environ.get("GPUS") or 3200)
 CARDS = 8
 YEAR = 365 * DAY
 #: Seconds. A node boots; a new part comes, on average; a person answers an alert.
@@ -42,6 +43,8 @@ RESET = 60
 TEST = 30
 #: The trace of github.com/stepfun-ai/InfiniteHBD-Trace, in GPUs times seconds.
 TRACE = 3200 * 348 * DAY
+#: In the trace, this share of the faults follows another one on its node within 30 days.
+REPEATS = 29 / 126
 HANGS = 119
 LOST = 79
 
@@ -82,16 +85,18 @@ class Year:
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
         limits = {"maxUnavailable": GPUS * 2 // 100, "maxFailed": GPUS * 5 // 100}
-        self.world = FleetWorld(CARDS, nodes=("idle",), **limits)
+        self.world = MonitoredWorld(CARDS, nodes=("idle",), **limits)
         self.world.reset_seconds = RESET
         self.world.test_seconds = TEST
         self.world.stop_seconds = 10
         self.world.start_seconds = 30
+        self.world.cuda_seconds = 60
         self.events: list[tuple[int, int, Callable[[], object]]] = []
         self.order = itertools.count()
         self.hardware: dict[str, list[Card]] = {}
         self.faults: list[Fault] = []
         self.open: dict[tuple[str, str], Fault] = {}
+        self.sound_for_vendor: set[str] = set()
         self.booting: set[str] = set()
         self.answered: set[tuple[str, str]] = set()
         self.counts: Counter[str] = Counter()
@@ -111,12 +116,15 @@ class Year:
             self.counts["unreported"] += 1
             return
         node = f"node-{self.rng.randrange(GPUS // CARDS)}"
+        recent = [item for item in self.faults if item.began > world.seconds - 30 * DAY]
+        if recent and self.rng.random() < REPEATS:
+            node = self.rng.choice(recent).card.node
         cards = self.hardware.setdefault(node, [Card(node, n, n) for n in range(CARDS)])
         if node not in world.nodes:
             world.add_node(node, cards)
         card = self.rng.choice(cards)
         place = node, f"gpu-{card.minor}"
-        if place in self.open or not world.is_monitored(node):
+        if place in self.open or node in world.down:
             self.fail(kind)  # another card, since this one is out already
             return
         fault = Fault(
@@ -185,28 +193,43 @@ class Year:
     def judge(self) -> None:
         """A person is needed when an alert other than that for the vendor would fire."""
         world = self.world
-        awaited = {_place(repair): what for repair, what in gauges.waits_for(self.plan).items()}
+        awaited = {_place(repair): waits_for(repair) or "" for repair in self.plan.out}
         held = {_place(repair) for repair in self.plan.repairs if repair.is_open}
+        for card, what in world.awaited().items():
+            if what == "vendor" and card not in world.dead:
+                self.sound_for_vendor.add(card.uuid)
         for place, fault in list(self.open.items()):
-            if fault.waits_for != awaited.get(place, ""):
-                fault.waits_for = awaited.get(place, "")
+            # The neighbours that are out without a fault of their own are part of this one.
+            neighbours = [item for item in held - self.open.keys() if item[0] == place[0]]
+            what = awaited.get(place, "")
+            if any(awaited.get(item) == "person" for item in neighbours) or self.plan.waiting:
+                what = "person"
+            elif neighbours:
+                what = ""
+            if fault.waits_for != what:
+                fault.waits_for = what
                 fault.waits_since = world.seconds
-            is_called = fault.waits_for in ("person", "vendor")
-            is_called &= world.seconds > fault.waits_since + 600
-            if place not in held and not (fault.card.taint and fault.card in world.cards):
-                if fault.card in world.cards:
-                    assert fault.card not in world.broken | world.dead, f"{fault} has returned"
-                fault.end = fault.end or "returned"
-                del self.open[place]
-            elif fault.waits_for == "vendor" and fault.kind.needs_part:
-                fault.end = fault.end or "vendor"
-            elif not fault.end and (is_called or world.seconds > fault.began + DAY):
-                fault.end = "person"
+            self._judge_fault(place, fault, is_held=place in held or bool(neighbours))
+
+    def _judge_fault(self, place: tuple[str, str], fault: Fault, *, is_held: bool) -> None:
+        world = self.world
+        is_called = fault.waits_for in ("person", "vendor")
+        is_called &= world.seconds > fault.waits_since + 600
+        is_cured = fault.card not in world.cards or fault.card not in world.broken | world.dead
+        if is_cured and not is_held:
+            fault.end = fault.end or "returned"
+            del self.open[place]
+        elif fault.waits_for == "vendor" and fault.kind.needs_part:
+            fault.end = fault.end or "vendor"
+        elif not fault.end and (is_called or world.seconds > fault.began + DAY):
+            fault.end = "person"
+            if not fault.kind.needs_part:
                 self.later(PERSON, partial(self.swap, fault))
 
     def account(self, seconds: int) -> None:
         """A node without its driver starts no pod, so all its cards count."""
-        for node, cards in Counter(node for node, _ in self.open).items():
+        out = self.open.keys() | set(map(_place, self.plan.out))
+        for node, cards in Counter(node for node, _ in out).items():
             self.lost_seconds["card"] += seconds * (
                 cards if self.world.is_monitored(node) else CARDS
             )
@@ -226,7 +249,10 @@ class Year:
             world.run(1)
             is_quiet = next(world._numbers) == writes + 1
             self.tidy()
-            is_busy = any(fault.waits_for != "vendor" for fault in self.open.values())
+            is_busy = any(
+                not (fault.end and fault.waits_for in ("vendor", "person"))
+                for fault in self.open.values()
+            )
             gap = min(gap * 3, 300) if is_quiet else 3
             if gap > 100 and not is_busy:
                 gap = YEAR
@@ -269,6 +295,11 @@ def main() -> None:
     print(f"ended without a person: {1 - ends['person'] / total:.1%}")
     print(f"  returned: {ends['returned'] / total:.1%}")
     print(f"  set aside for the vendor: {ends['vendor'] / total:.1%}")
+    called = Counter(fault.kind for fault in year.faults if fault.end == "person")
+    for kind, count in sorted(called.items()):
+        card = "a dead card" if kind.needs_part else "a curable card"
+        print(f"a person was called for {card} with Xid {kind.xid}: {count}")
+    print(f"sound cards that were set aside for the vendor: {len(year.sound_for_vendor)}")
     waits = sum(fault.part_takes for fault in year.faults if fault.kind.needs_part)
     reference = CARDS * (waits + total * (BOOT + TEST))
     print("GPU-hours lost:")

@@ -246,7 +246,7 @@ spec:
                   type: string
                   pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
                 repeatedFaults:
-                  description: A card with so many faults in so many days, the present one included, stays out.
+                  description: A card with so many faults in so many days, the present one included, stays out. A node that needs so many reboots is asked for no further one.
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -276,7 +276,7 @@ spec:
                 maxFailed:
                   description: >-
                     How many Failed cards do not count for maxUnavailable, as a number or as a share such as 5%. The default is 0, and no
-                    more than 300 are left out.
+                    more than 300 are left out. The cards that wait for the reboot of one node count as one.
                   x-kubernetes-int-or-string: true
                 dryRun: {description: Only report in the status what would happen., type: boolean, nullable: true}
             status:
@@ -308,6 +308,7 @@ spec:
                       fault: {description: What the source of the fault said., type: string}
                       fromPods: {description: Whether only the status of pods reported the fault., type: boolean}
                       latched: {description: "Whether the fault was latched, so that its silence is no recovery.", type: boolean}
+                      ofNode: {description: "Whether the fault only showed that the node needs a reboot, so that it does not count against the card.", type: boolean}
                       trigger: {description: Manual or Replacement; absent if a fault began the repair., type: string}
                       mode: {description: "TestOnly, or TestFirst if a reset follows a failed test; absent if the card is reset and then tested.", type: string}
                       phase:
@@ -339,7 +340,7 @@ spec:
                       failedAt: {description: When the fault began., type: string, format: date-time}
                       waitingSince: {description: Since when waitTimeout runs., type: string, format: date-time}
                       run: {description: How many pods of this attempt were repeated., type: integer}
-                      retests: {description: How many of them were tests on an Unhealthy device., type: integer}
+                      retests: {description: "How many of them were tests on an Unhealthy device, or failed tests after a boot.", type: integer}
                       void: {description: "Why the present pod does not count, and is repeated.", type: string}
                       unhealthy: {description: What the status of the test pod last said against the card., type: string}
                       healthy: {description: Whether the status of a pod has called the card Healthy in this attempt., type: boolean}
@@ -367,9 +368,11 @@ spec:
                       overrun: {description: Whether it has run for longer than its timeout., type: boolean}
                       podBootID: {description: "The boot ID under which the pod was created, until the node is known to have outlived it.", type: string}
                       crashes: {description: How often the node has gone down under the reset or test., type: integer}
-                      needsReboot: {description: "Whether the reset has shown in this boot that the card needs a reboot, so that the driver is not stopped.", type: boolean}
+                      needsReboot: {description: "Whether the card needs a reboot in this boot, whatever its reason says, so that the driver is not stopped.", type: boolean}
                       verdict: {description: Whether the repair is Failed by the card's own result. Earlier releases do not say so., type: boolean}
                       retryAt: {description: Set while the repair is Failed for trouble of the cluster. It goes on by itself from this time., type: string, format: date-time}
+                      retryAfterReboot: {description: Whether the retry waits for a reboot of the node., type: boolean}
+                      needsPerson: {description: "Why a Failed repair waits for a person, and not just for its retry, a reboot or the vendor.", type: string}
                       retries: {description: How often such trouble has postponed the repair., type: integer}
                       troubleSince: {description: When it first did., type: string, format: date-time}
                       retryStops: {description: When retries have stopped the clients of the node., type: array, items: {type: string, format: date-time}}

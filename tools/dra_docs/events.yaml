@@ -128,7 +128,7 @@ dra-operator:
   RepairFailed:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A repair was given up. The device stays out of service.
+    meaning: A repair is Failed, and its card stays out. The note says whether it is retried by itself, or what to do.
   RepairRefused:
     type: Warning
     object: DeviceRepairPolicy

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dra_core import times
-from dra_core.control import device_repair
+from dra_core.control import device_repair, repair_waits
 from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
 from dra_core.errors import listed
 from dra_core.wire import JSON
@@ -22,6 +22,7 @@ def summary(record: DeviceRepair) -> JSON:
         "time": times.text(record.time),
         "phase": record.phase or PENDING,
         "reason": record.reason,
+        "waitsFor": _waits_for(record),
         "message": status.get("message", ""),
         "outOfService": _holds_card(record),
         "startTime": status.get("startTime"),
@@ -62,6 +63,12 @@ def _card(record: DeviceRepair) -> JSON:
     return {name: record.spec["card"].get(name, "") for name in device_repair.CARD_FIELDS}
 
 
+def _waits_for(record: DeviceRepair) -> str:
+    repair = record.progress
+    awaited = repair_waits.waits_for(repair) if repair else None
+    return awaited.value if awaited else ""
+
+
 def _holds_card(record: DeviceRepair) -> bool:
     return record.state == State.OPEN and not record.is_request
 
@@ -71,6 +78,8 @@ def repair_rows(items: Sequence[JSON], *, wide: bool) -> list[list[str]]:
     rows = [[*header, "UUID", "OWNERS", "MESSAGE"]]
     for item in items:
         phase = f"{item['phase']} ({item['reason']})" if item["reason"] else item["phase"]
+        if item["waitsFor"]:
+            phase += f", waits for {item['waitsFor']}"
         pods = item["evictedPods"]
         owners = {f"{pod['namespace']}/{pod.get('owner') or pod['name']}" for pod in pods}
         cells = [item["name"], item["node"], item["device"], item["time"], phase, str(len(pods))]

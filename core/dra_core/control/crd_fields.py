@@ -107,6 +107,8 @@ REPAIR: Final = Field(fields={
         "message": Field(limit=1024),
         "time": Field(),
         "fromPods": Field(default=False),
+        "ofNode": Field(default=False),
+        "bootID": Field(limit=63),
     }),
     "testOnly": Field(default=False),
     "ignoreDryRun": Field(default=False),

@@ -125,6 +125,15 @@ class DeviceRepair:
         return str(self.spec.get("fault", {}).get("message") or BY_HAND)
 
     @property
+    def is_of_node(self) -> bool:
+        return bool(self.spec.get("fault", {}).get("ofNode"))
+
+    @property
+    def boot_id(self) -> str:
+        """Only if the fault has needed a reboot."""
+        return str(self.spec.get("fault", {}).get("bootID", ""))
+
+    @property
     def time(self) -> datetime:
         """When the fault began. Unlike the time of creation, it survives a restore."""
         text = self.spec.get("fault", {}).get("time")
@@ -172,6 +181,8 @@ class DeviceRepair:
     @property
     def is_fault(self) -> bool:
         """Whether it counts against its card. A fault that went by itself does not."""
+        if self.is_of_node:
+            return False
         return self.trigger is Trigger.FAULT and self.reason not in ("CalledOff", "LeftAlone")
 
     @property
@@ -200,6 +211,10 @@ def spec_of(policy: str, repair: Repair) -> JSON:
     fault: JSON = {"message": printable(repair.fault.text), "time": times.text(began)}
     if repair.fault.from_pods:
         fault["fromPods"] = True
+    if repair.fault.is_of_node:
+        fault["ofNode"] = True
+    if repair.needs_reboot and repair.reboot.boot_id:
+        fault["bootID"] = label_value(repair.reboot.boot_id)
     spec: JSON = {
         "policy": policy,
         "card": card_of(repair.device, repair.node, repair.uuid, repair.selectors[0].address),

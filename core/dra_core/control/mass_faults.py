@@ -16,7 +16,8 @@ from dra_core import times
 from dra_core.wire import JSON
 
 #: Seconds within which faults count together, and the most cards that are never a mass fault.
-WINDOW, _FEW = 3600, 2
+WINDOW: Final = 3600
+FEW: Final = 2
 _CONFIRMS_FIRST: Final = "true"
 
 
@@ -25,7 +26,7 @@ def together(failures: Collection[datetime], cards: int, percent: int) -> int:
     ordered = sorted(failures)
     ends = (bisect_right(ordered, times.add_seconds(first, WINDOW)) for first in ordered)
     most = max((end - number for number, end in enumerate(ends)), default=0)
-    return most if most > _FEW and most * 100 > max(cards, most) * percent else 0
+    return most if most > FEW and most * 100 > max(cards, most) * percent else 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,6 +77,7 @@ class Cause:
     began_at: datetime | None = _time("failedAt")
     from_pods: bool = _flag("fromPods")
     is_latched: bool = _flag("latched")
+    is_of_node: bool = _flag("ofNode")
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +133,7 @@ class Retry:
     """Trouble of the cluster, after which the repair goes on by itself."""
 
     due_at: datetime | None = _time("retryAt")
+    awaits_reboot: bool = _flag("retryAfterReboot")
     count: int = _count("retries")
     trouble_since: datetime | None = _time("troubleSince")
     stops: tuple[datetime, ...] = field(default=(), metadata=_stored("retryStops", _times))
@@ -168,6 +170,7 @@ class Repair:
     since: datetime = field(metadata=_stored("since", times.parse))
     message: str = _text("message")
     waiting_since: datetime | None = _time("waitingSince")
+    needs_person: str = _text("needsPerson")
 
     # -- the rest, by subject
     fault: Cause
@@ -227,11 +230,19 @@ class Repair:
         return self.retry.due_at is not None and now >= self.retry.due_at
 
     @property
+    def needs_reboot(self) -> bool:
+        """Whether its node must reboot, for this card or before its retry."""
+        is_for_card = self.reason is Reason.NEEDS_REBOOT or self.reboot.is_needed
+        return is_for_card or self.retry.awaits_reboot
+
+    @property
     def asks_for_reboot(self) -> bool:
-        """The request stands while a person tests the card."""
-        if not (self.is_out and self.reason is Reason.NEEDS_REBOOT and self.reboot.boot_id):
+        """A repair asks for one reboot. The request stands while a person tests the card."""
+        if not (self.is_out and self.reboot.boot_id):
             return False
-        return self.phase is Phase.FAILED or self.fault.trigger is Trigger.MANUAL
+        if self.reason is Reason.NEEDS_REBOOT:
+            return self.phase is Phase.FAILED or self.fault.trigger is Trigger.MANUAL
+        return self.retry.awaits_reboot and not self.reboot.has_happened
 
     def among(self, pool: Mapping[DeviceId, Card]) -> frozenset[DeviceId]:
         """Returns the published devices that the repair holds."""
@@ -274,10 +285,11 @@ class Repair:
             since=now,
             message=message,
             waiting_since=None,
+            needs_person="",
             revocable=False,
             has_verdict=False,
             pod=PodProgress(),
-            retry=replace(self.retry, due_at=None),
+            retry=replace(self.retry, due_at=None, awaits_reboot=False),
         )
         if not self.pause:
             entered = entered.with_restart(driver_pod_uid="")

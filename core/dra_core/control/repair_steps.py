@@ -14,7 +14,6 @@ from dra_core import times
 from dra_core.control.repair import Spec
 from dra_core.control.repair_progress import Attempt, Repair
 from dra_core.control.repair_states import (
-    NOT_RESET,
     PERMANENT,
     STATES,
     Mode,
@@ -23,6 +22,7 @@ from dra_core.control.repair_states import (
     Remedy,
     Trigger,
 )
+from dra_core.control.repair_waits import CRASHES_MAX, is_broken, next_step
 
 #: A driver may need some time to notice a repair. So a test that passes on an Unhealthy device is
 #: repeated this often, each time after so many seconds, before the attempt has failed.
@@ -33,11 +33,16 @@ _RUNS_MAX: Final = 8
 #: Seconds until the first retry. They double up to the maximum.
 _BACKOFF: Final = 60
 _BACKOFF_MAX: Final = 3600
-#: A node that goes down this often under the pods of a repair condemns its card.
-CRASHES_MAX: Final = 2
-_REBOOT_ADVICE: Final = "; to bring the card back, reboot node "
-_TEST_ADVICE: Final = "; to test and return the card, run: "
-_RESET_ADVICE: Final = "; to repair the card again, run: "
+#: A node can be ready before its cards work. So a test that fails after a boot is repeated this
+#: often, which with the backoff takes a quarter of an hour.
+RETESTS_AFTER_BOOT: Final = 4
+_ADVICE: Final = "; next: "
+#: With these, earlier releases have begun the advice in a stored message.
+_EARLIER_ADVICE: Final = (
+    "; to bring the card back, ",
+    "; to test and return the card, ",
+    "; to repair the card again, ",
+)
 
 
 class Wait(NamedTuple):
@@ -137,9 +142,18 @@ def _after_void_pod(repair: Repair, spec: Spec, now: datetime) -> Repair:
 
 
 def _after_failure(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair:
-    if end.blames_card:
-        return fail_attempt(repair, spec, end.failure, now)
-    return postpone(repair, end.failure, now)
+    if not end.blames_card:
+        return postpone(repair, end.failure, now)
+    retests = repair.attempt.retests
+    if _is_test_after_boot(repair) and retests < RETESTS_AFTER_BOOT:
+        return postpone(repair.with_attempt(retests=retests + 1), end.failure, now)
+    return fail_attempt(repair, spec, end.failure, now)
+
+
+def _is_test_after_boot(repair: Repair) -> bool:
+    """A new card also comes with a boot. A person who asks for a test gets one."""
+    is_asked_for = repair.fault.trigger is Trigger.MANUAL and repair.attempt.number == 1
+    return repair.mode is Mode.TEST_ONLY and not is_asked_for
 
 
 def with_reset_done(repair: Repair, ended_at: datetime) -> Repair:
@@ -210,14 +224,11 @@ def _next_attempt(repair: Repair, why: str, now: datetime) -> Repair:
 def give_up(repair: Repair, why: str, now: datetime, reason: Reason | None = None) -> Repair:
     """A verdict on the card comes before the reason of the step that has failed."""
     reason = repair.reason or reason or STATES[repair.phase].failure
-    advice = _TEST_ADVICE + retest_command(repair)
-    if reason in NOT_RESET:
-        advice = _RESET_ADVICE + start_command(repair)
-    if reason is Reason.NEEDS_REBOOT:
-        advice = _REBOOT_ADVICE + repair.node
-    text = f"{why}{advice}; to return it untested, run: dra uncordon --name {repair.name}"
-    failed = repair.enter(Phase.FAILED, now, text, reason=reason, has_verdict=True)
-    return failed.with_retry(trouble_since=None)
+    failed = repair.enter(Phase.FAILED, now, reason=reason, has_verdict=True)
+    text = f"{why}{_ADVICE}{next_step(failed)}"
+    if not is_broken(failed):
+        text += f"; to return it untested, run: dra uncordon --name {repair.name}"
+    return replace(failed, message=text).with_retry(trouble_since=None)
 
 
 def postpone(repair: Repair, why: str, now: datetime, reason: Reason | None = None) -> Repair:
@@ -238,26 +249,18 @@ def postpone(repair: Repair, why: str, now: datetime, reason: Reason | None = No
 def resume(repair: Repair, now: datetime) -> Repair:
     """The attempt goes on with new pods. Its test is repeated, since time has passed."""
     again = repair.rerun(Phase.DRAINING, now, f"retry {repair.retry.count} after trouble")
-    again = again.with_attempt(is_tested=False, is_healthy=False, retests=0)
+    again = again.with_attempt(is_tested=False, is_healthy=False)
+    if not _is_test_after_boot(repair):
+        again = again.with_attempt(retests=0)
     if again.restart.clients_ready_at:
         again = again.with_restart(clients_ready_at=now)
     return replace(again.with_reboot(pod_boot_id=""), reason=None)
 
 
 def without_advice(message: str) -> str:
-    for advice in (_REBOOT_ADVICE, _TEST_ADVICE, _RESET_ADVICE):
+    for advice in (_ADVICE, *_EARLIER_ADVICE):
         message = message.partition(advice)[0]
     return message
-
-
-def retest_command(repair: Repair) -> str:
-    return f"{start_command(repair)} --test-only"
-
-
-def start_command(repair: Repair) -> str:
-    """A name is safe in a shell, which a driver's UUID need not be."""
-    is_plain = repair.uuid.replace("-", "").isalnum()
-    return f"dra repair start {repair.uuid if is_plain else repair.device}"
 
 
 def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Repair:
@@ -305,9 +308,9 @@ def after_boot(repair: Repair, spec: Spec, boot_id: str, now: datetime) -> Repai
         return repair
     if not repair.reboot.boot_id:
         return repair.with_reboot(boot_id=boot_id)
+    if repair.needs_reboot:
+        repair = repair.with_reboot(has_happened=True).with_retry(awaits_reboot=False)
     repair = repair.with_reboot(boot_id=boot_id, is_needed=False)
-    if repair.reason is Reason.NEEDS_REBOOT:
-        repair = repair.with_reboot(has_happened=True)
     if repair.reason in PERMANENT or repair.reboot.crashes >= CRASHES_MAX:
         return repair
     if repair.is_postponed:
@@ -329,7 +332,7 @@ def _test_first(repair: Repair) -> Repair:
 
 def _failed_after_boot(repair: Repair, spec: Spec, now: datetime) -> Repair:
     why = f"node {repair.node} has rebooted"
-    cleared = replace(repair, reason=None, give_up_message="")
+    cleared = replace(repair, reason=None, give_up_message="").with_retry(count=0)
     if spec.retest_after_reboot:
         return replace(_next_attempt(cleared, why, now), mode=Mode.TEST_ONLY)
     has_asked = repair.reason is Reason.NEEDS_REBOOT

@@ -86,7 +86,7 @@ class Code(enum.StrEnum):
     POLICY_MISSING = "policy-missing"
     #: A node has the condition `DeviceNeedsReboot`, or NVIDIA's driver reports a lost GPU.
     NEEDS_REBOOT = "needs-reboot"
-    #: A repair was given up, and its card stays out of service.
+    #: A repair is Failed: its card stays out for a retry, a reboot, the vendor or a person.
     REPAIR_FAILED = "repair-failed"
     #: The card of a repair is not published.
     CARD_UNPUBLISHED = "card-unpublished"

@@ -7,9 +7,9 @@ from typing import Final
 
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import key_of
-from dra_core.control import repair_steps
+from dra_core.control import repair_steps, repair_waits
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import NOT_RESET, PERMANENT, Phase, PolicyPhase, Reason
+from dra_core.control.repair_states import Phase, PolicyPhase
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
 from dra_core.wire.pods import condition_of, status_of
@@ -34,7 +34,9 @@ def stopped(view: View) -> Iterator[Finding]:
         elif repair.phase is Phase.FAILED:
             state = "stays out, and is not published" if repair.name in unpublished else "stays out"
             text = f"{repair.title} {state}: {repair_steps.without_advice(repair.message)}"
-            yield Finding(Code.REPAIR_FAILED, subject, text, _next_step(repair))
+            if repair.needs_person:
+                text += f"; {repair.needs_person}"
+            yield Finding(Code.REPAIR_FAILED, subject, text, repair_waits.next_step(repair))
         elif repair.name in unpublished and not is_driver_stopped:
             text = f"{repair.title} is not published, in phase {repair.phase.value}"
             yield Finding(Code.CARD_UNPUBLISHED, subject, text)
@@ -58,7 +60,7 @@ def _without_policy(repair: Repair, policy: str) -> Finding:
         f"create the policy {policy} again; or mend the card, and return it untested: "
         f"kubectl delete devicemaintenance {repair.name}"
     )
-    if repair.reason is Reason.NEEDS_REBOOT:
+    if repair.needs_reboot:
         advice = f"reboot node {repair.node}, and {advice}"
     code = Code.REPAIR_FAILED if repair.phase is Phase.FAILED else Code.POLICY_MISSING
     return Finding(code, f"DeviceRepair {repair.name}", text, advice)
@@ -73,19 +75,3 @@ def _policies(view: View) -> Iterator[Finding]:
         for kind, code in _CONDITIONS.items():
             for text in condition_of(policy, kind).get("message", "").splitlines():
                 yield Finding(code, subject, text)
-
-
-def _next_step(repair: Repair) -> str:
-    if repair.is_postponed:
-        return "mend the cause if it lasts; the status of the policy says what delays a retry"
-    command = repair_steps.retest_command(repair)
-    if repair.reason in NOT_RESET:
-        command = repair_steps.start_command(repair)
-    replacement = "replace the card; the new one is tested and returned by itself"
-    if repair.reason is Reason.NEEDS_REPLACEMENT:
-        return replacement
-    if repair.reason in PERMANENT:
-        return f"{replacement}. To keep this one, run: {command}"
-    if repair.reason is Reason.NEEDS_REBOOT:
-        return f"reboot node {repair.node}; without retestAfterReboot, then run: {command}"
-    return f"see kubectl describe devicerepair {repair.name}; mend the cause, and run: {command}"

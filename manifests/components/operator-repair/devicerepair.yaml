@@ -78,6 +78,8 @@ spec:
                     message: {description: What the source of the fault or the person said., type: string, maxLength: 1024}
                     time: {description: When the fault began., type: string, format: date-time}
                     fromPods: {description: Whether only the status of pods reported it., type: boolean}
+                    ofNode: {description: "Whether it only showed that the node needs a reboot, so that it does not count against the card.", type: boolean}
+                    bootID: {description: "If it needed a reboot: the boot ID of the node at the fault.", type: string, maxLength: 63}
                 testOnly: {description: Whether the card is tested without a reset., type: boolean, nullable: true}
                 ignoreDryRun: {description: Whether the repair runs although its policy has dryRun. The card must be unused., type: boolean}
             status:
@@ -88,7 +90,7 @@ spec:
                 reason: {description: "Why the repair is Failed or Cancelled, in one word such as NeedsReboot.", type: string}
                 message: {description: "What the repair waits for, or why it ended.", type: string}
                 startTime: {description: When the repair began., type: string, format: date-time}
-                completionTime: {description: When it reached its outcome., type: string, format: date-time}
+                completionTime: {description: When it reached its outcome. Not set while it waits for a retry or for a reboot that is asked for., type: string, format: date-time}
                 attempts:
                   description: The attempts that have run a pod.
                   type: array

@@ -19,11 +19,23 @@ spec:
         # The exporter may have no such series until the first Xid.
         - record: gpu:last_xid
           expr: max by (UUID) (DCGM_FI_DEV_XID_ERRORS) or max by (UUID) (DCGM_FI_DEV_GPU_TEMP) * 0
-        # A card that is no longer scraped is remembered for a day.
+        # Where Xids are counted, the gauge is not used: a restarted DCGM reads Xids 79, 119 and 120 from the kernel's log
+        # again, and only the count knows their age. These three are kept while the exporter is away, so that their alert
+        # does not begin anew after a pause.
+        - record: gpu:recent_xid
+          expr: >-
+            max by (UUID, pci_bus_id, hostname, Hostname, xid) (
+            DCGM_EXP_XID_ERRORS_COUNT > 0
+            or (gpu:recent_xid{xid=~"79|119|120"} and on (UUID) last_over_time(DCGM_EXP_XID_ERRORS_COUNT[5m])
+            unless on (UUID) DCGM_EXP_XID_ERRORS_COUNT)
+            or (label_replace(last_over_time(gpu:new_xid[2m]), "xid", "$1", "err_code", "(.*)")
+            unless on (UUID) last_over_time(DCGM_EXP_XID_ERRORS_COUNT[5m])))
+        # A card that is no longer scraped is remembered: all for a day, and then the last 1,000.
         - record: gpu:last_scrape
           expr: >-
             max by (UUID) (timestamp(DCGM_FI_DEV_GPU_TEMP))
             or max by (UUID) (last_over_time(gpu:last_scrape[15m])) > time() - 86400
+            or topk(1000, max by (UUID) (last_over_time(gpu:last_scrape[15m])) <= time() - 86400)
 
         # The lists are those of NVIDIA's catalog. Applications also cause Xid 109, so only the recovery action decides
         # on that. The exporter has this action and DCGM_EXP_XID_ERRORS_COUNT only if you turn them on. Both also show
@@ -31,35 +43,55 @@ spec:
         # so it counts only where the action itself is missing.
         - alert: NvidiaGpuXid
           expr: >-
-            max by (UUID, pci_bus_id, hostname, Hostname) (last_over_time(gpu:new_xid{err_code=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"}[2m]))
-            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_EXP_XID_ERRORS_COUNT{xid=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"} > 0) * 0
-            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION > 0 != 2 < 5) * 0
-            or max by (UUID, pci_bus_id, hostname, Hostname) (
-            (last_over_time(gpu:new_xid{err_code="154"}[2m]) or (DCGM_EXP_XID_ERRORS_COUNT{xid="154"} > 0) * 0)
-            unless on (UUID) last_over_time(DCGM_FI_DEV_GPU_RECOVERY_ACTION[5m]))
+            gpu:recent_xid{xid=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"}
+            or (gpu:recent_xid{xid="154"} unless on (UUID) last_over_time(DCGM_FI_DEV_GPU_RECOVERY_ACTION[5m]))
           labels: {severity: warning, needs: reset}
           annotations:
-            summary: "{{ if $value }}Xid {{ $value }}{{ else }}a GPU needs a reset{{ end }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+            summary: "Xid {{ $labels.xid }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+        - alert: NvidiaGpuXid
+          expr: max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION > 0 != 2 < 5)
+          labels: {severity: warning, needs: reset}
+          annotations:
+            summary: "a GPU needs a reset on {{ $labels.hostname }}{{ $labels.Hostname }}"
+        # A DCGM that finds Xid 119 in the kernel's log reports no temperature of any GPU until the node boots.
         - alert: NvidiaGpuXid
           expr: >-
-            max by (UUID, pci_bus_id, hostname, Hostname) (last_over_time(gpu:new_xid{err_code=~"79|151"}[2m]))
-            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_EXP_XID_ERRORS_COUNT{xid=~"79|151"} > 0) * 0
-            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION == 2) * 0
+            gpu:recent_xid{xid=~"79|151"}
+            or (last_over_time(gpu:recent_xid{xid="119"}[1h])
+            and on (UUID) (DCGM_FI_DEV_XID_ERRORS or on (UUID) DCGM_EXP_XID_ERRORS_COUNT) unless on (UUID) DCGM_FI_DEV_GPU_TEMP)
           labels: {severity: warning, needs: reboot}
           annotations:
-            summary: "{{ if $value }}Xid {{ $value }}{{ else }}a GPU needs a reboot{{ end }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+            summary: "Xid {{ $labels.xid }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+        # One lost card sets this action on all GPUs of its node. The operator counts a summary that several cards of a
+        # node share against none of them, so it must not name the card. The lost card, which may report no action, gets
+        # it too.
+        - alert: NvidiaGpuXid
+          expr: >-
+            max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION == 2
+            or (gpu:recent_xid{xid=~"79|151"} and on (hostname, Hostname) DCGM_FI_DEV_GPU_RECOVERY_ACTION == 2))
+          labels: {severity: warning, needs: reboot}
+          annotations:
+            summary: "a GPU needs a reboot on {{ $labels.hostname }}{{ $labels.Hostname }}"
         - alert: NvidiaGpuXid
           expr: max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_ROW_REMAP_FAILURE == 1)
-          labels: {severity: warning, needs: replacement}
+          labels: {severity: info, needs: replacement}
           annotations:
             summary: "row remapping has failed on {{ $labels.hostname }}{{ $labels.Hostname }}"
         # The operator also heeds it while it is pending, as during each pause. It needs a scrape at least every minute.
         - alert: NvidiaGpuUnmonitored
-          expr: time() - gpu:last_scrape > 90 or absent(DCGM_FI_DEV_GPU_TEMP)
+          expr: time() - gpu:last_scrape > 90 < 86400 or absent(DCGM_FI_DEV_GPU_TEMP)
           for: 20m
           labels: {severity: warning}
           annotations:
             summary: "Prometheus has no metrics of {{ or $labels.UUID `any GPU` }}; check the DCGM exporter"
+        # After a day the card may be gone for good. This alert stays pending, so it calls nobody, and the operator heeds it
+        # only while the card is published.
+        - alert: NvidiaGpuUnmonitored
+          expr: time() - gpu:last_scrape >= 86400
+          for: 10y
+          labels: {severity: info}
+          annotations:
+            summary: "Prometheus has had no metrics of {{ $labels.UUID }} for over a day"
         # With the label blind_to, the alert shows in the policy's status and keeps no card out. The operator of 0.2.0
         # does not know that label, and would keep all cards out for an alert without a UUID.
         - alert: NvidiaGpuUnmonitored

@@ -139,7 +139,9 @@ class Metrics(MetricSet):
             "repair_policy_refused", "1 for a policy that starts no repairs, else 0.", "policy"
         )
         self.repairs_finished_total = self.counter(
-            "repairs_finished_total", "Repairs that have ended, by result.", "result"
+            "repairs_finished_total",
+            "Repairs that have finished, by result. A retry is part of its repair.",
+            "result",
         )
         self.repair_duration_seconds = self.histogram(
             "repair_duration_seconds",

@@ -43,10 +43,13 @@ def _completed(repair: Repair, observed: Observed) -> Repair:
     maintenance = observed.maintenances.get(repair.name)
     if maintenance and repair.maintenance_uid:  # a restored one has another UID
         repair = replace(repair, maintenance_uid=maintenance["metadata"]["uid"])
+    record = observed.records.get(repair.name)
+    if record and record.is_of_node:  # a rollback drops that from the status
+        repair = repair.with_fault(is_of_node=True)
     if repair.started_at:
         return repair
     repair = replace(repair, started_at=created_at(maintenance) if maintenance else repair.since)
-    return _upgraded(repair, observed.records.get(repair.name))
+    return _upgraded(repair, record)
 
 
 def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
@@ -147,6 +150,7 @@ def _of_spec(record: DeviceRepair, phase: Phase, since: datetime) -> Repair:
             trigger=record.trigger,
             began_at=record.time if is_fault else None,
             from_pods=bool(record.spec.get("fault", {}).get("fromPods")),
+            is_of_node=record.is_of_node,
             is_latched=is_fault,  # not known any more, so silence is no recovery
         ),
         started_at=record.time,

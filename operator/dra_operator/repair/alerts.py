@@ -9,6 +9,7 @@ from typing import Final
 
 from dra_core import times
 from dra_core.control.repair_sources import AlertPattern
+from dra_core.control.repair_states import Remedy
 from dra_core.control.repair_steps import Wait
 from dra_core.errors import counted, listed, printable, shorten
 from dra_core.model.devices import DeviceId
@@ -33,6 +34,8 @@ class Alerts:
     active: dict[DeviceId, str] = field(default_factory=dict)
     #: It says nothing of the card.
     blind_alert: str = ""
+    #: The published cards without metrics.
+    unmonitored: set[Card] = field(default_factory=set)
     #: Why alerts are not known.
     problems: list[str] = field(default_factory=list)
     #: About alerts that name no single card, and cards that are not monitored.
@@ -89,14 +92,22 @@ def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
         count = counted(len(unmonitored), "card")
         warnings.insert(0, f"the policy is blind for {count} on {nodes}: alert {pattern.name}")
     active = {device: pattern.name for card in unmonitored for device in card.devices}
-    return replace(alerts, problems=problems, warnings=warnings, active=active | alerts.active)
+    return replace(
+        alerts,
+        problems=problems,
+        warnings=warnings,
+        active=active | alerts.active,
+        unmonitored=unmonitored,
+    )
 
 
 def _placed(
     answer: Answer, patterns: Sequence[AlertPattern], fleet: Fleet
 ) -> Iterator[tuple[Alert, AlertPattern, set[Card]]]:
     """Yields each alert that matches a pattern, with the cards that its labels name."""
-    matching = [(a, p) for a in answer.alerts for p in patterns if p.matches(a.name, a.labels)]
+    matching = [
+        (alert, pattern) for alert in answer.alerts for pattern in _gravest(alert, patterns)
+    ]
     names = {
         spelling(alert.labels.get(label, ""))
         for alert, pattern in matching
@@ -110,6 +121,12 @@ def _placed(
         by_uuid = known.get(spelling(uuid), set())
         by_address = known.get(spelling(address), set())
         yield alert, pattern, _choose(by_uuid, by_address, node, has_uuid=bool(uuid))
+
+
+def _gravest(alert: Alert, patterns: Sequence[AlertPattern]) -> list[AlertPattern]:
+    """An alert that needs more than a reset is not also a fault that a reset cures."""
+    matching = [item for item in patterns if item.matches(alert.name, alert.labels)]
+    return [item for item in matching if item.needs is not Remedy.RESET] or matching
 
 
 def _describe(alert: Alert) -> str:

@@ -31,6 +31,8 @@ class Symptom(NamedTuple):
     boot_id: str = ""
     #: For a latch whose card has been replaced by this one: the UUID of that card.
     replaced_uuid: str = ""
+    #: Whether it only shows that the node needs a reboot.
+    is_of_node: bool = False
 
     @property
     def is_latched(self) -> bool:
@@ -109,10 +111,26 @@ class Fault:
         """Whether it is on record, and so cannot go by itself."""
         return any(item.is_latched for item in self.symptoms)
 
+    @property
+    def is_of_node(self) -> bool:
+        """Whether nothing speaks against the card itself."""
+        return all(item.is_of_node for item in self.symptoms)
+
+    @property
+    def needs_reboot(self) -> bool:
+        return any(item.is_of_node or item.needs is Remedy.REBOOT for item in self.symptoms)
+
     def is_before_boot(self, boot_id: str) -> bool:
         """Returns whether all that is on record is from before this boot of the node."""
         boots = {item.boot_id for item in self.symptoms if item.is_latched}
         return bool(boot_id and boots) and boots.isdisjoint({"", boot_id})
+
+
+def needs_reset(symptoms: Sequence[Symptom]) -> bool:
+    """Returns whether there is a fault beside those for which the node reboots."""
+    # Earlier releases have latched one alert once for each item of the policy that it matches.
+    for_reboot = {item.text for item in symptoms if item.needs is Remedy.REBOOT}
+    return any(item.text not in for_reboot for item in symptoms)
 
 
 def has_had_reboot(symptoms: Iterable[Symptom], boot_id: str) -> bool:
@@ -135,7 +153,7 @@ def _fault(symptoms: Sequence[Symptom], fleet: Fleet, before: datetime) -> Fault
     own = [item for item in symptoms if not item.replaced_uuid] or symptoms
     # A taint or an alert can still be seen once the pods are gone.
     lasting = [item for item in own if item.since <= before and not item.from_pods]
-    first = (lasting or own)[0]
+    first = min(lasting or own, key=lambda item: item.is_of_node)
     runs_pods = bool(first.replaced_uuid) or all(item.needs is Remedy.RESET for item in own)
     return Fault(
         target=Target.of(fleet, first.device, runs_pods=runs_pods),

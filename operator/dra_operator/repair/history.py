@@ -63,6 +63,10 @@ class History:
         ]
         return sorted(found, key=lambda record: (record.time, created_at(record.data)))
 
+    def of_node(self, node: str) -> list[DeviceRepair]:
+        label = f"{device_repair.NODE_LABEL}={device_repair.label_value(node)}"
+        return list(self._client.device_repairs(label)) if node else []
+
     def returned(self, policy: str) -> list[DeviceRepair]:
         outcome = f"{device_repair.OUTCOME_LABEL}={Outcome.RETURNED}"
         return list(self._client.device_repairs(f"{POLICY_LABEL}={policy},{outcome}"))

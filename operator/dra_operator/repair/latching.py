@@ -65,13 +65,15 @@ class Latches:
     def of_unpublished_cards(
         self, fleet: Fleet, node_of: Callable[[str], NodeState], now: datetime
     ) -> Iterator[Fault]:
-        """A lost card can take its slices with it, and needs its reboot all the more."""
+        """A lost card can take its slices with it, or be missing after the reboot."""
         for latch in self.items:
             if latch.needs is not Remedy.REBOOT or fleet.among([latch.card]):
                 continue
             if not any(item.has_names_of(latch.device) for item in fleet.spec.selectors):
                 continue
-            if not latch.boot_id or latch.boot_id != node_of(latch.node).boot_id:
+            is_same_boot = bool(latch.boot_id) and latch.boot_id == node_of(latch.node).boot_id
+            is_missing = bool(latch.boot_id) and fleet.pool(latch.device.pool_id).is_complete
+            if not (is_same_boot or is_missing):
                 continue
             device = latch.device
             uuid = latch.card.uuid

@@ -23,6 +23,22 @@ def why_driver_must_stay(observed: Observed, repair: Repair, boot_id: str) -> st
     return ""
 
 
+def why_card_may_be_lost(observed: Observed, repair: Repair) -> str:
+    """A card can be lost without an Xid. Then only its metrics stop, and not those of the others.
+
+    That proves nothing, so it evicts nobody and asks for no reboot.
+    """
+    unmonitored = {card for card in observed.alerts.unmonitored if card.node == repair.node}
+    if not unmonitored:
+        return ""
+    pools = observed.fleet.pools_near(repair)
+    on_node = {card for pool in pools for card in pool.cards.values() if card.node == repair.node}
+    if on_node <= unmonitored:
+        return ""
+    device = min(min(card.devices) for card in unmonitored)
+    return f"the driver is not stopped while {device.device} has no metrics, and may be lost"
+
+
 def has_rebooted_for_card(observed: Observed, repair: Repair) -> bool:
     """Returns whether only a ready driver can show that the node's last boot has helped."""
     repairs = (repair, *observed.neighbours(repair))

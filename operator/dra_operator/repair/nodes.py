@@ -154,7 +154,7 @@ def _reduced(pod: JSON) -> JSON:
     kept = {
         "metadata": ("namespace", "name", "uid", "ownerReferences", "deletionTimestamp"),
         "spec": ("nodeName", "resourceClaims"),
-        "status": ("conditions", "resourceClaimStatuses"),
+        "status": ("conditions", "containerStatuses", "resourceClaimStatuses"),
     }
     return {
         part: {key: value for key, value in pod.get(part, {}).items() if key in keys}

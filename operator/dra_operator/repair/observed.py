@@ -32,10 +32,18 @@ from dra_operator.repair.reboot_line import RebootLine
 T = TypeVar("T")
 
 
+class NotRead(AssertionError):
+    """A mistake in the operator: what has not been read must not pass for empty."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"a decision needs {what}, which repair/observer.py has not read")
+
+
 class Answers(Generic[T]):
     """What the API server has said for each key. An error stops only those who need its answer."""
 
-    def __init__(self, request: Callable[[str], T], keys: Iterable[str]) -> None:
+    def __init__(self, what: str, request: Callable[[str], T], keys: Iterable[str]) -> None:
+        self._what = what
         self._answers: dict[str, T | ApiError] = {}
         for key in sorted(set(keys)):
             try:
@@ -45,6 +53,8 @@ class Answers(Generic[T]):
 
     def __getitem__(self, key: str) -> T:
         """Raises ApiError."""
+        if key not in self._answers:
+            raise NotRead(f"{self._what} {key}")
         answer = self._answers[key]
         if isinstance(answer, ApiError):
             raise answer
@@ -72,6 +82,8 @@ class Inspection:
     past: Sequence[DeviceRepair]
     #: Why the repair could not run its pods, restart the driver or test.
     problem: str
+    #: The repairs on its node, of any card.
+    node_past: Sequence[DeviceRepair]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,8 +124,8 @@ class Observed:
     returned: Sequence[DeviceRepair]
     #: By name: the pods and the claims of the repairs of all policies.
     pods: Mapping[str, JSON]
-    claims: Mapping[str, ClaimInUse]
-    device_classes: Sequence[DeviceClass]
+    read_claims: Mapping[str, ClaimInUse] | None
+    read_classes: Sequence[DeviceClass] | None
     templates: Answers[JSON]
     nodes: Answers[NodeState]
     node_pods: Answers[NodePods]
@@ -128,6 +140,18 @@ class Observed:
     @property
     def spec(self) -> Spec:
         return self.fleet.spec
+
+    @property
+    def claims(self) -> Mapping[str, ClaimInUse]:
+        if self.read_claims is None:
+            raise NotRead("the claims of repairs")
+        return self.read_claims
+
+    @property
+    def device_classes(self) -> Sequence[DeviceClass]:
+        if self.read_classes is None:
+            raise NotRead("the DeviceClasses")
+        return self.read_classes
 
     @property
     def oldest_return(self) -> datetime:

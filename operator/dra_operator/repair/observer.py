@@ -20,7 +20,7 @@ from dra_core.wire import JSON, reduced
 from dra_core.wire.versions import to_v1
 from dra_operator.cache.custom_objects import CustomObject, policies_of
 from dra_operator.cache.pools import Pool, PoolState
-from dra_operator.repair import adoption, nodes, pod_runs, sources
+from dra_operator.repair import adoption, node_faults, nodes, pod_runs, sources
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.faults import faults_of
 from dra_operator.repair.fleet import Fleet, Layouts
@@ -53,6 +53,7 @@ class Reads:
         client = dependencies.client
         self.records = cache(history.unclosed)
         self.returned = cache(history.returned)
+        self.node_past = cache(history.of_node)
         self.pods = cache(client.pods)
         self.claims = cache(client.repair_claims)
         self.device_classes = cache(client.device_classes)
@@ -147,8 +148,11 @@ class Observer:
         latches = reader.read(inherited, self.sources.noted.values())
         self._moved_cards.refresh()
         symptoms += [*alerts.symptoms, *latches.symptoms(fleet), *self._moved_cards.symptoms(fleet)]
+        symptoms = node_faults.marked(symptoms, fleet, policy.repairs)
         faults = faults_of(symptoms, fleet, self._dependencies.clock.now())
-        faults += latches.of_unpublished_cards(fleet, self.nodes.recent, now)
+        faults += node_faults.marked_unpublished(
+            list(latches.of_unpublished_cards(fleet, self.nodes.recent, now)), latches.items
+        )
 
         specs = [spec, *(other.spec for other in watched.policies if other.spec)]
         warnings = [*alerts.problems, *fleet.warnings()]
@@ -191,19 +195,23 @@ class Observer:
             records=records,
             returned=() if policy.status else reads.returned(policy.name),
             pods=pods,
-            claims=reads.claims() if any(map(_may_have_claim, repairs)) else {},
-            device_classes=reads.device_classes() if any(map(_needs_classes, repairs)) else (),
-            templates=Answers(reads.template, (job.template for job in jobs if job)),
+            read_claims=reads.claims() if any(map(_may_have_claim, repairs)) else None,
+            read_classes=reads.device_classes() if any(map(_needs_classes, repairs)) else None,
+            templates=Answers(
+                "the PodTemplate", reads.template, (job.template for job in jobs if job)
+            ),
             nodes=Answers(
+                "the node",
                 lambda name: reads.node(name) if name in moving else self.nodes.recent(name),
                 node_names,
             ),
             node_pods=Answers(
+                "the pods of node",
                 lambda name: reads.node_pods(name) if name in busy else self.node_pods.recent(name),
                 (repair.node for repair in (*stopping, *awaiting)),
             ),
             reboots=self._reboots(),
-            workloads=Answers(reads.workload, _witnesses(repairs, pools)),
+            workloads=Answers("the pod", reads.workload, _witnesses(repairs, pools)),
         )
 
     def _layouts_of(self, policy: Policy) -> Layouts:

@@ -12,7 +12,7 @@ from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase
 from dra_core.wire.metadata import label_of
-from dra_operator.repair import adoption, cordons, pod_results, restarts
+from dra_operator.repair import adoption, cordons, escalation, pod_results, restarts
 from dra_operator.repair.actions import CreatePod, Step
 from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
@@ -80,7 +80,7 @@ def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
         alerts_error=next(iter(observed.alerts.problems), ""),
     )
     plan = plan.with_details(*_details(observed, inherited), *cordons.details(observed, plan))
-    plan = RepairStarter(observed).start(plan)
+    plan = escalation.with_calls(observed, RepairStarter(observed).start(plan))
     plan = plan.with_details(*cordons.without_source(observed, plan))
     return replace(plan, to_cordon=cordons.to_cordon(observed, plan))
 

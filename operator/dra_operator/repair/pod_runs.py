@@ -141,7 +141,7 @@ class PodRun:
         return repair_steps.after_pod(repair, self._spec, end, self._now)
 
     def _delete_claim(self) -> Step | None:
-        if self._name not in self._observed.claims:
+        if not self._is_test or self._name not in self._observed.claims:
             return None
         wait = Wait(f"claim {self._name} is being deleted{self._was_pending}")
         return Step(wait, [DeleteClaim(self._name)])
@@ -316,7 +316,7 @@ class PodRun:
             return "the card has been renumbered or replaced"
         if is_pending and (why := self._why_not_start()):
             return why
-        claim = self._observed.claims.get(self._name)
+        claim = self._observed.claims.get(self._name) if self._is_test else None
         if claim and (others := {result.device_id for result in claim.results} - card.devices):
             return f"its claim has {min(others)}, which is another card"
         return ""

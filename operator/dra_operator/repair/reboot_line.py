@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from dra_core import times
 from dra_core.control.repair import DAY, Policy
 from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
 from dra_core.errors import counted, listed
 from dra_operator.repair.nodes import NodeState
 
@@ -81,11 +82,10 @@ def decide(
     now: datetime,
 ) -> RebootLine:
     """``nodes`` has those with a wish or an unsettled condition, ``refused_at`` failed writes."""
-    wanted: dict[str, Wish] = {}
-    for wish in sorted(wishes(policies), key=lambda wish: wish.repair.since):
-        if wish.repair.reboot.boot_id == nodes[wish.repair.node].boot_id:
-            wanted.setdefault(wish.repair.node, wish)
     repairs = [repair for policy in policies for repair in policy.repairs]
+    wanted = _by_node(wishes(policies), nodes)
+    held_up = dict(_held_up_by_drains(repairs, {name: nodes[name] for name in wanted}))
+    wanted = {name: wish for name, wish in wanted.items() if name not in held_up}
     changes = []
     for name in sorted(nodes.keys() - wanted.keys()):
         state = _without_wish(nodes[name], [r for r in repairs if r.node == name], now)
@@ -116,7 +116,40 @@ def decide(
         if nodes[name].is_out:
             out.add(name)
     is_halted = len(out) >= limit + _SPARE
-    return RebootLine(changes, _messages(line, asked, sorted(out), is_halted), is_halted)
+    return RebootLine(changes, _messages(line, asked, sorted(out), is_halted) | held_up, is_halted)
+
+
+def _by_node(all_wishes: Iterable[Wish], nodes: Mapping[str, NodeState]) -> dict[str, Wish]:
+    """The request names the lost card if that asks itself, and otherwise the oldest repair."""
+
+    def rank(wish: Wish) -> tuple[bool, datetime]:
+        return wish.repair.fault.is_of_node or wish.repair.is_postponed, wish.repair.since
+
+    wanted: dict[str, Wish] = {}
+    for wish in sorted(all_wishes, key=rank):
+        if wish.repair.reboot.boot_id == nodes[wish.repair.node].boot_id:
+            wanted.setdefault(wish.repair.node, wish)
+    return wanted
+
+
+def _held_up_by_drains(
+    repairs: Iterable[Repair], nodes: Mapping[str, NodeState]
+) -> Iterator[tuple[str, str]]:
+    """A reboot would end pods that their budget protects. Yields each node with a message."""
+    for repair in repairs:
+        node = nodes.get(repair.node)
+        if node is None or not repair.is_out or repair.phase is not Phase.DRAINING:
+            continue
+        if repair.asks_for_reboot:  # a person tests a card that is drained already
+            continue
+        # An open request is not withdrawn for a drain that has only begun.
+        waits_for_pods = repair.message and not repair.waiting_since
+        if waits_for_pods or state_of(node) is not RequestState.ASKED:
+            device = repair.device.device
+            yield (
+                repair.node,
+                f"node {repair.node} is not asked to reboot before {device} is drained",
+            )
 
 
 def _since(node: NodeState) -> datetime:

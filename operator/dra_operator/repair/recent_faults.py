@@ -23,6 +23,8 @@ class RecentFaults:
     def __init__(self) -> None:
         #: When each card failed.
         self._failed: dict[Selector, datetime] = {}
+        #: The node of each of them that has needed a reboot.
+        self._nodes: dict[Selector, str] = {}
         #: By driver: when it had the most cards, and how many. Slices vanish while it restarts.
         self._most: dict[str, tuple[datetime, int]] = {}
 
@@ -45,8 +47,10 @@ class RecentFaults:
             and (repair.fault.began_at > oldest or repair.phase is not Phase.RETURNED)
         }
         failed |= self._failed | {k: t for fault in faults for k, t in fault.failed.items()}
+        self._nodes = {key: node for key, node in self._nodes.items() if key in failed}
+        self._nodes |= _rebooting_cards(faults, repairs, fleet)
         by_driver: dict[str, list[datetime]] = {}
-        for key, since in failed.items():
+        for key, since in self._each_node_once(failed).items():
             by_driver.setdefault(key.driver, []).append(since)
         return {
             driver: f"{count} of {max(cards, count)} cards of {driver} have failed within an hour"
@@ -54,3 +58,26 @@ class RecentFaults:
             for cards in [self._most.get(driver, (now, 0))[1]]
             if (count := mass_faults.together(moments, cards, percent))
         }
+
+    def _each_node_once(self, failed: dict[Selector, datetime]) -> dict[Selector, datetime]:
+        """More than a few nodes count with all their cards, or they would never be enough."""
+        if len({self._nodes[key] for key in failed.keys() & self._nodes.keys()}) > mass_faults.FEW:
+            return failed
+        counted = {}
+        for key, since in failed.items():
+            node = self._nodes.get(key)
+            counted[Selector(key.driver, node=node) if node else key] = since
+        return counted
+
+
+def _rebooting_cards(
+    faults: Sequence[Fault], repairs: Sequence[Repair], fleet: Fleet
+) -> dict[Selector, str]:
+    nodes = {}
+    for repair in repairs:
+        if repair.fault.is_of_node or repair.needs_reboot:
+            nodes[fleet.card_key(repair.device, repair.uuid)] = repair.node
+    for fault in faults:
+        if fault.needs_reboot:
+            nodes |= dict.fromkeys(fault.failed, fault.target.node)
+    return nodes

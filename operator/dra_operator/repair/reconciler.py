@@ -30,7 +30,7 @@ from dra_operator.repair.actions import (
     DeletePod,
     Step,
 )
-from dra_operator.repair.faults import Symptom, has_had_reboot
+from dra_operator.repair.faults import Symptom, has_had_reboot, needs_reset
 from dra_operator.repair.nodes import CATCH_UP, NodeState, ready_since
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.pausing import Pauses
@@ -71,6 +71,14 @@ class RepairReconciler:
             result = self._wait(result)
         if result is None or result is self._repair:
             return result
+        is_new_verdict = result.has_verdict and not self._repair.has_verdict
+        if (
+            is_new_verdict
+            and result.reason is Reason.NOT_RECOVERED
+            and self._is_left_with_fault_of_node()
+        ):
+            why = repair_steps.without_advice(result.message)
+            result = repair_steps.give_up(result.with_reboot(is_needed=True), why, self._now)
         return replace(result, message=truncate(result.message))
 
     def _wait(self, wait: Wait) -> Repair | None:
@@ -150,7 +158,13 @@ class RepairReconciler:
     def _follow_changes(self) -> Step | None:
         if step := self._follow_card():
             return step
-        for follow in (self._follow_boot, self._follow_faults, self._follow_reset, self._give_up):
+        for follow in (
+            self._follow_boot,
+            self._follow_faults,
+            self._follow_reset,
+            self._follow_reboot_need,
+            self._give_up,
+        ):
             followed = follow()
             if followed != self._repair:
                 return Step(followed)
@@ -285,9 +299,7 @@ class RepairReconciler:
         repair = self._repair
         if repair.reason is not Reason.NEEDS_REBOOT or repair.reboot.is_needed:
             return False
-        symptoms = list(self._symptoms())
-        for_reboot = {item.text for item in symptoms if item.needs is Remedy.REBOOT}
-        return any(item.text not in for_reboot for item in symptoms)
+        return needs_reset(list(self._symptoms()))
 
     def _follow_reset(self) -> Repair:
         repair = self._repair
@@ -295,7 +307,30 @@ class RepairReconciler:
         if awaits_reset and pod_runs.hanging_reset(self._observed, repair):
             evidence = f"pod {repair.reset_name} cannot be killed"
             return repair_steps.beyond_reset(repair, Remedy.REBOOT, evidence, self._now)
+        is_held_up = repair.is_postponed or (
+            repair.phase is not Phase.FAILED and not self._run.has_pod
+        )
+        if is_held_up and (client := restarts.hanging_client(self._observed, repair)):
+            evidence = f"pod {client['metadata']['name']} cannot be killed"
+            return repair_steps.beyond_reset(repair, Remedy.REBOOT, evidence, self._now)
         return retries.with_late_result(self._observed, repair) if repair.is_postponed else repair
+
+    def _follow_reboot_need(self) -> Repair:
+        """Notes it while only a reboot of the node lets the retry begin."""
+        repair = self._repair
+        if not repair.is_postponed or self._node.boot_id != repair.reboot.boot_id:
+            return repair
+        is_blocked = self._has_lost_card and retries.must_stop_driver(self._observed, repair)
+        may_evict = self._spec.limit(self._observed.fleet.group_count()) > 0
+        return repair.with_retry(awaits_reboot=is_blocked and may_evict)
+
+    def _is_left_with_fault_of_node(self) -> bool:
+        """A card that is missing beside its neighbours has a fault of its own."""
+        if not self._card.own:
+            return self._repair.fault.is_of_node and not self._card.cards
+        symptoms = list(self._symptoms())
+        present = [item for item in symptoms if not item.is_latched] or symptoms
+        return bool(present) and all(item.is_of_node for item in present)
 
     def _give_up(self) -> Repair:
         """A verdict waits for the drain and for a pod, but not for clients that may never start."""

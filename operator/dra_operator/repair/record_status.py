@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.control import device_repair, repair_pods, repair_steps
+from dra_core.control import device_repair, repair_pods, repair_steps, repair_waits
 from dra_core.control.device_repair import DeviceRepair, Outcome, State
 from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Repair
@@ -111,10 +111,7 @@ def status(
     """The maintenances and pods are those of the repair. ``pods`` is None if they are unknown."""
     before = record.status
     started = report.started_at and times.text(report.started_at)
-    completed = ""
-    if report.phase in tuple(Outcome):
-        is_same = before.get("phase") == report.phase
-        completed = (is_same and before.get("completionTime")) or times.text(report.since or now)
+    completed = _completion_time(before, report, now)
     evicted = {item["uid"]: item for item in before.get("evictedPods", ())}
     for data in maintenances:
         evicted |= {item["uid"]: item for item in data.get("status", {}).get("evictedPods", ())}
@@ -128,19 +125,37 @@ def status(
         "attempts": attempts if pods is None else _attempts(attempts, pods),
         "evictedPods": list(evicted.values())[:EVICTED_MAX],
         "progress": report.progress and report.progress.to_json(),
-        "conditions": _conditions(before, report, now),
+        "conditions": _conditions(before, report, now, is_finished=bool(completed)),
     }
     return {name: value for name, value in fields.items() if value}
 
 
-def _conditions(before: JSON, report: Report, now: datetime) -> list[JSON]:
+def _completion_time(before: JSON, report: Report, now: datetime) -> str:
+    """A repair that has been called finished stays so, for as long as its phase does."""
+    if before.get("phase") == report.phase and before.get("completionTime"):
+        return str(before["completionTime"])
+    if report.progress:
+        is_finished = repair_waits.is_finished(report.progress)
+    else:
+        is_finished = report.phase in tuple(Outcome)
+    return times.text(report.since or now) if is_finished else ""
+
+
+def _describe_wait(repair: Repair | None) -> str:
+    awaited = repair_waits.waits_for(repair) if repair else None
+    if repair is None or awaited is None:
+        return ""
+    return f"waits for {awaited}: {repair.needs_person}".removesuffix(": ")
+
+
+def _conditions(before: JSON, report: Report, now: datetime, *, is_finished: bool) -> list[JSON]:
     def condition(kind: str, is_true: bool, reason: str | None = "", message: str = "") -> JSON:
         why = str(reason or report.phase)
         return next_condition(before, kind, now, is_true=is_true, reason=why, message=message)
 
     paused = truncate(report.paused_message)
     return [
-        condition("Finished", report.phase in tuple(Outcome)),
+        condition("Finished", is_finished, message=_describe_wait(report.progress)),
         condition("Returned", report.phase == Outcome.RETURNED, report.reason),
         condition("OutOfService", report.holds_card, report.ending, report.ending_message),
         condition("Paused", bool(paused), "PolicyInactive" if paused else "", paused),

@@ -11,6 +11,7 @@ from dra_core.control.latches import Latch
 from dra_core.control.repair import KIND, Policy
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase, PolicyPhase
+from dra_core.control.repair_waits import is_finished
 from dra_core.wire import JSON
 from dra_operator.process.interfaces import OwnObject
 from dra_operator.repair import record_status
@@ -48,14 +49,13 @@ class Reporter:
         for repair in plan.repairs:
             old = ended.pop(repair.name, None)
             has_new_verdict = old and repair.phase is Phase.FAILED and old.reason != repair.reason
-            if old is None or old.phase is not repair.phase:
+            if old is None or old.phase is not repair.phase or has_new_verdict:
                 self._announce(repair)
+            if is_finished(repair) and not (old and is_finished(old)):
                 self._count(repair)
-            elif has_new_verdict:
-                self._announce(repair)
         for repair in ended.values():
             if repair.is_open:
-                self._metrics.repairs_finished_total.labels(result="cancelled").inc()
+                self._count_ended(repair)
                 note = f"{repair.title}: {record_status.ending_of(repair)[1]}"
                 self._events.record(self._subject, "Normal", "RepairCancelled", note)
         self._warn(plan, status)
@@ -90,9 +90,15 @@ class Reporter:
             note = f"{repair.title}, attempt {repair.attempt.number}: {text}"
             self._events.record(self._subject, *_EVENTS[repair.phase], note)
 
+    def _count_ended(self, repair: Repair) -> None:
+        """For a repair that lets go of its card without a return. A Failed one stays Failed."""
+        if repair.phase is not Phase.FAILED:
+            self._metrics.repairs_finished_total.labels(result="cancelled").inc()
+        elif not is_finished(repair):
+            self._count(repair)
+
     def _count(self, repair: Repair) -> None:
-        if repair.phase in (Phase.RETURNED, Phase.FAILED):
-            result = repair.phase.value.lower()
-            duration = repair.since - (repair.started_at or repair.since)
-            self._metrics.repairs_finished_total.labels(result=result).inc()
-            self._metrics.repair_duration_seconds.labels(result).observe(duration.total_seconds())
+        result = repair.phase.value.lower()
+        duration = repair.since - (repair.started_at or repair.since)
+        self._metrics.repairs_finished_total.labels(result=result).inc()
+        self._metrics.repair_duration_seconds.labels(result).observe(duration.total_seconds())

@@ -18,21 +18,23 @@ from dra_core.control.maintenance import TAINT_KEY, Selector
 from dra_core.control.repair import DAY
 from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Repair, maintenance_name
-from dra_core.control.repair_states import Phase
+from dra_core.control.repair_states import Phase, Reason
 from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.cards import Card
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, is_deleting
-from dra_operator.repair import lost_cards
+from dra_operator.repair import lost_cards, pod_results
 from dra_operator.repair.actions import CreateMaintenance, EvictClient, Step
 from dra_operator.repair.card_state import NO_FAULTS, CardState
-from dra_operator.repair.nodes import is_ready
+from dra_operator.repair.nodes import NodePods, NodeState, is_ready
 from dra_operator.repair.observed import Observed
 
 #: How often the retries of all repairs may stop the clients of one node in a day.
 _RETRY_STOPS_MAX: Final = 3
+#: Seconds after its grace period at which a client that still runs hangs in the kernel.
+_HANGS_AFTER: Final = 600
 
 
 def why_not_stop(observed: Observed, repair: Repair) -> str:
@@ -43,18 +45,44 @@ def why_not_stop(observed: Observed, repair: Repair) -> str:
     # The rest is checked once, when it is this repair's turn.
     if repair.restart.driver_pod_uid or other_restart(observed, repair):
         return ""
+    if why := lost_cards.why_card_may_be_lost(observed, repair):
+        return why
     if lost_cards.has_rebooted_for_card(observed, repair):
         driver = observed.driver_pod(repair)
         if not is_ready(driver):
             return f"the driver's pod {driver['metadata']['name']} is not ready after the reboot"
-    if not repair.retry.count:
-        return ""
-    if node.is_cordoned:
+    return _why_retry_must_wait(observed, repair) if repair.retry.count else ""
+
+
+def _why_retry_must_wait(observed: Observed, repair: Repair) -> str:
+    if observed.nodes[repair.node].is_cordoned:
         return f"node {repair.node} is cordoned"
     repairs = (repair, *observed.neighbours(repair))
     stops = {stop for item in repairs for stop in recent_stops(item, observed.now)}
     text = f"retries have stopped the clients of node {repair.node} {len(stops)} times in a day"
     return text if len(stops) >= _RETRY_STOPS_MAX else ""
+
+
+def hanging_client(observed: Observed, repair: Repair) -> JSON | None:
+    """Returns a client that the repair has evicted, and that a ready node cannot kill."""
+    is_held_up = repair.is_postponed and repair.reason in (
+        Reason.PAUSE_FAILED,
+        Reason.RESTART_FAILED,
+    )
+    if not (repair.restart.driver_pod_uid or is_held_up):
+        return None
+    node = observed.nodes.get(repair.node, NodeState(ready_since=None))
+    if not node.is_steady(observed.now) or node.boot_id != repair.reboot.boot_id:
+        return None
+    on_node = observed.node_pods.get(repair.node, NodePods(repair.node))
+    for client in observed.settings.clients_of(repair.device.driver):
+        for pod in filter(is_deleting, on_node.of(client)):
+            if not pod_results.is_running(pod):  # only a finalizer keeps it
+                continue
+            killed_at = times.parse(pod["metadata"]["deletionTimestamp"])
+            if observed.now >= times.add_seconds(killed_at, _HANGS_AFTER):
+                return pod
+    return None
 
 
 def recent_stops(repair: Repair, now: datetime) -> list[datetime]:

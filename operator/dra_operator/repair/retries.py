@@ -79,8 +79,7 @@ def resume_due(observed: Observed, plan: Plan) -> Plan:
 
 def _why_no_room(plan: Plan, resumed: Plan) -> str:
     """A card that ``maxFailed`` does not set aside has its place already."""
-    running = len(resumed.out) - resumed.failed
-    needs_room = resumed.unavailable > plan.unavailable or running > plan.limit
+    needs_room = resumed.unavailable > plan.unavailable or resumed.running > plan.limit
     return plan.why_held_back(needs_room=needs_room)
 
 
@@ -102,9 +101,13 @@ def _why_not_yet(observed: Observed, repair: Repair) -> str:
     return ""
 
 
-def _why_clients_hinder(observed: Observed, repair: Repair) -> str:
+def must_stop_driver(observed: Observed, repair: Repair) -> bool:
     is_tainted = bool(observed.card_of(repair).fault_taints(observed.spec))
-    if repair_steps.stops_driver_next(repair, observed.spec, has_fault_taint=is_tainted):
+    return repair_steps.stops_driver_next(repair, observed.spec, has_fault_taint=is_tainted)
+
+
+def _why_clients_hinder(observed: Observed, repair: Repair) -> str:
+    if must_stop_driver(observed, repair):
         observed.driver_pod(repair)  # raises if there is none to stop
         return restarts.why_not_stop(observed, repair)
     return _why_clients_unready(observed, repair)

@@ -79,7 +79,8 @@ class SetupChecks:
             repair = target.new_repair(_EXAMPLE.name, Cause(), observed.now)
             problem = _why_futile(observed, reads, repair) if target.runs_pods else ""
             past = self._history.of_card(device_repair.spec_of(observed.policy.name, repair))
-            inspections[target] = Inspection(reads.node(target.node).boot_id, past, problem)
+            boot_id = reads.node(target.node).boot_id
+            inspections[target] = Inspection(boot_id, past, problem, reads.node_past(target.node))
             if problem:
                 self._inspections[target] = inspections[target]
         # Pods are about to be evicted, so a good result of some seconds ago is not enough.

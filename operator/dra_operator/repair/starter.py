@@ -4,22 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 
-from dra_core import times
 from dra_core.control import repair_steps
 from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import DEVICES_MAX
-from dra_core.control.repair import DAY
+from dra_core.control.repair import FAILED_MAX, REPAIRS_MAX
 from dra_core.control.repair_progress import Cause, Repair, maintenance_name
 from dra_core.control.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
 from dra_core.errors import counted
-from dra_operator.repair import lost_cards, retries
+from dra_operator.repair import lost_cards, retries, verdicts
 from dra_operator.repair.card_state import holders
-from dra_operator.repair.faults import Fault, Target, has_had_reboot
+from dra_operator.repair.faults import Fault, Target, has_had_reboot, needs_reset
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.record_status import Report
 from dra_operator.repair.status import Plan
+
+#: The size of the status is limited, and a node that counts once has many cards.
+_OUT_MAX: Final = REPAIRS_MAX + FAILED_MAX
 
 
 class RepairStarter:
@@ -170,7 +173,8 @@ class RepairStarter:
         known = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
         selectors = {item for repair in known for item in repair.selectors}
         in_repair = self._fleet.among(selectors)
-        for fault in self._observed.faults:
+        # A card with a fault of its own comes first: the verdict on its node depends on it.
+        for fault in sorted(self._observed.faults, key=lambda fault: fault.is_of_node):
             is_held = fault.target.selectors[0] in selectors or in_repair & fault.target.group
             if fault.has_lasted and not is_held:
                 plan = self._admit_fault(plan, fault)
@@ -179,15 +183,19 @@ class RepairStarter:
     def _admit_fault(self, plan: Plan, fault: Fault) -> Plan:
         if why := self._why_left_alone(fault.target):
             return plan.with_details(f"{fault.device}: {why}")
-        if why := plan.why_held_back():
-            plan = replace(self._ask_by_neighbour(plan, fault), waiting=plan.waiting + 1)
+        has_place = fault.needs_reboot and plan.has_place_for(fault.target.node)
+        why = plan.why_held_back(needs_room=not has_place)
+        if not why and len(plan.out) >= _OUT_MAX:
+            why = f"held back, since a policy keeps at most {_OUT_MAX} cards out"
+        if why:
+            plan = replace(plan, waiting=plan.waiting + 1)
             return plan.with_details(f"{fault.device}: {why}: {fault.first.text}")
         if fault.target not in self._inspections:
             return self._inspect_first(plan, fault.target)
         oldest = self._observed.oldest_return
         returned = (r for r in plan.repairs if not r.is_open and r.since > oldest)
         earlier = [repair for repair in returned if fault.target.is_card_of(repair, self._fleet)]
-        repair = self._repair_of(fault, earlier)
+        repair = self._repair_of(plan, fault, earlier)
         runs_pods = not repair.give_up_message
         if runs_pods and (why := self._inspections[fault.target].problem):
             plan = replace(plan, blocked_since=(*plan.blocked_since, fault.first.since))
@@ -198,25 +206,12 @@ class RepairStarter:
             plan = replace(plan, previewed=plan.previewed + 1)
             why = repair.give_up_message or fault.first.text
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
+        if fault.is_of_node:  # the card's own return still counts for a relapse
+            earlier = [item for item in earlier if item.fault.is_of_node]
         kept = tuple(item for item in plan.repairs if item not in earlier or item.retry.stops)
         return replace(plan, repairs=kept).with_repair(repair)
 
-    def _ask_by_neighbour(self, plan: Plan, fault: Fault) -> Plan:
-        """A repair that waits for a lost card's reboot may have the place which that card needs."""
-        lost = [item for item in fault.symptoms if item.needs is Remedy.REBOOT]
-        if not lost or plan.dry_run or plan.mass_fault.holds:
-            return plan
-        neighbours = [repair for repair in plan.out if repair.node == fault.target.node]
-        if any(repair.reason is Reason.NEEDS_REBOOT for repair in neighbours):
-            return plan
-        evidence = f"{fault.device.device} has the {lost[0].text}"
-        for repair in neighbours:
-            if repair.is_postponed and not has_had_reboot(lost, repair.reboot.boot_id):
-                now = self._observed.now
-                return plan.with_repair(repair_steps.escalate(repair, Remedy.REBOOT, evidence, now))
-        return plan
-
-    def _repair_of(self, fault: Fault, earlier: Sequence[Repair]) -> Repair:
+    def _repair_of(self, plan: Plan, fault: Fault, earlier: Sequence[Repair]) -> Repair:
         if fault.first.replaced_uuid:
             return self._replacement(fault.target, fault.first.replaced_uuid)
         cause = Cause(
@@ -224,48 +219,39 @@ class RepairStarter:
             began_at=fault.first.since.replace(microsecond=0),
             from_pods=fault.first.from_pods,
             is_latched=fault.is_latched,
+            is_of_node=fault.is_of_node,
         )
         repair = self._new_repair(fault.target, cause)
-        rebooted = fault.is_before_boot(repair.reboot.boot_id)
-        repair = replace(
-            repair.with_reboot(has_happened=has_had_reboot(fault.symptoms, repair.reboot.boot_id)),
-            revocable=not fault.is_latched,
-            mode=Mode.TEST_FIRST if rebooted and self._spec.retest_after_reboot else Mode.RESET,
-        )
-        if verdict := self._verdict(fault.target, earlier):
-            reason, message = verdict
-            if self._is_of_whole_node(fault):  # that ends the reboots, but condemns no card
-                reason = Reason.NO_REMEDY
-                message += "; all cards of the node have it, so mend and reboot the node"
-                repair = repair.with_reboot(has_happened=True)
-            repair = replace(repair, reason=reason, give_up_message=message, revocable=False)
+        boot_id = repair.reboot.boot_id
+        repair = repair.with_reboot(has_happened=has_had_reboot(fault.symptoms, boot_id))
+        repair = replace(repair, revocable=not fault.is_latched)
+        if fault.is_before_boot(boot_id) and self._spec.retest_after_reboot:
+            mode = Mode.TEST_FIRST if needs_reset(fault.symptoms) else Mode.TEST_ONLY
+            repair = replace(repair, mode=mode)
+        repair = self._with_verdict(plan, repair, fault, earlier)
         for symptom in fault.symptoms:
             repair = repair_steps.escalate(repair, symptom.needs, symptom.text, repair.since)
         return repair
 
-    def _is_of_whole_node(self, fault: Fault) -> bool:
-        """A driver that has lost one card may say so of all, without telling which."""
-        if any(item.needs is not Remedy.REBOOT for item in fault.symptoms):
-            return False
-        cards = self._fleet.cards(fault.device.pool_id)
-        selected = {card for device, card in cards.items() if self._fleet.is_selected(device)}
-        for text in {item.text for item in fault.symptoms}:
-            alike = (item for item in self._observed.symptoms if item.text == text)
-            if selected - {cards.get(item.device) for item in alike}:
-                return False
-        return len(selected) > 1
-
-    def _verdict(self, target: Target, earlier: Sequence[Repair]) -> tuple[Reason, str] | None:
-        """Returns why the card's past keeps it out. The test of a sound card is no such past."""
-        for item in reversed(earlier):
-            if item.fault.trigger is Trigger.FAULT:
-                when = times.text(item.since)
-                return Reason.RELAPSE, f"the fault came back after the return at {when}"
-        if limit := self._spec.repeated_faults:
-            oldest = times.add_seconds(self._observed.now, -limit.days * DAY)
-            past = self._inspections[target].past
-            count = 1 + sum(item.is_fault and item.time > oldest for item in past)
-            if count >= limit.count:
-                days = counted(limit.days, "day")
-                return Reason.REPEATED_FAULTS, f"the card has had {count} faults in {days}"
-        return None
+    def _with_verdict(
+        self, plan: Plan, repair: Repair, fault: Fault, earlier: Sequence[Repair]
+    ) -> Repair:
+        inspection = self._inspections[fault.target]
+        needs_reboot = fault.needs_reboot and not fault.is_before_boot(inspection.boot_id)
+        verdict = None
+        if not fault.is_of_node:
+            verdict = verdicts.of_card(self._observed, inspection, earlier)
+        # Once the lost card is out for good, a further reboot is worth a try for the others.
+        is_cause_out = any(
+            item.node == repair.node and item.reason in PERMANENT and item.reboot.is_needed
+            for item in plan.out
+        )
+        if needs_reboot and not (verdict or is_cause_out):
+            why = verdicts.of_node(self._observed, inspection, earlier)
+            verdict = (Reason.NO_REMEDY, f"{why}; mend the node") if why else None
+        if verdict is None:
+            return repair
+        if needs_reboot:  # and it asks for none, as if it had had its one
+            repair = repair.with_reboot(is_needed=True, has_happened=True)
+        reason, message = verdict
+        return replace(repair, reason=reason, give_up_message=message, revocable=False)

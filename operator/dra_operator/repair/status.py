@@ -12,7 +12,8 @@ from dra_core.control.latches import Latch
 from dra_core.control.mass_faults import MassFault
 from dra_core.control.repair import Policy
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, PolicyPhase
+from dra_core.control.repair_states import Mode, Phase, PolicyPhase
+from dra_core.control.repair_waits import is_broken
 from dra_core.errors import counted
 from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
@@ -74,14 +75,30 @@ class Plan:
         return sum(repair.phase is Phase.FAILED for repair in self.out)
 
     @property
+    def _places(self) -> set[str]:
+        return set(map(_place, self.out))
+
+    @property
+    def _failed_places(self) -> set[str]:
+        return {_place(repair) for repair in self.out if repair.phase is Phase.FAILED}
+
+    @property
+    def running(self) -> int:
+        return len(self._places - self._failed_places)
+
+    @property
     def set_aside(self) -> int:
-        """The Failed cards that ``maxFailed`` covers."""
-        return min(self.failed, self.failed_limit)
+        """What ``maxFailed`` covers."""
+        return min(len(self._failed_places), self.failed_limit)
 
     @property
     def unavailable(self) -> int:
         """What counts for ``maxUnavailable``."""
-        return len(self.out) + self.inherited - self.set_aside
+        return len(self._places) + self.inherited - self.set_aside
+
+    def has_place_for(self, node: str) -> bool:
+        """Returns whether the node counts already, so that its further cards need no room."""
+        return self.limit > 0 and _place_of_node(node) in self._places
 
     def why_held_back(self, *, needs_room: bool = True) -> str:
         if self.mass_fault.holds:
@@ -103,6 +120,19 @@ class Plan:
 
     def with_successor(self, old: Repair, new: Repair) -> Self:
         return self.with_repair(replace(old, successor=new.name)).with_repair(new)
+
+
+def _place(repair: Repair) -> str:
+    """The cards that wait for the reboot of a node, or for their test after it, count as one."""
+    is_retested = repair.reboot.has_happened and repair.mode is not Mode.RESET
+    is_with_node = (repair.fault.is_of_node or is_retested) and not is_broken(repair)
+    if repair.node and (repair.needs_reboot or is_with_node):
+        return _place_of_node(repair.node)
+    return repair.name
+
+
+def _place_of_node(node: str) -> str:
+    return f"node/{node}"
 
 
 def status(policy: Policy, plan: Plan, now: datetime) -> JSON:

@@ -42,7 +42,9 @@ def series(name, values, **labels):
     return {"series": f"DCGM_{name}{{{text}}}", "values": values}
 
 
-def rule_case(name, given, *alerts, temperature="40x20", among='ALERTS{severity="warning"}'):
+def rule_case(
+    name, given, *alerts, temperature="40x20", among='ALERTS{severity="warning"}', after="5m"
+):
     """``alerts`` are those after five minutes: what each needs, or the card that is unmonitored."""
     query = f'count by (is) (label_join({among}, "is", "/", "alertname", "needs", "UUID"))'
     samples = [{"labels": f'{{is="NvidiaGpu{alert}"}}', "value": 1} for alert in alerts]
@@ -50,7 +52,7 @@ def rule_case(name, given, *alerts, temperature="40x20", among='ALERTS{severity=
         "name": name,
         "interval": "15s",
         "input_series": [series("FI_DEV_GPU_TEMP", temperature), *given],
-        "promql_expr_test": [{"expr": query, "eval_time": "5m", "exp_samples": samples}],
+        "promql_expr_test": [{"expr": query, "eval_time": after, "exp_samples": samples}],
     }
 
 
@@ -65,6 +67,9 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
     def count(number):
         return series("EXP_XID_ERRORS_COUNT", "1x20", xid=number)
 
+    def paused(number):
+        return series("EXP_XID_ERRORS_COUNT", "1x10 stale", xid=number)
+
     def blind_to(words):
         return f'ALERTS{{severity="info", blind_to=~"{words}.*"}}'
 
@@ -74,12 +79,37 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
     harmless = [xid(number, number) for number in NO_FAULT_OF_THE_CARD]
     harmless += [series("FI_DEV_GPU_TEMP", "40x20", UUID=n) for n in NO_FAULT_OF_THE_CARD]
     remap = series("FI_DEV_ROW_REMAP_FAILURE", "0x16 1x3")
+    flag = series("FI_DEV_GPU_RECOVERY_ACTION", "2x20", UUID="b")
+    over_before_pause = [
+        series("EXP_XID_ERRORS_COUNT", "1x5 stale", xid=120),
+        series("EXP_XID_ERRORS_COUNT", "_x6 0x5 stale"),
+    ]
+    other_for_long = series("FI_DEV_GPU_TEMP", "40x240", UUID="b")
+    reboots = 'ALERTS{needs="reboot"}'
+    flags = 'ALERTS{needs="reboot", xid=""}'
+    only_pending = 'ALERTS{alertstate="pending", blind_to=""}'
     cases = [
         rule_case("harmless", harmless),
         rule_case("from before the rule", [old]),
         rule_case("48", [xid(48)], "Xid/reset/a"),
         rule_case("79", [xid(79)], "Xid/reboot/a"),
-        rule_case("64", [xid(64), remap], "Xid/reset/a", "Xid/replacement/a"),
+        rule_case("64", [xid(64), remap], "Xid/reset/a"),
+        rule_case(
+            "remapping", [remap], "Xid/replacement/a", among='ALERTS{severity="info", needs!=""}'
+        ),
+        rule_case("120 is read again", [xid(120), no_xids]),
+        rule_case("120 during a pause", [paused(120)], "Xid/reset/a"),
+        rule_case("48 during a pause", [paused(48)]),
+        rule_case("120 was over before the pause", over_before_pause),
+        rule_case("119 with metrics", [count(119)], "Xid/reset/a"),
+        rule_case(
+            "119 without", [count(119)], "Xid/reboot/a", temperature="40x5 stale", among=reboots
+        ),
+        rule_case("119 during a pause", [paused(119)], temperature="40x10 stale", among=reboots),
+        rule_case(
+            "79 sets the flag", [count(79), flag], "Xid/reboot/a", "Xid/reboot/b", among=flags
+        ),
+        rule_case("for a day", [other_for_long], "Unmonitored//a", among=only_pending, after="1h"),
         rule_case("109 of an application", [xid(109), action(0)]),
         rule_case("109 of the card", [xid(109), action(1)], "Xid/reset/a"),
         rule_case("hidden behind 45", [xid(45), action(4)], "Xid/reset/a"),
@@ -102,7 +132,7 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
         ),
     ]
     rules = yaml.safe_load((RECIPES / "nvidia-alerts" / "rule.yaml").read_text())["spec"]
-    (tmp_path / "rules.yaml").write_text(json.dumps(rules))
+    (tmp_path / "rules.yaml").write_text(json.dumps(rules).replace("86400", "1800"))  # a short day
     tests = {"rule_files": ["rules.yaml"], "evaluation_interval": "15s", "tests": cases}
     (tmp_path / "tests.yaml").write_text(json.dumps(tests))
     command = [find_promtool(tmp_path), "test", "rules", tmp_path / "tests.yaml"]

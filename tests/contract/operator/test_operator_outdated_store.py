@@ -40,6 +40,7 @@ def harness(cluster, tmp_path):
 
 @pytest.mark.sandbox
 @pytest.mark.reference
+@pytest.mark.variation
 def test_a_drain_is_not_done_while_a_silent_watch_hides_its_pod(harness):
     harness.silence(CLAIMS)
     harness.start()
@@ -65,6 +66,7 @@ def test_a_drain_is_not_done_while_a_device_of_its_pool_is_in_use_and_unknown(ha
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_a_drain_is_not_done_while_a_silent_watch_hides_that_its_rule_is_gone(harness):
     harness.proxy.add(
         watch_of(RULES), times=1, rewrite=lambda line: b"\n" if b'"DELETED"' in line else line
@@ -81,6 +83,7 @@ def test_a_drain_is_not_done_while_a_silent_watch_hides_that_its_rule_is_gone(ha
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_a_drain_waits_while_claims_cannot_be_read(harness):
     harness.silence(CLAIMS)
     harness.start()
@@ -98,6 +101,7 @@ def test_a_drain_waits_while_claims_cannot_be_read(harness):
 
 @pytest.mark.sandbox
 @pytest.mark.reference
+@pytest.mark.variation
 def test_no_reset_starts_under_a_claim_that_came_after_the_drain(harness):
     """The drain is rightly Done. Then a claim that tolerates its taint gets the card."""
     api = harness.cluster.api
@@ -133,6 +137,7 @@ def test_no_reset_starts_under_a_claim_that_came_after_the_drain(harness):
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_a_resource_whose_right_comes_later_is_not_synced_before_its_list(harness):
     harness.pod_with("dev-0", "train")
     harness.drain("dev-0", evict=False)
@@ -154,6 +159,7 @@ def test_a_resource_whose_right_comes_later_is_not_synced_before_its_list(harnes
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_the_late_events_of_a_deleted_claim_do_not_hide_its_namesake(harness):
     pods = [f"old-{number}" for number in range(6)]
     backlog = []
@@ -175,6 +181,7 @@ def test_the_late_events_of_a_deleted_claim_do_not_hide_its_namesake(harness):
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_the_list_after_an_expired_watch_removes_what_was_deleted(harness):
     def expire_at_deletion(line):
         return error_event(410) if b'"DELETED"' in line else line

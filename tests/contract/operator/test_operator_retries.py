@@ -40,6 +40,7 @@ def gaps(calls):
     return [later.at - earlier.at for earlier, later in itertools.pairwise(calls)]
 
 
+@pytest.mark.variation
 def test_all_ends_rightly_while_three_of_ten_requests_are_refused(harness):
     rng = random.Random(1)
     harness.proxy.add(lambda _: rng.random() < 0.3, **BUSY)
@@ -68,6 +69,7 @@ def test_discovery_repeats_only_the_request_that_was_refused(harness):
     assert len(reviews) == len({str(call.sent) for call in reviews})
 
 
+@pytest.mark.variation
 def test_a_blocked_drain_reads_once_for_each_try_and_heeds_retry_after(harness):
     def is_read(call):
         return call.method == "GET" and call.path.startswith(f"{PATH}/")
@@ -92,6 +94,7 @@ def cut_in_mid_line():
     return lambda _: next(parts)
 
 
+@pytest.mark.variation
 def test_only_the_watch_that_breaks_starts_again(harness):
     """Each rule waits for a change, and the change that follows must arrive."""
     rewrites = [cut_in_mid_line(), lambda _: error_event(500), lambda _: b"<html>\n"]
@@ -111,6 +114,7 @@ def test_only_the_watch_that_breaks_starts_again(harness):
     assert len(harness.calls(list_of(PODS))) == 1
 
 
+@pytest.mark.variation
 def test_a_watch_that_ends_at_once_is_repeated_after_a_backoff(harness):
     harness.proxy.add(watch_of(CLAIMS), status=200)
     harness.start()
@@ -119,6 +123,7 @@ def test_a_watch_that_ends_at_once_is_repeated_after_a_backoff(harness):
 
 
 @pytest.mark.parametrize("pods", [1, 2], ids=["single pods", "groups"])
+@pytest.mark.variation
 def test_slow_drains_delay_no_other(harness, pods):
     released = threading.Event()
     slow = harness.proxy.add(

@@ -41,6 +41,8 @@ class FleetWorld(NvidiaWorld):
         self._ready_since = {}
         #: Pairs of a node and a client that does not become ready.
         self.crashing = set()
+        #: And those that hang in the kernel until the node boots.
+        self.unkillable = set()
         self.has_registry = True
         self.reset_seconds = 0
         self.test_seconds = 0
@@ -89,7 +91,8 @@ class FleetWorld(NvidiaWorld):
     def metric(self, name, **labels):
         """The sum of its series with these labels."""
         (family,) = getattr(self.metrics, name).collect()
-        return sum(item.value for item in family.samples if item.labels.items() >= labels.items())
+        samples = (item for item in family.samples if not item.name.endswith("_created"))
+        return sum(item.value for item in samples if item.labels.items() >= labels.items())
 
     def until(self, condition, job=None):
         for _ in range(250):
@@ -134,6 +137,7 @@ class FleetWorld(NvidiaWorld):
 
     def reboot(self, node):
         self.boots[node] += 1
+        self.unkillable = {item for item in self.unkillable if item[0] != node}
         for card in (card for card in self.cards if card.node == node):
             card.taint = None
             for cards in (self.broken, self.wedged, self.hanging, self.lost, self.lost_by_reset):
@@ -211,7 +215,9 @@ class FleetWorld(NvidiaWorld):
             elif pod is None:
                 self._schedule_client(node, name, age)
             elif is_deleting(pod):
-                if age >= self.stop_seconds:
+                if (node, name) in self.unkillable:
+                    pod["status"]["containerStatuses"] = [{"state": {"running": {}}}]
+                elif age >= self.stop_seconds:
                     del self.clients[node, name]
                     next(self._numbers)
             elif age >= self.start_seconds and "conditions" not in pod["status"]:
@@ -317,7 +323,8 @@ class FleetWorld(NvidiaWorld):
                     self.violations.append(f"the restart frees {card.names}")
                 if card.node == node and card in self.lost and card.taint:
                     self.violations.append(f"the driver was stopped beside the lost {card.names}")
-            self.clients[node, name]["metadata"]["deletionTimestamp"] = "now"
+            killed_at = self.now() + timedelta(seconds=30)
+            self.clients[node, name]["metadata"]["deletionTimestamp"] = killed_at.isoformat()
             self._changed[node, name] = self.seconds
             self.stopped.append((name, self.clients_on(node)))
 

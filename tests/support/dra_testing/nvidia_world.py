@@ -130,7 +130,7 @@ class NvidiaWorld(CardWorld):
             node = pod["spec"]["nodeName"]
             if node in self._stopping or self._resets_on(node):
                 self.violations.append(f"the driver was restarted beside {self._resets_on(node)}")
-            self.plugins[node][0]["metadata"]["deletionTimestamp"] = "now"
+            self.plugins[node][0]["metadata"]["deletionTimestamp"] = self.now().isoformat()
             for card in (card for card in self.cards if card.node == node and card.taint):
                 if card.taint["effect"] != "None" and not self._is_held(card):
                     self.violations.append(f"the restart frees {card.names}")

@@ -71,7 +71,10 @@ def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
     publish(cluster, card)
     create_policy(cluster, "a", "a")
     wait_for("the condition", asks_for_reboot, LONG)
-    assert " Failed (NeedsReboot) 0 taint " in run(cluster, "list", card.address).rows[1]
+    assert (
+        " Failed (NeedsReboot), waits for reboot 0 taint "
+        in run(cluster, "list", card.address).rows[1]
+    )
 
     cluster.api("DELETE", f"{repair.PATH}/a")
     create_policy(cluster, "a", "a")
@@ -109,6 +112,27 @@ def test_start_says_what_is_wrong_before_it_creates_anything(cluster, tmp_path):
     assert f"in use by {team.name}/train" in error("b/gpu-0", "--policy=b", "--ignore-dry-run")
     assert run(cluster, "list", "--node=b", "-o", "json").json() == {"repairs": []}
     assert "a node with --node" in run(cluster, "list", "b").err
+
+
+def test_start_has_a_role_of_its_own(cluster):
+    def start(user):
+        kubeconfig = cluster.kubeconfig_for(user)
+        return dra("repair", "start", "r/gpu-0", "--test-only", f"--kubeconfig={kubeconfig}")
+
+    for name in ("explain", "repair-start"):
+        cluster.kubectl("apply", "-k", str(MANIFESTS.parents[1] / "overlays" / name))
+        cluster.kubectl(
+            "create", "clusterrolebinding", name, f"--user={name}", f"--clusterrole=dra-{name}"
+        )
+    publish(cluster, Card("r", 0, 0))
+    create_policy(cluster, "r", "r")
+    wait_for("a viewer is refused", lambda: "the role dra-repair-start" in start("explain").err)
+    with ThreadPoolExecutor() as pool:
+        passed = pool.submit(pass_the_test, cluster)
+        done = start("repair-start")
+        assert (done.status, done.rows[-1]) == (0, "Returned: back in service"), done
+        passed.result()
+    assert "403" not in done.err
 
 
 def test_kubectl_waits_for_a_repair_and_cannot_change_its_spec(cluster):

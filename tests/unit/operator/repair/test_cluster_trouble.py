@@ -289,7 +289,7 @@ def test_overrun_of_test_that_cannot_be_killed_is_the_cards_result():
     run = world._run_pod
     world._run_pod = lambda name, *rest: None if name in world.tested else run(name, *rest)
     world.wait(DAY)
-    assert world.metric("repairs_failed", waits_for="vendor") == 1
+    assert world.metric("repairs_failed", waits_for="person") == 1
 
 
 def test_an_evicted_reset_that_ends_with_0_uses_up_no_attempt():

@@ -22,7 +22,7 @@ def test_the_neighbour_of_a_lost_card_is_drained_and_waits_for_the_boot(
     world.wait(3 * HOUR)
     assert world.outcomes() == ["Failed NeedsReboot", "Failed PauseFailed"]
     assert (world.stopped, world.evictions) == ([], [pod])
-    assert world.metric("repairs_failed", waits_for="reboot" if max_nodes else "person") == 1
+    assert world.metric("repairs_failed", waits_for="reboot" if max_nodes else "person") == 2
     world.boot("node")
     if not is_cured_by_boot:
         world.broken.add(faulty)

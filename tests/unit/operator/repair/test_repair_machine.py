@@ -8,6 +8,7 @@ import pytest
 
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_testing.fleet_world import CLIENTS, DAY, HOUR, FleetWorld
+from dra_testing.monitored_world import MonitoredWorld
 from dra_testing.soak import FACTOR
 
 pytestmark = pytest.mark.variation
@@ -41,6 +42,8 @@ def test_a_fleet_with_a_past_keeps_the_rules(number):
         quiet = 0 if world.status["inRepair"] else quiet + 1
         if quiet == 20:
             break
+    else:  # a card was lost while its driver started
+        world.wait(2 * HOUR)
     assert (world.status["inRepair"], world.violations) == (0, [])
     assert all(world.clients_on(node) == list(CLIENTS) for node in world.nodes)
     assert not world.live("gate")
@@ -127,6 +130,27 @@ def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(n
     assert not misjudged(world), world.status
     assert set(Counter(name for name, _ in set(world.reboot_requests)).values()) <= {1}
     assert not world.violations
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("number", range(2 * FACTOR))
+def test_no_sound_card_waits_for_the_vendor(number):
+    """Only the first card of each node ever fails."""
+    rng = seeded(number)
+    world = MonitoredWorld(nodes=("a", "b"), maxUnavailable=rng.choice([1, 3]), maxFailed=6)
+    faulty = world.cards[::3]
+    for _ in range(16):
+        world.cuda_seconds = rng.choice([0, 0, 90, HOUR])
+        card = rng.choice(faulty)
+        if rng.random() < 0.5 and world.is_monitored(card.node):
+            world.xid(card, rng.choice([48, 79, 79, 79, 119, 120]))
+        world.wait(rng.choice([5, 30, 400]))
+        if rng.random() < 0.3:
+            world.boot(card.node)
+        remediate(world)
+        trouble(world, rng)
+        assert all(card in faulty for card, what in world.awaited().items() if what == "vendor")
+        assert not world.violations
 
 
 def misjudged(world):

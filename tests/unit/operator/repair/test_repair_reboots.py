@@ -97,7 +97,7 @@ def test_the_request_is_withdrawn(how):
     "options", [{"dryRun": True}, {"massFaultShare": "50%"}, {"max_rebooting_nodes": None}]
 )
 def test_no_reboot_is_asked_for(options):
-    world = FleetWorld(3, **options)
+    world = FleetWorld(1, nodes=("a", "b", "c"), **options)
     for card in world.cards:
         world.xid(card, 79)
     world.run(3)

@@ -272,7 +272,7 @@ def test_the_status_advises_a_reset_for_a_card_that_has_had_none_since_its_fault
     if is_tested_first:
         world.request(card, testOnly=True)
         world.settle("Returned", "Failed Relapse", "Failed Relapse")
-    assert f"run: dra repair start {card.uuid};" in world.history()[-1].status["message"]
+    assert world.history()[-1].status["message"].endswith(f"run: dra repair start {card.uuid}")
     world.request(card)
     world.until(lambda: world.outcomes()[-1] == "Returned")
 

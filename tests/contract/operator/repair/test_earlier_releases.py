@@ -1,4 +1,4 @@
-"""The controllers of 0.2.0 and today's take turns on one cluster in memory."""
+"""The controllers of an earlier release and today's take turns on one cluster in memory."""
 
 import itertools
 import os
@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from dra_core.wire.pods import condition_of
 from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.fleet_world import CLIENTS, HOUR, FleetWorld
 
@@ -18,9 +19,10 @@ OWN = {"controller", "drainer", "store", "queue", "confirmations", "metrics", "e
 RELEASED = """
 import itertools, pickle, sys
 from pathlib import Path
-from dra_operator.repair import whereabouts  # only that release has it
+import dra_operator
 from dra_testing.fleet_world import FleetWorld
 file = Path(sys.argv[1])
+assert Path(dra_operator.__file__).is_relative_to(file.parent)
 state, number = pickle.loads(file.read_bytes())
 world = FleetWorld()
 vars(world).update(state, _numbers=itertools.count(number))
@@ -32,9 +34,17 @@ file.write_bytes(pickle.dumps(({key: vars(world)[key] for key in state}, next(wo
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    """Runs statements on a world under 0.2.0, and then upgrades it."""
-    root = tmp_path_factory.mktemp("released")
-    unpack_or_skip("9d686d99", root)
+    return runner_of("9d686d99", tmp_path_factory.mktemp("0.2.0"))
+
+
+@pytest.fixture(scope="module")
+def released_030(tmp_path_factory):
+    return runner_of("7859325", tmp_path_factory.mktemp("0.3.0"))
+
+
+def runner_of(commit, root):
+    """Returns a function that runs statements on a world under that commit, and then upgrades."""
+    unpack_or_skip(commit, root)
     folders = "cli", "core", "operator", "service", "sandbox", "tests/support", "tests/cluster"
     environment = os.environ | {"PYTHONPATH": ":".join(str(root / name) for name in folders)}
     file = root / "world.pickle"
@@ -89,3 +99,23 @@ def test_a_rollback_after_a_request_gave_way_repeats_no_reboot(released):
     released(world, "world.run(30); world.reboot('b'); world.skip(1200)")
     assert world.outcomes() == ["Failed TestFailed", "Returned"]
     assert (len(world.reboot_requests), world.asking(), world.violations) == (2, [], [])
+
+
+@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+def test_a_node_that_waits_for_its_reboot_gets_one_and_each_card_its_test(released_030, direction):
+    world = FleetWorld(3, recipe="nvidia-alerts", maxFailed=3)
+    for card in world.cards:
+        world.alert(card, needs="reboot")
+    wait = "world.wait(120); assert len(world.held()) == 3 and world.asking()"
+    boot = "world.wait(60); world.alerts.clear(); world.boot('node'); world.wait(600)"
+    if direction == "upgrade":
+        released_030(world, wait)
+        world.wait(60)
+        finished = [condition_of(item.data, "Finished")["status"] for item in world.history()]
+        assert finished == ["True"] * 3
+        exec(boot)  # noqa: S102
+    else:
+        exec(wait)  # noqa: S102
+        released_030(world, boot)
+    assert world.outcomes() == ["Returned"] * 3
+    assert (len(world.reboot_requests), len(world.tested), world.violations) == (1, 3, [])

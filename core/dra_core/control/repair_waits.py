@@ -1,0 +1,77 @@
+"""Says what a Failed repair waits for. Conditions, metrics, messages and commands all ask here."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import NOT_RESET, PERMANENT, Phase, Reason
+
+#: A node that goes down this often under the pods of a repair condemns its card.
+CRASHES_MAX: Final = 2
+
+
+class Awaited(enum.StrEnum):
+    RETRY = "retry"
+    REBOOT = "reboot"
+    VENDOR = "vendor"
+    PERSON = "person"
+
+
+def waits_for(repair: Repair) -> Awaited | None:
+    """Returns None unless the repair is Failed."""
+    if repair.phase is not Phase.FAILED:
+        return None
+    if repair.needs_person:
+        return Awaited.PERSON
+    if is_broken(repair):
+        return Awaited.VENDOR
+    if repair.needs_reboot:
+        return Awaited.REBOOT
+    return Awaited.RETRY if repair.is_postponed else Awaited.PERSON
+
+
+def is_finished(repair: Repair) -> bool:
+    """Returns whether the repair has an outcome, and does not go on by itself."""
+    if repair.is_postponed:
+        return False
+    return not repair.is_open or waits_for(repair) in (Awaited.VENDOR, Awaited.PERSON)
+
+
+def is_broken(repair: Repair) -> bool:
+    """Returns whether the card itself has shown that it is broken.
+
+    A failed reset is more often refused than futile, and a test can fail on every card.
+    """
+    if repair.reason in PERMANENT:
+        return True
+    if repair.reboot.crashes >= CRASHES_MAX:
+        return not repair.fault.is_of_node
+    is_fault_left = repair.has_verdict and repair.reason is Reason.NOT_RECOVERED
+    return is_fault_left and not repair.reboot.is_needed
+
+
+def next_step(repair: Repair) -> str:
+    """Returns what a person can do for a Failed repair."""
+    command = _start_command(repair)
+    if repair.reason not in NOT_RESET:
+        command += " --test-only"
+    replacement = "replace the card; the new one is tested and returned by itself"
+    if repair.reason is Reason.NEEDS_REPLACEMENT:
+        return replacement
+    if is_broken(repair):
+        return f"{replacement}. To keep this one, run: {command}"
+    if repair.retry.awaits_reboot:
+        return f"reboot node {repair.node}; the repair then goes on by itself"
+    if repair.needs_reboot:
+        return f"reboot node {repair.node}; without retestAfterReboot, then run: {command}"
+    if repair.is_postponed:
+        return "mend the cause if it lasts; the status of the policy says what delays a retry"
+    return f"see kubectl describe devicerepair {repair.name}; mend the cause, and run: {command}"
+
+
+def _start_command(repair: Repair) -> str:
+    """A name is safe in a shell, which a driver's UUID need not be."""
+    is_plain = repair.uuid.replace("-", "").isalnum()
+    return f"dra repair start {repair.uuid if is_plain else repair.device}"

@@ -1,0 +1,70 @@
+"""Calls a person for a Failed repair whose retry or reboot does not come, or whose card brakes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dra_core import times
+from dra_core.control.repair import DAY
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
+from dra_core.control.repair_waits import Awaited, waits_for
+from dra_operator.repair import lost_cards, retries
+from dra_operator.repair.observed import Observed
+from dra_operator.repair.status import Plan
+
+
+def with_calls(observed: Observed, plan: Plan) -> Plan:
+    """Returns the plan with ``needs_person`` of each repair as it is now."""
+    repairs = []
+    for_vendor = 0
+    for stored in plan.repairs:
+        if not stored.is_out or stored.name not in observed.maintenances:  # it is ending
+            repairs.append(stored)
+            continue
+        repair = replace(stored, needs_person="") if stored.needs_person else stored
+        awaited = waits_for(repair)
+        why = ""
+        if awaited is Awaited.VENDOR:
+            for_vendor += 1
+            if for_vendor > plan.failed_limit:
+                why = "maxFailed does not cover the card, so it holds up other repairs"
+        elif awaited is Awaited.REBOOT:
+            why = _why_no_reboot(observed, plan, repair)
+        elif awaited is Awaited.RETRY and repair.device.pool_id in observed.pools:
+            why = _why_no_retry(observed, repair)
+        repairs.append(replace(repair, needs_person=why) if why else repair)
+    return replace(plan, repairs=tuple(repairs))
+
+
+def _why_no_retry(observed: Observed, repair: Repair) -> str:
+    if not retries.must_stop_driver(observed, repair):
+        return ""
+    return lost_cards.why_card_may_be_lost(observed, repair)
+
+
+def _why_no_reboot(observed: Observed, plan: Plan, repair: Repair) -> str:
+    if repair.waiting_since:  # the node has rebooted, and has waitTimeout to publish its cards
+        return ""
+    if observed.settings.max_rebooting_nodes is None:
+        return "requests for reboots are turned off"
+    if plan.dry_run:
+        return "a dry run asks for no reboot"
+    if plan.mass_fault.concerns(repair.device.driver):
+        return "a mass fault asks for no reboot"
+    return _why_node_waits(observed, plan, repair)
+
+
+def _why_node_waits(observed: Observed, plan: Plan, repair: Repair) -> str:
+    repairs = (*plan.repairs, *observed.other_repairs)
+    on_node = [item for item in repairs if item.is_out and item.node == repair.node]
+    draining = [item for item in on_node if item.phase is Phase.DRAINING]
+    for other in draining:
+        since = max(other.since, repair.since)
+        if observed.now >= times.add_seconds(since, observed.spec.wait_timeout):
+            return f"the drain of {other.device.device} holds up the reboot"
+    if not draining and not any(item.asks_for_reboot for item in on_node):
+        return f"no further reboot of node {repair.node} is asked for"
+    if observed.now >= times.add_seconds(repair.since, DAY):
+        return "the reboot has not come within a day"
+    return ""

@@ -1,0 +1,62 @@
+"""Tells the faults of a node that needs a reboot from those of its cards.
+
+One lost card makes NVIDIA's driver say of every GPU of the machine that it needs a reboot. So on
+such a node, a sign counts against a card only if it singles that card out.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from dra_core.control.latches import Latch
+from dra_core.control.maintenance import Selector
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Remedy
+from dra_operator.repair.faults import Fault, Symptom
+from dra_operator.repair.fleet import Fleet
+
+
+def marked(symptoms: Sequence[Symptom], fleet: Fleet, repairs: Sequence[Repair]) -> list[Symptom]:
+    """Returns the symptoms with ``is_of_node``."""
+    by_node: dict[str, list[Symptom]] = {}
+    for symptom in symptoms:
+        card = fleet.cards(symptom.device.pool_id).get(symptom.device)
+        by_node.setdefault(card.node if card else "", []).append(symptom)
+    result = by_node.pop("", [])
+    for node, on_node in by_node.items():
+        shared = _texts_of_node(on_node, fleet, _known_texts(node, repairs))
+        for symptom in on_node:
+            is_of_node = symptom.text in shared and symptom.needs is not Remedy.REPLACEMENT
+            result.append(symptom._replace(is_of_node=is_of_node))
+    return result
+
+
+def marked_unpublished(faults: Sequence[Fault], latches: Sequence[Latch]) -> list[Fault]:
+    """The same for cards that only their latches know."""
+    cards = Counter((latch.node, latch.fault) for latch in latches if latch.needs is Remedy.REBOOT)
+    result = []
+    for fault in faults:
+        symptom = fault.first._replace(is_of_node=cards[fault.target.node, fault.first.text] > 1)
+        result.append(replace(fault, first=symptom, symptoms=(symptom,)))
+    return result
+
+
+def _known_texts(node: str, repairs: Sequence[Repair]) -> set[str]:
+    """The last card that still has the node's sign is not singled out by it."""
+    return {item.fault.text for item in repairs if item.fault.is_of_node and item.node == node}
+
+
+def _texts_of_node(symptoms: Sequence[Symptom], fleet: Fleet, known: Collection[str]) -> set[str]:
+    for_reboot = {item.text for item in symptoms if item.needs is Remedy.REBOOT}
+    if not for_reboot:
+        return set()
+    cards: dict[str, set[Selector]] = {}
+    for symptom in symptoms:
+        cards.setdefault(symptom.text, set()).add(fleet.card_key(symptom.device))
+    shared = {text for text in cards if len(cards[text]) > 1 or text in known}
+    singled_out = {card for text in for_reboot - shared for card in cards[text]}
+    if len(singled_out) > 1:  # nothing tells which of them is the lost one
+        return shared | for_reboot
+    return shared
