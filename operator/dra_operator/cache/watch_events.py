@@ -76,7 +76,8 @@ class WatchEvents:
     async def _read(self, size: int) -> bytes:
         try:
             return await self._content.read(size)
-        except aiohttp.ClientError:
+        except aiohttp.ClientError:  # the server may come back from a backup
+            self._reflector.needs_comparison = True
             return b""
 
     def _filtered(self, line: bytes) -> bytes:

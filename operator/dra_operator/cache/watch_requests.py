@@ -22,7 +22,7 @@ from typing import Final, cast
 import aiohttp
 import structlog
 
-from dra_core.errors import ApiError, ApiExpired, ApiUnreachable
+from dra_core.errors import ApiBusy, ApiError, ApiExpired, ApiUnreachable
 from dra_operator.cache.pages import checked_page
 from dra_operator.cache.reflector import Reflector
 from dra_operator.cache.session import Response
@@ -92,7 +92,7 @@ class WatchRequests:
             stream.error = str(error)
             retry = stream.watch_retry if is_watch else stream.list_retry
             retry.fail(time.monotonic(), error)
-            if isinstance(error, ApiUnreachable):  # it may come back from a backup
+            if not isinstance(error, ApiBusy):  # the server may come back from a backup
                 stream.reflector.needs_comparison = True
             if isinstance(error, ApiExpired):  # after this error kopf begins the list anew
                 raise aiohttp.ClientPayloadError(str(error)) from error

@@ -222,7 +222,7 @@ def test_the_operator_goes_on_after_a_restore_of_etcd(harness, tmp_path):
         labels = {"metadata": {"labels": {"revision": str(number)}}}
         cluster.api("PATCH", f"/api/v1/namespaces/{harness.name}", labels)
     harness.delete_claim("drained", "drained")
-    harness.start()
+    harness.start("--resync-interval=86400")
     with stopped():
         shutil.rmtree(data)
         shutil.move(tmp_path / "backup", data)
