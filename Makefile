@@ -82,12 +82,12 @@ check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minut
 
 PYTEST := $(PY) -m pytest --no-loadscope-reorder
 
-.PHONY: test test-all
+.PHONY: test test-variations
 test: lint layers  ## Lint, types and each feature's tests, on sandboxes; needs Python alone
 	@$(MAKE) --no-print-directory -j 2 types test-quick
 
-test-all: lint layers  ## The same with the long variations
-	@$(MAKE) --no-print-directory -j 2 types test-sandbox
+test-variations: venv  ## The long variations that `make test` leaves out
+	@$(PYTEST) -n $(or $(WORKERS),4) --suite=variations --cluster=sandbox tests
 
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
 .PHONY: test-quick test-sandbox
@@ -125,7 +125,7 @@ LOWEST := build/lowest-venv
 
 # The lowest version of each dependency in pyproject.toml; the tools of the tests stay as they are pinned.
 .PHONY: test-lowest
-test-lowest:  ## The tests of `make test-all` with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
+test-lowest:  ## All tests that need Python alone, with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
 	@rm -rf $(LOWEST)
 	@$(MAKE) --no-print-directory venv VENV=$(LOWEST)
 	@sed -n '/^dependencies = /,/^]/s/^ *"\([^>]*\)>=\([^,"]*\).*/\1==\2/p' pyproject.toml | tee $(LOWEST)/lowest.txt

@@ -14,7 +14,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with: {persist-credentials: false, fetch-depth: 0}
-      - run: make test-all
+      - run: make test test-variations
       - run: make protos CHECK=1
       - run: make docs
       - run: make workflows

@@ -29,8 +29,8 @@ from testcluster import versions
 _WHOLE = pytest.StashKey["_Run"]()
 #: Fixtures that start a control plane.
 _CLUSTERS = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
-#: ``quick`` is ``sandbox`` without its variations.
-_SUITES = ("quick", "sandbox", "kubernetes", "versions", "soak", "kernel")
+#: ``quick`` and ``variations`` are the two parts of ``sandbox``.
+_SUITES = ("quick", "variations", "sandbox", "kubernetes", "versions", "soak", "kernel")
 #: A version of Kubernetes in the parameters of a test: 1.36.3, 1.36-on, control_plane_136.
 _VERSION = re.compile(r"(?:\b1\.|_1)(\d\d)\b")
 
@@ -97,6 +97,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if _belongs(item, config)]
     if config.getoption("--suite") == "quick":
         items[:] = _without_variations(items)
+    if config.getoption("--suite") == "variations":
+        quick = set(_without_variations(items))
+        items[:] = [item for item in items if item not in quick]
     order = ["unit", "contract", "e2e"]
     shared = hasattr(config, "workerinput")
 
@@ -124,7 +127,7 @@ def _belongs(item: pytest.Item, config: pytest.Config) -> bool:
     """Whether this run has the test."""
     suites = _suites(item)
     if suite := config.getoption("--suite"):
-        return ("sandbox" if suite == "quick" else suite) in suites
+        return ("sandbox" if suite in ("quick", "variations") else suite) in suites
     wanted = {"sandbox": {"sandbox"}, "kubernetes": {"kubernetes", "versions"}}
     return bool(
         suites & wanted.get(config.getoption("--cluster"), set(_SUITES) - {"soak", "kernel"})

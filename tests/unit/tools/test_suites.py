@@ -1,4 +1,4 @@
-"""``make test`` leaves out only what is marked as a variation, and ``make test-all`` nothing."""
+"""``make test`` leaves out only the variations, and ``make test-variations`` has just those."""
 
 import os
 import re
@@ -24,7 +24,11 @@ def test_table(case): pass
 @pytest.mark.variation(keep=1)
 @pytest.mark.parametrize(
     ("suite", "expected"),
-    [("quick", "plain table[a]"), ("sandbox", "plain long table[a] table[b]")],
+    [
+        ("quick", "plain table[a]"),
+        ("variations", "long table[b]"),
+        ("sandbox", "plain long table[a] table[b]"),
+    ],
 )
 def test_the_tests_of_a_suite(suite, expected, tmp_path):
     (tmp_path / "test_a.py").write_text(TESTS)
