@@ -125,7 +125,7 @@ operator:
     history:
       days: null
       limit: null
-    # Lets the operator set the Node condition DeviceNeedsReboot (docs/operate/repair-operations.md).
+    # Lets the operator set the Node condition DeviceNeedsReboot (docs/operate/repair-reboots.md).
     reboots:
       enabled: false
       # How many nodes have it at a time. null: 1.

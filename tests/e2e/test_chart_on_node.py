@@ -101,8 +101,8 @@ def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypa
     policy = tmp_path / "manifests/repair/simulated-gpu/policy.yaml"
     policy.write_text(policy.read_text().replace("/var/lib/kubelet", root))
     monkeypatch.chdir(tmp_path)
-    page = (REPOSITORY / "docs/operate/repair.md").read_text().replace("\\\n", " ")
-    section = page.partition("### Repair a simulated GPU")[2].partition("\n## ")[0]
+    page = (REPOSITORY / "docs/operate/repair-try.md").read_text().replace("\\\n", " ")
+    section = page.partition("## Repair a simulated GPU")[2].partition("\n## ")[0]
     upgrade, *commands, _watch = map(shlex.split, re.findall(r"(?m)^    \w+ (.*)", section))
     helm.run(cluster, *upgrade)
     for command in commands:

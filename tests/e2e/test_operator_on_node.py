@@ -218,7 +218,7 @@ class Workload:
         ]
 
     def wait_completed(self, gpu_pod: GpuPod) -> None:
-        """Wait for the condition of the rule on its device, as docs/operate/operator.md shows."""
+        """Wait for the condition of the rule on its device, as the manual shows."""
         rule = f"devicetaintrule/bad-{gpu_pod.device['device']}"
         condition = "--for=condition=EvictionInProgress=false"
         self.namespace.cluster.kubectl("wait", condition, rule, "--timeout=60s")

@@ -51,7 +51,7 @@ dra-driver:
   NotRegistered:
     type: Warning
     object: Node
-    meaning: No kubelet has [registered the driver](../operate/troubleshooting.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
+    meaning: No kubelet has [registered the driver](../operate/troubleshooting-driver.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
   PoolNameConflict:
     type: Warning
     object: Node
@@ -104,11 +104,11 @@ dra-operator:
   RepairBraking:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: More devices have failed than [`maxUnavailable`](../operate/repair-operations.md#how-many-cards-are-out-at-once) allows to take out of service.
+    meaning: More devices have failed than [`maxUnavailable`](../operate/repair-limits.md#how-many-cards-are-out-at-once) allows to take out of service.
   RepairHeld:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A [mass fault](../operate/repair-operations.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
+    meaning: A [mass fault](../operate/repair-limits.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
   RepairCardMoved:
     type: Warning
     object: DeviceRepairPolicy

@@ -1,4 +1,4 @@
-# Lets the operator set the Node condition DeviceNeedsReboot, on which node remediation can act (docs/operate/repair-operations.md).
+# Lets the operator set the Node condition DeviceNeedsReboot, on which node remediation can act (docs/operate/repair-reboots.md).
 # Add it to your overlay after components/operator-repair.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

@@ -1,4 +1,4 @@
-# Replaces the machine of a node that dragoman asks to reboot (docs/operate/repair-operations.md). It belongs in the management cluster,
+# Replaces the machine of a node that dragoman asks to reboot (docs/operate/repair-reboots.md). It belongs in the management cluster,
 # in the namespace of your Cluster. Never tried with the controllers of Cluster API.
 apiVersion: cluster.x-k8s.io/v1beta2
 kind: MachineHealthCheck

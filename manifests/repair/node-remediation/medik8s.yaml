@@ -1,4 +1,4 @@
-# Reboots a node that dragoman asks for (docs/operate/repair-operations.md), without a drain. Never tried with the controllers of medik8s.
+# Reboots a node that dragoman asks for (docs/operate/repair-reboots.md), without a drain. Never tried with the controllers of medik8s.
 apiVersion: remediation.medik8s.io/v1alpha1
 kind: NodeHealthCheck
 metadata:

@@ -9,7 +9,7 @@ from testcluster.progress import Progress
 
 PAGES = [
     "README.md",
-    "docs/operate/repair.md",
+    "docs/operate/repair-try.md",
     "docs/operate/operator.md",
     "docs/build/health.md",
     "docs/build/publishing.md",
@@ -25,7 +25,7 @@ PAGES = [
 #: `make test` follows these. The others start sandboxes for features that have tests of their own.
 QUICK = {"README.md", "docs/use/lint.md", "docs/use/cel.md"}
 #: Their commands push an image and change a real cluster.
-NOT_RUN = {"Install in a cluster", "The recipe for NVIDIA's GPUs"}
+NOT_RUN = {"Install in a cluster"}
 #: Other pages extend the driver of the README.
 SAVE_MY_DRIVER = next(s for s in sessions.steps(ROOT / "README.md") if s.section == "A driver")
 

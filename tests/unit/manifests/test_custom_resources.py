@@ -85,5 +85,5 @@ def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_non
 
 
 def test_the_page_explains_each_reason():
-    page = (FILES.parents[2] / "docs/operate/repair-rules.md").read_text()
+    page = (FILES.parents[2] / "docs/reference/repair-rules.md").read_text()
     assert [item for item in (*Reason, *Ending) if f"`{item.value}`" not in page] == []

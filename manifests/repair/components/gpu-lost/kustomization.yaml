@@ -1,4 +1,4 @@
-# Asks for a reboot of a node whose cards have the taint gpu-lost (docs/operate/repair-operations.md). NVIDIA's DRA driver, with its
+# Asks for a reboot of a node whose cards have the taint gpu-lost (docs/operate/repair-reboots.md). NVIDIA's DRA driver, with its
 # feature gate NVMLDeviceHealthCheck, puts it on all cards of the node, so this drains the sound ones too.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

@@ -1,4 +1,4 @@
-# Takes the driver and the monitors off the node for each reset (docs/operate/repair.md). Needs the operator's
+# Takes the driver and the monitors off the node for each reset (docs/operate/repair-pauses.md). Needs the operator's
 # --driver-daemonset and --client-daemonset.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

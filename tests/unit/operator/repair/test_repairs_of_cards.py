@@ -635,7 +635,7 @@ def test_a_replacement_that_vanishes_does_not_hold_the_brake(seconds):
 
 
 def test_the_page_shows_the_table_of_phases():
-    page = (Path(__file__).parents[4] / "docs/operate/repair-rules.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/repair-rules.md").read_text()
     rows = re.findall(r"^\| `([A-Z][a-z]+)` \| (.*) \| (.*) \| (.*) \|$", page, re.MULTILINE)
     assert rows == [
         (

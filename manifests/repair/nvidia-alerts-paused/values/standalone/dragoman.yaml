@@ -2,7 +2,7 @@
 operator:
   repair:
     enabled: true
-    # The reset needs the host. Read "Rights" in docs/operate/repair.md first.
+    # The reset needs the host. Read "Who may start a repair" in docs/reference/permissions.md first.
     podSecurity: privileged
     driverDaemonSets:
       gpu.nvidia.com: dra-driver-nvidia-gpu/dra-driver-nvidia-gpu-kubelet-plugin
