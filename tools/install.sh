@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make install`: builds the image for the nodes of the current cluster, pushes it, and installs or upgrades the chart.
-# docs/start/install.md has the settings, which come from the environment. Runs with the bash 3.2 of macOS, too.
+# docs/start/build-image.md has the settings, which come from the environment. Runs with the bash 3.2 of macOS, too.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

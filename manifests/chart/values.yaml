@@ -1,4 +1,4 @@
-# docs/start/install.md in the repository explains how to install and uninstall.
+# docs/start/install.md in the repository explains how to install.
 
 image:
   # One image has the driver and the operator. The nodes must be able to pull it.

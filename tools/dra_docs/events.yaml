@@ -39,7 +39,7 @@ dra-driver:
   InvalidHealth:
     type: Warning
     object: Node
-    meaning: The driver's `health()` returns something that is [not valid](../build/health.md#mistakes-in-a-report). The fault keeps its effect.
+    meaning: The driver's `health()` returns something that is [not valid](health-rules.md#mistakes-in-a-report). The fault keeps its effect.
   InvalidPool:
     type: Warning
     object: Node

@@ -1,6 +1,7 @@
 """Evaluates CEL expressions of device selectors and derived attributes.
 
-Results and estimated costs are the same as in Kubernetes; docs/use/cel.md has the differences.
+Results and estimated costs are the same as in Kubernetes.
+docs/reference/cel-rules.md has the differences.
 
 ::
 

@@ -19,6 +19,7 @@ PAGES = [
     "docs/build/conformance.md",
     "docs/use/lint.md",
     "docs/use/cel.md",
+    "docs/reference/cel-rules.md",
     "docs/build/binding.md",
     "docs/build/node-resources.md",
 ]
