@@ -11,12 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-import yaml
 from click.core import ParameterSource
 
 from dra_core.errors import InvalidValue
+from dra_service.process import settings_file
 
-_MAX_FILE: Final = 2**20
 PATH: Final = click.Path(path_type=Path)
 
 
@@ -136,32 +135,12 @@ def _address(_: click.Context, __: click.Parameter, value: str | None) -> tuple[
     return host, int(port)
 
 
-def _read_file(path: Path) -> Any:
-    """Parse the settings file. Raises InvalidValue if it is unreadable, too large or not YAML."""
-    try:
-        with path.open("rb") as file:
-            content = file.read(_MAX_FILE + 1)
-        if len(content) > _MAX_FILE:
-            raise InvalidValue(f"settings file {path} is larger than {_MAX_FILE} bytes")
-        return yaml.safe_load(content) or {}
-    except OSError as error:
-        raise InvalidValue(f"cannot read the settings file {path}: {error.strerror}") from error
-    except RecursionError as error:
-        why = "it is nested too deeply"
-        raise InvalidValue(f"settings file {path} is not valid YAML: {why}") from error
-    except yaml.YAMLError as error:
-        reason = " ".join(str(error).split())[:200]
-        raise InvalidValue(f"settings file {path} is not valid YAML: {reason}") from error
-
-
 def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
     """Use the values in the settings file as the defaults of the flags.
 
     The file's ``options`` section is stored in ``context.obj`` instead.
     """
-    data = _read_file(path) if path else {}
-    if not isinstance(data, dict):
-        raise InvalidValue(f"settings file {path} must be a YAML mapping")
+    data = settings_file.read(path) if path else {}
     known = {p.opts[0].removeprefix("--"): p for p in context.command.params if not p.is_eager}
     known = {"options" if key == "option" else key: p for key, p in known.items()}
     context.default_map, context.obj = {}, {}
@@ -171,17 +150,34 @@ def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path
             raise InvalidValue(
                 f"settings file {path}: unknown setting {key!r}; use one of: {names}"
             )
-        if value is None and (key == "options" or not known[key].multiple):
-            continue
         if key == "options":
-            if not isinstance(value, dict):
-                raise InvalidValue(f"settings file {path}: 'options' must be a YAML mapping")
-            context.obj = {str(name): str(item) for name, item in value.items()}
-        elif known[key].multiple:
-            values = value if isinstance(value, list) else [value]
-            context.default_map[str(known[key].name)] = [] if value is None else values
-        elif isinstance(value, str | int | float):
-            context.default_map[str(known[key].name)] = str(value)
-        else:
-            raise InvalidValue(f"settings file {path}: {key} must be a single value, not {value!r}")
+            context.obj = _options(value, f"settings file {path}")
+        elif value.parsed is not None or known[key].multiple:
+            default = _default(known[key], value, f"settings file {path}: {key}")
+            context.default_map[str(known[key].name)] = default
     return path
+
+
+def _options(section: settings_file.Value, file: str) -> dict[str, str]:
+    if section.parsed is None:
+        return {}
+    if not isinstance(section.parsed, dict):
+        raise InvalidValue(f"{file}: 'options' must be a YAML mapping")
+    return {name: value.text(f"{file}: option {name}") for name, value in section.parsed.items()}
+
+
+def _default(parameter: click.Parameter, value: settings_file.Value, what: str) -> str | list[str]:
+    if not parameter.multiple:
+        return _single(parameter, value, what)
+    if value.parsed is None:
+        return []
+    items = value.parsed if isinstance(value.parsed, list) else [value]
+    return [_single(parameter, item, f"{what}[{index}]") for index, item in enumerate(items)]
+
+
+def _single(parameter: click.Parameter, value: settings_file.Value, what: str) -> str:
+    if isinstance(value.parsed, list | dict):
+        raise InvalidValue(f"{what} must be a single value, not a list or mapping")
+    if isinstance(parameter.type, click.types.FloatParamType | click.types.IntParamType):
+        return str(value.parsed)
+    return value.text(what)
