@@ -290,6 +290,7 @@ def undrain(
             found = next((m for m in existing if m.name == one and m.policy), None)
             what = f"a repair keeps the card out ({found.reason})" if found else _ANOTHER
             _warn(f"{what}; run: dra undrain --name {one}")
+        _name_finalizers(client, ended)
         return int(not _wait_untainted(client, ended) or bool(others))
 
 
@@ -416,5 +417,20 @@ def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
         if left < fewest:
             fewest, end = left, time.monotonic() + _NO_PROGRESS
         time.sleep(_POLL)
-    _warn("the DeviceTaintRules were not deleted; check that kube-controller-manager is running")
+    if not _name_finalizers(client, names):
+        _warn(
+            "the DeviceTaintRules were not deleted; check that kube-controller-manager is running"
+        )
     return False
+
+
+def _name_finalizers(client: ApiClient, names: set[str]) -> bool:
+    """Warns of the finalizers that keep deleted DeviceMaintenances. Returns whether any does."""
+    every = (item["metadata"] for page in client.pages(PATH) for item in page["items"] or ())
+    kept = [item for item in every if item["name"] in names and item.get("finalizers")]
+    for metadata in kept:
+        _warn(
+            f"devicemaintenance/{metadata['name']} keeps its devices out until the finalizer "
+            f"{', '.join(metadata['finalizers'])} is removed; check that its controller is running"
+        )
+    return bool(kept)

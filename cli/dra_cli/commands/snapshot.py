@@ -205,7 +205,7 @@ def _reduced(item: JSON) -> JSON:
         return found | only(item, _FIELDS[kind])
     if kind in _PARTS:
         of_spec, of_status = _PARTS[kind]
-        found["metadata"] |= only(item["metadata"], ["generation"])
+        found["metadata"] |= only(item["metadata"], ["generation", "finalizers"])
         found["spec"] = only(item.get("spec"), of_spec)
         return found | {"status": only(item.get("status"), of_status)}
     if kind == "Node":

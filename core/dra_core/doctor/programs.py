@@ -102,6 +102,8 @@ def operator(view: View) -> Iterator[Finding]:
             is_seen = status and status.get("observedGeneration", generation) >= generation
             if (deleted := metadata.get("deletionTimestamp")) and view.lasts([deleted]):
                 text = f"was deleted at {deleted}, but no operator has cleaned up"
+                if finalizers := metadata.get("finalizers"):
+                    text += f": it waits for the owner of the finalizer {listed(finalizers)}"
             elif not is_seen and view.lasts(writes(metadata)):
                 text = "no operator has acted on it" + (" since it was changed" if status else "")
                 if kind == "DeviceRepairPolicy" and not status:

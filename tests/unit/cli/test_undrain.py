@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,9 +10,10 @@ import pytest
 
 from dra_cli import app
 from dra_cli.commands import drain, drain_setup
-from dra_core.control.maintenance import PATH, TAINT_KEY
+from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
+from dra_testing.command_line import dra
 
 JSON = dict[str, Any]
 RULES = 20
@@ -71,3 +73,20 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(drain, "time", collector)
     assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)
+
+
+def test_a_finalizer_is_named_at_once_and_at_the_end(monkeypatch, capsys):
+    collector = SlowCollector(RULES)
+    monkeypatch.setitem(MAINTENANCE["metadata"], "finalizers", ["example.com/audit"])
+    monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
+    monkeypatch.setattr(drain, "time", collector)
+    assert app.main(["undrain", "--name=all"]) == 1
+    printed = capsys.readouterr().err
+    assert printed.count("until the finalizer example.com/audit is removed") == 2
+    assert "kube-controller-manager" not in printed
+
+
+def test_doctor_names_the_finalizer_too():
+    deleted = {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["example.com/audit"]}
+    item = MAINTENANCE | KIND | {"metadata": MAINTENANCE["metadata"] | deleted}
+    assert "example.com/audit" in dra("doctor", "-f", "-", stdin=json.dumps(item)).out
