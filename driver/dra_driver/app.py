@@ -256,6 +256,7 @@ class _KubeletPlugin:
             metrics=self._metrics,
             identity=files.machine_identity(node.plugin_dir),
             on_pools=claims.hardware.set_pools,
+            on_failure=claims.hardware.scanned.set,
             prepared=claims.prepared.results,
             held=claims.prepared.hardware,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),

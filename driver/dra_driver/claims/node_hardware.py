@@ -20,7 +20,7 @@ from dra_core.model.slices import Nodes, Pool, PublishedSlice
 from dra_core.publishing import forms
 from dra_driver.linux import files
 
-#: Seconds that a claim waits for the first answer of ``pools()`` after the driver's start.
+#: Seconds that a claim waits for an unknown device while ``pools()`` has never succeeded.
 _DISCOVERY_WAIT: Final = 3.0
 
 
@@ -36,6 +36,8 @@ class NodeHardware:
         self._reported = _Pools(())
         self._published: tuple[files.Stamp | None, _Pools] = None, _Pools(())
         self._discovered = threading.Event()
+        #: Set once the first call of ``pools()`` has returned or raised.
+        self.scanned = threading.Event()
 
     @property
     def discovered(self) -> bool:
@@ -45,6 +47,7 @@ class NodeHardware:
     def set_pools(self, pools: Sequence[Pool]) -> None:
         self._reported = _Pools(pools)
         self._discovered.set()
+        self.scanned.set()
 
     def read_published(self) -> None:
         """Read the published pools if their file has changed. The publisher reports damage."""

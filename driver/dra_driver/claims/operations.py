@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import CancelledError, Future, wait
 from concurrent.futures import TimeoutError as FutureTimeout
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import structlog
 
@@ -34,6 +34,9 @@ from dra_driver.process.metrics import Metrics
 _log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
+
+#: Seconds between the checks of a waiting operation whether it is still wanted.
+_POLL: Final = 0.1
 
 #: Tells whether the kubelet still waits for the result of a call.
 IsActive = Callable[[], bool]
@@ -65,6 +68,8 @@ class ClaimOperations:
         self._limit = limit
         self._queue = _Queue()
         self._running: set[Future[Any]] = set()
+        #: Has the ``operation`` that a worker thread runs.
+        self._thread = threading.local()
         self.workers = Workers()
         self._closed = False
 
@@ -93,6 +98,24 @@ class ClaimOperations:
     ) -> _Operation[T]:
         return self._queue.join(claim.uid, name, is_active, self._starter(name, work, claim))
 
+    def wait_for(self, event: threading.Event, what: str) -> None:
+        """Let the operation of this thread wait. ``what`` names the event in messages.
+
+        Raises CallEnded once the kubelet has given up, the driver stops, or another operation is
+        queued for the claim. So an unprepare never waits for the event.
+        """
+        if event.is_set():
+            return
+        operation: _Operation[Any] = self._thread.operation
+        operation.waits_for = what
+        _log.info("claim operation waits", waits_for=what)
+        while not event.is_set():
+            if self._closed or operation.has_successor:
+                raise CallEnded(f"stopped waiting for {what}")
+            event.wait(_POLL)
+            self._queue.check(operation)
+        operation.waits_for = ""
+
     def is_busy(self, claim: ClaimUID) -> bool:
         return self._queue.has(claim)
 
@@ -112,6 +135,7 @@ class ClaimOperations:
             if not future.set_running_or_notify_cancel():
                 return
             self._running.add(future)
+            self._thread.operation = operation
             operation.began = time.monotonic()
             try:
                 result = _logged(name, work, claim, lambda: self._queue.check(operation))
@@ -182,6 +206,8 @@ def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
 def _timeout_reason(operation: _Operation[Any], running: int, obstacle: str) -> str:
     if operation.future.done():
         return "timed out in the driver"
+    if operation.waits_for:
+        return f"still waiting for {operation.waits_for}; the kubelet will retry"
     if operation.began is not None:
         seconds = round(time.monotonic() - operation.began)
         return f"timed out after {seconds} s, still running; the kubelet will retry"
@@ -201,6 +227,8 @@ class _Operation(Generic[T]):
         self.began: float | None = None
         self.calls = [is_active]
         self.abandoned = False
+        self.has_successor = False
+        self.waits_for = ""
         #: Whether a call has got the result.
         self.answered = False
 
@@ -267,6 +295,7 @@ class _Queue:
         if newest is None:
             start(operation)
         else:
+            newest.has_successor = True
             newest.future.add_done_callback(lambda _: start(operation))
         return operation
 

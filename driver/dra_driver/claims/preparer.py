@@ -172,6 +172,8 @@ class Preparer:
             if self._prepared.is_known(reference.uid):
                 self.undo(reference)
             return ()
+        # A driver's prepare() may rely on what its pools() has found.
+        self._operations.wait_for(self._hardware.scanned, "the driver's first call of pools()")
         devices = [result.device_id for result in results]
         hardware = self._hardware.describe(devices, old.hardware if old else {})
         record = records.new(claim, self.boot_id, old)

@@ -51,6 +51,7 @@ class SliceController:
 
     ``identity`` names this publisher in an annotation of its slices; instances that share the lock
     have the same one. ``prepared`` returns the results of the claims prepared on the node.
+    After each call of ``pools()``, either ``on_pools`` or ``on_failure`` is called.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class SliceController:
         prepared: Prepared = dict,
         held: Held = dict,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
+        on_failure: Callable[[], None] = lambda: None,
         record: PublishedRecord | None = None,
         others: OtherDrivers | None = None,
         awaits_registration: bool = False,
@@ -75,6 +77,7 @@ class SliceController:
         driver = settings.driver_name
         self._thread = thread
         self._lock = lock
+        self._on_failure = on_failure
         slices = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slices.owner)
         # Slices without nodeName can be those of a whole cluster.
@@ -129,6 +132,8 @@ class SliceController:
         self.refresh()
 
     def _discovered(self, found: DiscoveryResult) -> None:
+        if found.error:
+            self._on_failure()
         self._publisher.enqueue(DiscoveryResult(is_unregistered=True) if self._withheld else found)
 
     def _publish(self) -> None:

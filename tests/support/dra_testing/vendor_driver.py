@@ -87,8 +87,11 @@ class VendorDriver:
     def pools(self) -> Sequence[api.Pool]:
         """The file ``suffix`` changes what ``prepare`` returns.
 
-        Devices named in the file ``hidden`` are left out. Fails while there is a file ``broken``.
+        Devices named in the file ``hidden`` are left out. Fails while there is a file ``broken``,
+        and waits while there is a file ``scanning``.
         """
+        while (self._folder / "scanning").exists():
+            time.sleep(0.02)
         if (self._folder / "broken").exists():
             raise api.PreparationFailed("the bus does not answer")
         before, self._suffix = self._suffix, self._read("suffix")
