@@ -173,7 +173,8 @@ class Driver(PoolSource, Protocol):
     """A driver for the devices of a node.
 
     Calls for different claims run at the same time, in threads. With ``SERIALIZE_CALLS = True`` in
-    the class, only one ``prepare`` or ``unprepare`` runs on the node at a time.
+    the class, only one ``prepare`` or ``unprepare`` runs on the node at a time. No method may be
+    an ``async def``; call ``asyncio.run()`` in one that needs to await.
     """
 
     def prepare(
@@ -182,6 +183,8 @@ class Driver(PoolSource, Protocol):
         """Prepare the devices in ``results``; return the container edits of each, in order.
 
         To add data for the claim's status or for a metadata file, return a :class:`PreparedDevice`.
+
+        The first call comes after the first call of ``pools`` has returned or raised.
 
         The framework may call this method again for a claim that is already prepared, for example
         after a reboot. If the driver cannot prepare a device, it must raise an exception. The owner
@@ -194,7 +197,7 @@ class Driver(PoolSource, Protocol):
 
         If the method has another parameter named ``results``, it gets the results that ``prepare``
         got. They are empty if the claim is not prepared. If the claim's record was lost, they have
-        at most the names of the devices.
+        at most the names of the devices. This method can be called before ``pools`` has returned.
         """
 
 

@@ -18,6 +18,7 @@ with each attachment in the fabric, and return both from ``list_attachments``.
 
 Each method of the attacher must
 
+* be a plain ``def``: the operator calls it in a thread, and refuses an ``async def``;
 * be idempotent: the operator repeats calls after a restart, an error or a change of leader;
 * be thread-safe: the operator makes calls for different devices or claims at the same time;
 * return or raise within ``timeout`` seconds.
@@ -27,6 +28,7 @@ the new leader may each make one.
 
 The operator repeats a call after any exception except :class:`AttachFailed`. Users find the text of
 a :class:`~dra_core.errors.DraError` in the claim's status. The operator only logs other exceptions.
+What the attacher logs with ``logging`` appears in the operator's log.
 """
 
 from __future__ import annotations
@@ -164,7 +166,8 @@ class Attacher(Protocol):
     def verify(self, request: AttachRequest, timeout: float) -> None:
         """Check that the attached device works. If not, raise RetryLater or AttachFailed.
 
-        The operator calls this after ``attach`` has returned ``done=True``.
+        The operator calls this after ``attach`` has returned ``done=True``. Returning False counts
+        as RetryLater.
         """
 
     def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:

@@ -45,6 +45,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
+        logs.forward_vendor_logs(settings.log_level)
         logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
         for handler in logging.getLogger("kopf").handlers:
             # Our own CRDs are optional, and the watches report other missing resources.

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from dra_core import names
 from dra_core.errors import InvalidName, InvalidValue
+from dra_core.model.field_types import check_tuple
 from dra_core.model.objects import empty_map
 
 _STAGES: Final = (
@@ -99,7 +100,7 @@ def to_json(device: str, edits: ContainerEdits) -> dict[str, Any]:
             "hooks": [_hook(hook) for hook in edits.hooks],
             "additionalGids": [_gid(gid) for gid in edits.additional_gids],
         }
-        for name in _tuple("cdi_devices", edits.cdi_devices):
+        for name in check_tuple("cdi_devices", edits.cdi_devices):
             _check_full_name(name)
     except InvalidValue as error:
         raise InvalidValue(f"CDI device {device!r}: {error}") from error
@@ -117,12 +118,6 @@ def _variable(key: str, value: str) -> str:
             "must not contain NUL characters"
         )
     return f"{key}={value}"
-
-
-def _tuple(what: str, value: object) -> tuple[str, ...]:
-    if isinstance(value, str):
-        raise InvalidValue(f"{what} must be a tuple, such as ({value!r},)")
-    return cast("tuple[str, ...]", value)
 
 
 def _absolute(what: str, path: str) -> str:
@@ -161,7 +156,7 @@ def _node(node: DeviceNode) -> dict[str, Any]:
 
 
 def _mount(mount: Mount) -> dict[str, Any]:
-    options = _tuple(f"options of mount {mount.container_path!r}", mount.options)
+    options = check_tuple(f"options of mount {mount.container_path!r}", mount.options)
     if {"bind", "rbind"}.isdisjoint(options):
         options = (*options, "bind")
     return {
@@ -182,7 +177,7 @@ def _hook(hook: Hook) -> dict[str, Any]:
             f"timeout of hook {hook.path!r} must be 1 second or more, but is {hook.timeout}"
         )
     optional = {
-        "args": list(_tuple(f"arguments of hook {hook.path!r}", hook.arguments)),
+        "args": list(check_tuple(f"arguments of hook {hook.path!r}", hook.arguments)),
         "env": [_variable(key, value) for key, value in hook.env.items()],
         "timeout": hook.timeout,
     }

@@ -1,6 +1,6 @@
 """Finds a field whose value has the wrong type in what a vendor's code has returned.
 
-Dataclasses check nothing, and checking would be slow. So this runs only after a value has failed.
+Dataclasses check nothing, and checking would be slow. So the search runs only after a failure.
 """
 
 from __future__ import annotations
@@ -9,15 +9,25 @@ import dataclasses
 import reprlib
 import types
 import typing
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
+
+from dra_core.errors import InvalidValue
 
 _HOW: Final = {
     "Capacity": "Capacity.of('80Gi')",
     "Counter": "Counter.of(4)",
     "Quantity": "Quantity('4Gi')",
     "str": "str(…)",
+    "tuple": "(…,), with a comma",
 }
+
+
+def check_tuple(what: str, value: Collection[str]) -> Collection[str]:
+    """Raises InvalidValue for a string, such as ``("a")``, whose letters would count as items."""
+    if isinstance(value, str):
+        raise InvalidValue(f"{what} must be a tuple, such as ({value!r},)")
+    return value
 
 
 def wrong_type(value: object) -> str:

@@ -7,7 +7,7 @@ fields, and leaves out empty fields, as the API server does. Data of the wrong t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -106,7 +106,9 @@ class ListOf(Generic[T]):
             raise wrong_type(where, data, "a list")
         return tuple(self.item.read(item, f"{where}[{i}]") for i, item in enumerate(data))
 
-    def write(self, value: tuple[T, ...]) -> list[Any]:
+    def write(self, value: Sequence[T]) -> list[Any]:
+        if isinstance(value, str):
+            raise TypeError(f"{value!r} is not a tuple")
         return [self.item.write(item) for item in value]
 
 

@@ -24,6 +24,7 @@ from dra_core.validation.problems import Path
 from dra_core.wire import JSON
 from dra_driver.claims.metadata_folder import MetadataFolder
 from dra_driver.interfaces import Driver
+from dra_service.process import vendor_code
 
 
 class VendorCalls:
@@ -135,7 +136,6 @@ class VendorCalls:
     def unprepare(
         self, claim: ClaimReference, results: Callable[[], Sequence[AllocationResult]]
     ) -> None:
-        call: Callable[..., None] = self._driver.unprepare
         arguments = {"results": results()} if self._wants_results else {}
         with self._serialized():
-            call(claim, **arguments)
+            vendor_code.call(self._driver.unprepare, claim, **arguments)

@@ -33,6 +33,8 @@ def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
     message does not contain the arguments, because they may be secret. It has the last line of
     standard error; of over 200 characters, ``[...]`` replaces the middle.
     """
+    if isinstance(argv, str):
+        raise PreparationFailed("a command must be a tuple of its words, not one string")
     program = argv[0]
     try:
         process = subprocess.Popen(

@@ -23,9 +23,9 @@ from dra_core import names
 from dra_core.claims import parameter_policy, parameter_shapes
 from dra_core.errors import DraError, InvalidValue
 from dra_core.names import DriverName, NodeName, PodUID
-from dra_driver.interfaces import Profile
+from dra_driver.interfaces import Option, Profile
 from dra_driver.process import flags
-from dra_service.process import settings
+from dra_service.process import settings, vendor_code
 
 PROGRAM: Final = "dra-driver"
 ENTRY_POINTS: Final = "dragoman.profiles"
@@ -167,6 +167,9 @@ class Profiles:
                 raise InvalidValue(
                     f"profile {name!r} has no {constant}; add {constant} = {example!r} to its class"
                 )
+        options: object = profile.OPTIONS
+        if isinstance(options, Option):
+            raise InvalidValue(f"OPTIONS of profile {name!r} must be a tuple; add a comma")
         if (config := declared_config(profile)) is not None:
             try:
                 parameter_shapes.shape_of(config)
@@ -357,7 +360,7 @@ def _options(name: str, profile: Profile, given: Mapping[str, str]) -> Mapping[s
     for key, option in known.items():
         values[key] = given.get(key, option.default)
         try:
-            option.check(values[key])
+            vendor_code.call(option.check, values[key])
         except (ValueError, DraError) as error:
             raise InvalidValue(
                 f"option {key}={values[key]!r} of profile {name!r} is not valid: {error}"

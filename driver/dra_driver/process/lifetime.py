@@ -18,7 +18,7 @@ from dra_driver.interfaces import Context, PoolSource
 from dra_driver.process import config
 from dra_driver.process.config import Profiles, Settings
 from dra_driver.process.metrics import Metrics
-from dra_service.process import threads
+from dra_service.process import threads, vendor_code
 from dra_service.process.probes import Check, ProbeServer
 from dra_service.process.program import Control
 
@@ -61,6 +61,8 @@ class Lifetime:
             driver = self.profile(self._context)
         if not hasattr(driver, "pools"):
             raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")
+        methods = ("pools", "prepare", "unprepare", "health")
+        vendor_code.check_methods(f"profile {self._settings.profile!r}", driver, methods)
         return driver
 
     def options(self) -> Mapping[str, str]:
@@ -104,7 +106,7 @@ class Lifetime:
     def _call_at_shutdown(self) -> None:
         for function in reversed(self._at_shutdown):
             try:
-                function()
+                vendor_code.call(function)
             except Exception:  # noqa: BLE001 - the other functions must run
                 _log.exception("function of at_shutdown() failed")
 
@@ -118,7 +120,7 @@ class Lifetime:
 
         def run() -> None:
             try:
-                work()
+                vendor_code.call(work)
             except Exception:  # noqa: BLE001
                 _log.exception("thread failed", thread=name)
                 self.failed = True

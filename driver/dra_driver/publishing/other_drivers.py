@@ -16,6 +16,7 @@ from typing import Final
 from dra_core import wire
 from dra_core.errors import ApiUnavailable, DraError
 from dra_core.model.devices import Device, DeviceId
+from dra_core.model.field_types import check_tuple
 from dra_core.names import DriverName
 from dra_core.pools import hardware
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage
@@ -57,6 +58,7 @@ class OtherDrivers:
 
     def find(self, wanted: Collection[str]) -> Mapping[str, Mapping[DeviceId, Device]]:
         """Only the thread of the discovery may call this. Raises ApiUnavailable."""
+        check_tuple("the UUIDs and PCI addresses to find", wanted)
         names = {text: name for text in wanted if (name := hardware.identity(text))}
         if names and not self._listed.wait(_PATIENCE):
             raise ApiUnavailable("the ResourceSlices of other drivers are not listed yet")

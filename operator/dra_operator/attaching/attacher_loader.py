@@ -7,10 +7,12 @@ from importlib.metadata import entry_points
 from typing import Final, cast
 
 from dra_core.errors import InvalidValue
+from dra_core.model.field_types import check_tuple
 from dra_core.names import DriverName
 from dra_operator import deprecated
 from dra_operator.api import Attacher, AttacherFactory, Context
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
+from dra_service.process import vendor_code
 
 GROUP: Final = "dragoman.attachers"
 
@@ -41,4 +43,10 @@ def _create(driver: str, name: str, options: Mapping[str, str]) -> Attacher:
         raise InvalidValue(
             f"--attacher {driver}={name}: cannot load {found[name].value}: {error}"
         ) from error
-    return cast("Attacher", deprecated.adapted(factory(Context(driver, dict(options))), Attacher))
+    attacher = cast(
+        "Attacher", deprecated.adapted(factory(Context(driver, dict(options))), Attacher)
+    )
+    owner = f"attacher {name!r}"
+    vendor_code.check_methods(owner, attacher, ("attach", "verify", "detach", "list_attachments"))
+    check_tuple(f"EXTERNAL_CONDITIONS of {owner}", attacher.EXTERNAL_CONDITIONS or ())
+    return attacher

@@ -18,7 +18,7 @@ from dra_operator.api import (
     AttachRequest,
     RetryLater,
 )
-from dra_service.process import threads
+from dra_service.process import threads, vendor_code
 
 _log = structlog.get_logger(__name__)
 
@@ -48,7 +48,10 @@ class TimeLimitedAttacher:
         return self._call((request.device, request.owner), timeout, self._attacher.attach, request)
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
-        self._call((request.device, request.owner), timeout, self._attacher.verify, request)
+        key = request.device, request.owner
+        result = self._call(key, timeout, vendor_code.call, self._attacher.verify, request)
+        if result is False or (isinstance(result, AttachProgress) and not result.done):
+            raise RetryLater(f"verify() of the attacher returned {result}")
 
     def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:
         return self._call((device, owner), timeout, self._attacher.detach, device, owner)

@@ -222,6 +222,7 @@ WRONG_KINDS: dict[str, str] = {
     "http-address: [a]": "http-address",
     "http-address: 8080": "http-address",
     "options: {count: [1, 2]}": "count",
+    "options:\n  model:\n    - a": "option model must be a single value; quote it",
 }
 
 #: Settings without a value in the file.
@@ -418,6 +419,11 @@ def vendor_program(statement: str) -> tuple[str, ...]:
     [
         ("del Mine.OPTIONS", "add OPTIONS = () to its class"),
         ("del Mine.unprepare", "has no method unprepare()"),
+        (
+            "async def f(*_): pass\nMine.unprepare = f",
+            "unprepare() of profile 'mine' is an async def",
+        ),
+        ("Mine.OPTIONS = Mine.OPTIONS[0]", "must be a tuple; add a comma"),
         ("profiles['other'] = Mine", "--profile is missing"),
     ],
 )
