@@ -3,6 +3,7 @@
 import pytest
 
 from dra_docs import ROOT, sessions
+from dra_testing import pods
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
@@ -79,3 +80,13 @@ def test_a_page_that_shows_another_result_fails(text, short_path):
     page.write_text(f"```console\n{text}\n```\n")
     with pytest.raises(AssertionError, match="the page has status 0"):
         follow(list(sessions.steps(page)), short_path)
+
+
+def test_kopf_handlers_stay_away_from_the_cluster_of_the_shell(dra_sandbox, short_path):
+    dra_sandbox.apply(pods.claim("of-the-shell", pods.request("r", "any")))
+    before = dra_sandbox.objects("resourceclaims")
+    page = short_path / "page.md"
+    export = f"```sh\nexport KUBECONFIG={dra_sandbox.kubeconfig}\n```\n"
+    page.write_text(export + (ROOT / "docs/build/kopf.md").read_text())
+    follow(list(sessions.steps(page)), short_path)
+    assert dra_sandbox.objects("resourceclaims") == before
