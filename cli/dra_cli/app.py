@@ -82,7 +82,7 @@ _SWITCHES = (
 )  # fmt: skip
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def main(arguments: Sequence[str] | None = None) -> int:  # noqa: PLR0911 - one for each error
     try:
         result = cli.main(
             without_booleans(sys.argv[1:] if arguments is None else arguments),
@@ -101,6 +101,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         with contextlib.suppress(OSError):
             sys.stdout.close()  # or Python would try again when it exits
         return _print_error(f"cannot write {error.filename or 'the output'}: {error.strerror}")
+    except MemoryError as error:
+        error.__traceback__ = None  # Its frames hold the memory.
+        return _print_error("out of memory; split the input, or give dra more memory")
     except click.Abort:
         return _INTERRUPTED
     return int(result or 0)

@@ -13,12 +13,28 @@ MAX_SIZE: Final = 512 * 2**20
 MAX_DEPTH: Final = 100
 MAX_VALUES: Final = 50_000_000
 MAX_ALIASED: Final = 4_000_000
+#: By how many the values of a document may outnumber its keys. In Kubernetes objects nearly each
+#: value has a key, whereas ``[],`` takes twenty times its size in memory.
+MAX_UNNAMED: Final = 2_000_000
 _NESTED: Final = (dict, list)
 
 
 def excess_size(size: int) -> str:
     """Returns an error message if a file of ``size`` bytes is too large, else ""."""
     return f"the file is larger than {MAX_SIZE // 2**20} MiB; split it" if size > MAX_SIZE else ""
+
+
+def evident_excess(text: str) -> str:
+    """Returns an error message if its punctuation shows that a document is too large, else ""."""
+    if len(text) <= 2 * min(MAX_VALUES, MAX_UNNAMED):
+        return ""
+    items = max(text.count(","), text.count("- "))
+    keys = text.count(":")
+    if max(items, keys) >= MAX_VALUES:
+        return f"the document has more than {MAX_VALUES} values; split it"
+    if items - keys > MAX_UNNAMED:
+        return f"the document has more than {MAX_UNNAMED} values without a key; split it"
+    return ""
 
 
 def _is_within(tree: object) -> bool:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-import yaml
-
 from dra_core.errors import ApiNotFound, DraError, InvalidValue
+from dra_sandbox.sources import Source, objects_of
 from dra_sandbox.timeouts import IdleTimeout
 
 if TYPE_CHECKING:
@@ -37,15 +36,15 @@ class Cluster:
     def kubeconfig(self) -> Path:
         raise NotImplementedError
 
-    def apply(
-        self, *sources: str | Path | Mapping[str, Any], namespace: str = "default"
-    ) -> list[JSON]:
+    def apply(self, *sources: Source, namespace: str = "default") -> list[JSON]:
         """Create or update objects, as ``kubectl apply --server-side`` does, and return them.
 
-        A source is YAML text, an object, or the path of a file or of a folder with YAML files.
+        A source is YAML text, the path of a file or of a folder with YAML files, an object, or a
+        list of these. An object is a mapping, or a model of the package ``kubernetes`` that has
+        ``api_version`` and ``kind``. One with an outdated ``resourceVersion`` is refused.
         """
         applied = []
-        for item in (found for source in sources for found in _objects(source)):
+        for item in objects_of(sources):
             metadata = item["metadata"]
             where = metadata.get("namespace") or namespace
             path = f"{self._path(item['kind'], where, item['apiVersion'])}/{metadata['name']}"
@@ -58,8 +57,12 @@ class Cluster:
         return self._api.request("GET", f"{self._path(kind, namespace)}/{name}")
 
     def objects(self, kind: str, namespace: str = "default") -> list[JSON]:
-        pages = self._api.pages(self._path(kind, namespace))
-        return [item for page in pages for item in page["items"] or ()]
+        """Returns all objects of a kind, each with ``apiVersion`` and ``kind``."""
+        return [
+            {"apiVersion": page["apiVersion"], "kind": page["kind"].removesuffix("List"), **item}
+            for page in self._api.pages(self._path(kind, namespace))
+            for item in page["items"] or ()
+        ]
 
     def delete(self, kind: str, name: str, namespace: str = "default", timeout: float = 60) -> None:
         """Delete an object if it exists, and wait until it is gone. A pod is unprepared then."""
@@ -184,24 +187,3 @@ def _resources(api: ApiClient, root: str) -> list[JSON]:
 @lru_cache(maxsize=32)
 def _built_in(api: ApiClient, root: str) -> list[JSON]:
     return list(api.request("GET", root)["resources"])
-
-
-def _objects(source: str | Path | Mapping[str, Any]) -> Iterator[JSON]:
-    documents: list[Any]
-    if isinstance(source, Mapping):
-        documents = [dict(source)]
-    elif isinstance(source, str) and ("\n" in source or source.startswith("{")):
-        documents = list(yaml.safe_load_all(source))
-    else:
-        path = Path(source)
-        files = sorted([*path.glob("*.yaml"), *path.glob("*.yml")]) if path.is_dir() else [path]
-        texts = [file.read_text() for file in files if file.stem != "kustomization"]
-        documents = [item for text in texts for item in yaml.safe_load_all(text)]
-    for item in filter(None, documents):
-        fields = item if isinstance(item, dict) else {}
-        if fields.get("kind") == "List":
-            yield from (found for part in fields.get("items") or () for found in _objects(part))
-        elif {"apiVersion", "kind"} <= fields.keys() and (item.get("metadata") or {}).get("name"):
-            yield item
-        else:
-            raise InvalidValue(f"{str(item)[:80]} needs apiVersion, kind and metadata.name")

@@ -1,1 +1,1 @@
-"""Shared code for long-running programs: settings, logs, probes, metrics and an API client."""
+"""What the programs share: settings, logs, probes, metrics, an API client, a manifest reader."""

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
-import yaml
 
 from dra_cli import terminal
 from dra_cli.inputs import options
 from dra_cli.inputs.servers import sandbox_options, target_server
 from dra_core import times
 from dra_core.errors import InvalidValue
+from dra_service.manifests import yaml_values
 
 if TYPE_CHECKING:
     from dra_sandbox.checks.outcomes import Result
@@ -32,9 +32,11 @@ _COLORS: Final = {"passed": "green", "failed": "red", "skipped": "yellow", "waiv
 
 
 def _object(_: click.Context, __: click.Parameter, text: str | None) -> Mapping[str, Any] | None:
-    with contextlib.suppress(yaml.YAMLError):
-        if text is None or isinstance(found := yaml.safe_load(text), dict):
-            return None if text is None else found
+    if text is None:
+        return None
+    documents = [value.data for value in yaml_values.values(text)]
+    if len(documents) == 1 and isinstance(documents[0], dict):
+        return documents[0]
     raise click.BadParameter(f"{text!r} is not an object in YAML or JSON, such as '{{key: value}}'")
 
 

@@ -11,7 +11,7 @@ from dra_cli import terminal
 from dra_cli.inputs import device_sets, options, repository
 from dra_cli.inputs.documents import STANDARD_INPUT
 from dra_cli.inputs.servers import server_options, target_server
-from dra_cli.outputs.lint_reports import Report, placed, show
+from dra_cli.outputs.lint_reports import Report, of_duplicate, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
 from dra_core.errors import InvalidValue, counted, listed
 from dra_core.lint import variables
@@ -117,6 +117,8 @@ def lint(
         for index in with_sets:
             found += device_sets.findings(index, documents[index])
         findings = [placed(finding, documents) for finding in found]
+        for file, duplicates in read.duplicates.items():
+            findings += [of_duplicate(file, duplicate) for duplicate in duplicates]
         having = {finding.index for finding in found}.union(with_sets)
         checked = sum(n in having or is_checked(item.data) for n, item in enumerate(documents))
     if unrelated:

@@ -5,56 +5,39 @@ An error in one file or document does not prevent reading the others.
 
 from __future__ import annotations
 
-import codecs
 import os
 import stat
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, Final, NoReturn
+from typing import BinaryIO, Final
 
 from dra_cli import terminal
-from dra_cli.inputs import yaml_values
-from dra_cli.inputs.lines import Place
-from dra_core import input_limits
 from dra_core.errors import InvalidValue
-from dra_core.wire.versions import GROUP
+from dra_service.manifests import reader
+from dra_service.manifests.reader import Document, DuplicateHandler, ErrorHandler
+from dra_service.manifests.yaml_values import DuplicateKey
+
+__all__ = ["STANDARD_INPUT", "Document", "ErrorHandler", "load", "standard_input"]
 
 STANDARD_INPUT: Final = "standard input"
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _OF_TOOLS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
-#: Encodings by byte order mark, as in kubectl. Files without such a mark are UTF-8.
-_ENCODINGS: Final = {
-    codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF16_LE: "utf-16-le",
-    codecs.BOM_UTF16_BE: "utf-16-be",
-}
-
-#: Called with an error that names the file or document.
-ErrorHandler = Callable[[InvalidValue], None]
 
 
-@dataclass(frozen=True, slots=True)
-class Document:
-    """A Kubernetes object in a file. ``source`` names the file and document for error messages."""
-
-    source: str
-    data: Mapping[str, Any]
-    place: Place
-
-
-def _raise(error: InvalidValue) -> NoReturn:
-    raise error
+def _print_duplicate(file: str, duplicate: DuplicateKey) -> None:
+    terminal.notice(f"{file}:{duplicate.line}: warning: {duplicate.message}")
 
 
 def load(
     where: str,
-    report: ErrorHandler = _raise,
+    report: ErrorHandler = reader.raise_error,
     exclude: Sequence[str] = (),
     wanted: Callable[[Path], bool] = lambda _: True,
     report_in_folder: Callable[[Path, InvalidValue], None] | None = None,
+    *,
+    warn: DuplicateHandler = _print_duplicate,
 ) -> Iterator[Document]:
     """Yields the Kubernetes objects in a file, a folder, or standard input (``-``).
 
@@ -65,16 +48,19 @@ def load(
     """
     if where == "-":
         # Without progress: it would garble what a user types, or a program before the pipe asks.
-        yield from _parsed(STANDARD_INPUT, _text(standard_input()), report)
+        content = reader.decode(standard_input())
+        with terminal.progress(f"reading {STANDARD_INPUT}"):
+            documents = reader.parse(STANDARD_INPUT, content, report, warn)
+        yield from documents
     elif os.path.isdir(where):  # noqa: PTH112 - Path.is_dir() can raise
         files = sorted(_files(where, report, exclude))
         if not files:
             report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
         for file in filter(wanted, files):
             own_report = partial(report_in_folder, file) if report_in_folder else report
-            yield from _file(file, own_report, mixed=True)
+            yield from _file(file, own_report, warn, mixed=True)
     elif wanted(Path(where)):
-        yield from _file(Path(where), report)
+        yield from _file(Path(where), report, warn)
 
 
 def standard_input() -> BinaryIO:
@@ -117,78 +103,14 @@ def _excluded(path: Path, patterns: Sequence[str]) -> bool:
     return any(path.match(pattern) for pattern in plain if Path(pattern).parts)
 
 
-def _file(path: Path, report: ErrorHandler, *, mixed: bool = False) -> Iterator[Document]:
+def _file(
+    path: Path, report: ErrorHandler, warn: DuplicateHandler, *, mixed: bool = False
+) -> Iterator[Document]:
     name = os.fsencode(path).decode(errors="backslashreplace")
     try:
         with terminal.progress(f"reading {name}"), path.open("rb") as file:
-            content = _text(file)
+            documents = reader.parse(name, reader.decode(file), report, warn, mixed=mixed)
     except OSError as error:
         report(InvalidValue(f"{name}: {error.strerror}"))
     else:
-        yield from _parsed(name, content, report, mixed=mixed)
-
-
-def _parsed(
-    source: str, content: str | InvalidValue, report: ErrorHandler, *, mixed: bool = False
-) -> Iterator[Document]:
-    if isinstance(content, InvalidValue):
-        report(InvalidValue(f"{source}: {content}"))
-        return
-    with terminal.progress(f"reading {source}"):
-        found = list(yaml_values.values(content, input_limits.MAX_VALUES))
-    for number, (value, text, line, has_aliases) in enumerate(found, start=1):
-        name = source if len(found) == 1 else f"{source}, document {number}"
-        if isinstance(value, InvalidValue):
-            report(InvalidValue(f"{name}: {value}"))
-        elif reason := input_limits.excess(value, has_aliases=has_aliases):
-            report(InvalidValue(f"{name}: {reason}"))
-        elif isinstance(value, list) and (not value or any(map(_is_object, value))):
-            for index, item in enumerate(value):  # as from `jq .items`
-                place = Place(source, text, line).item(index, of="")
-                yield from _objects(f"{name}, item {index}", item, place, report)
-        elif isinstance(value, Mapping) or not mixed:
-            yield from _objects(name, value, Place(source, text, line), report)
-
-
-def _is_object(value: object) -> bool:
-    return isinstance(value, Mapping) and {"apiVersion", "kind", "metadata"} <= value.keys()
-
-
-def _text(file: BinaryIO) -> str | InvalidValue:
-    content = file.read(input_limits.MAX_SIZE + 1)
-    if reason := input_limits.excess_size(len(content)):
-        return InvalidValue(reason)
-    mark = next((mark for mark in _ENCODINGS if content.startswith(mark)), b"")
-    try:
-        return content[len(mark) :].decode(_ENCODINGS.get(mark, "utf-8"))
-    except UnicodeDecodeError as error:
-        encoding = error.encoding.upper()
-        return InvalidValue(f"the file is not valid {encoding} (byte {error.start})")
-
-
-def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> Iterator[Document]:
-    if not isinstance(data, Mapping) or not all(isinstance(key, str) for key in data):
-        report(InvalidValue(f"{source}: the content is not a Kubernetes object"))
-        return
-    kind, items = str(data.get("kind")), data.get("items")
-    is_dra = str(data.get("apiVersion")).startswith(f"{GROUP}/")
-    is_list = kind == "List" or (is_dra and kind.endswith("List"))
-    # A custom resource can also have such a name.
-    of_values = isinstance(items, list) and items and not any(isinstance(i, Mapping) for i in items)
-    if kind.endswith("List") and isinstance(items, list) and (is_list or not of_values):
-        for number, item in enumerate(items):
-            if is_list or isinstance(item, Mapping):  # others may be custom resources
-                name = f"{source}, item {number}"
-                yield from _objects(name, _typed(item, data), place.item(number), report)
-    elif is_list:
-        report(InvalidValue(f"{source}: a {kind} must have a list of items"))
-    else:
-        yield Document(source, data, place)
-
-
-def _typed(item: object, of: Mapping[str, Any]) -> object:
-    """Adds ``kind`` and ``apiVersion`` to an item of a list such as a ResourceSliceList."""
-    kind = of.get("kind")
-    if not isinstance(item, Mapping) or not isinstance(kind, str) or kind == "List":
-        return item
-    return {"kind": kind.removesuffix("List"), "apiVersion": of.get("apiVersion"), **item}
+        yield from documents

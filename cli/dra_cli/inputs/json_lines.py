@@ -9,8 +9,8 @@ from typing import Any, BinaryIO
 
 from dra_cli import terminal
 from dra_cli.inputs.documents import standard_input
-from dra_cli.inputs.yaml_values import reject_constant, replace_surrogates
 from dra_core.errors import InvalidValue
+from dra_service.manifests.yaml_values import reject_constant, replace_surrogates
 
 
 def read(name: str, limit: int) -> Iterator[tuple[int, bytes]]:

@@ -10,12 +10,12 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
-from dra_cli.inputs import yaml_values
 from dra_cli.inputs.documents import STANDARD_INPUT, Document, ErrorHandler, load
 from dra_core.errors import InvalidValue
 from dra_core.input_limits import MAX_SIZE
 from dra_core.lint.pods import is_workload_without_claims
 from dra_core.lint.tree import Source
+from dra_service.manifests import yaml_values
 
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _TEMPLATE_SUFFIXES: Final = {".tmpl", ".tpl", ".template", ".gotmpl", ".j2"}
@@ -35,8 +35,18 @@ class Repository:
     sources: list[Source] = field(default_factory=list)
     #: The files that were left out, by the reason.
     left_out: dict[str, list[str]] = field(default_factory=dict)
+    #: The keys that a mapping has twice, by file.
+    duplicates: dict[str, list[yaml_values.DuplicateKey]] = field(default_factory=dict)
     #: The real paths of the files and folders on the command line.
     named: set[str] = field(default_factory=set)
+
+    def add_duplicate(self, file: str, duplicate: yaml_values.DuplicateKey) -> None:
+        self.duplicates.setdefault(file, []).append(duplicate)
+
+    def leave_out(self, file: str, reason: str) -> None:
+        files = self.left_out.setdefault(reason, [])
+        if file not in files:
+            files.append(file)
 
     def is_unrelated(self, index: int) -> bool:
         """Returns whether a document is a workload without claims that only a folder brought in."""
@@ -66,7 +76,7 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
         in_chart = any(f.name == "templates" and is_chart(f.parent) for f in folders)
         is_template = in_chart or _TEMPLATE_SUFFIXES.intersection(path.suffixes)
         if is_template and _has_placeholders(path, (b"{{",) if in_chart else (b"{{", b"${")):
-            found.left_out.setdefault(_CHART if in_chart else _TEMPLATE, []).append(str(path))
+            found.leave_out(str(path), _CHART if in_chart else _TEMPLATE)
             return False
         return True
 
@@ -75,14 +85,22 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
     files: dict[tuple[str, bool], list[Document]] = {}
     for name in dict.fromkeys(names):
         in_tree = name != "-" and os.path.isdir(name)  # noqa: PTH112 - Path.is_dir() can raise
-        for document in load(name, report, exclude, is_wanted, report_in_tree):
+        for document in load(
+            name, report, exclude, is_wanted, report_in_tree, warn=found.add_duplicate
+        ):
             files.setdefault((document.place.file, in_tree), []).append(document)
     for (file, in_tree), documents in files.items():
         if os.path.realpath(file) in patches:
-            found.left_out.setdefault(_PATCH, []).append(file)
-        else:
+            found.leave_out(file, _PATCH)
+        elif file not in found.left_out.get(_TEMPLATE, ()):
             found.documents += documents
             found.sources += [Source(_absolute(Path(file)).parts, in_tree)] * len(documents)
+    checked = {document.place.file for document in found.documents}
+    found.duplicates = {
+        file: keys
+        for file, keys in found.duplicates.items()
+        if file in checked and _matters(found, Path(file))
+    }
     return found
 
 
@@ -102,10 +120,20 @@ def _absolute(path: Path) -> Path:
 def _report_in_tree(
     found: Repository, report: ErrorHandler, path: Path, error: InvalidValue
 ) -> None:
-    if os.path.realpath(path) in found.named or _may_concern_dra(path):
+    is_named = os.path.realpath(path) in found.named
+    is_template = isinstance(error, yaml_values.UnrenderedTemplate)
+    if not is_named and (is_template or str(path) in found.left_out.get(_TEMPLATE, ())):
+        found.leave_out(str(path), _TEMPLATE)
+    elif _matters(found, path):
         report(error)
-    elif str(path) not in found.left_out.setdefault(_UNPARSED, []):
-        found.left_out[_UNPARSED].append(str(path))
+    else:
+        found.leave_out(str(path), _UNPARSED)
+
+
+def _matters(repository: Repository, path: Path) -> bool:
+    """Returns whether mistakes in the YAML of a file are reported."""
+    is_named = str(path) == STANDARD_INPUT or os.path.realpath(path) in repository.named
+    return is_named or _may_concern_dra(path)
 
 
 def _may_concern_dra(path: Path) -> bool:
@@ -131,7 +159,8 @@ def _has_placeholders(path: Path, marks: Sequence[bytes]) -> bool:
 def _patches(folder: Path) -> frozenset[str]:
     """Returns the real paths of the patches that the kustomization of a folder names."""
     files = filter(os.path.isfile, (str(folder / name) for name in _KUSTOMIZATIONS))
-    documents = (document for file in files for document in load(file, lambda _: None))
+    load_quietly = partial(load, report=lambda _: None, warn=lambda *_: None)
+    documents = (document for file in files for document in load_quietly(file))
     paths = (path for document in documents for path in _patch_paths(document.data))
     return frozenset(os.path.realpath(folder / path) for path in paths)
 

@@ -16,6 +16,7 @@ from dra_core.errors import counted
 from dra_core.lint import findings
 from dra_core.lint.codes import Code
 from dra_core.schema.servers import Server
+from dra_service.manifests.yaml_values import DuplicateKey
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,12 @@ def placed(found: findings.Finding, documents: Sequence[Document]) -> Finding:
     source = document.source if found.level == "error" or found.type == Code.DROPPED_FIELD else ""
     return Finding(
         found.level, file, line, found.object, found.field, found.type, found.message, source
+    )
+
+
+def of_duplicate(file: str, duplicate: DuplicateKey) -> Finding:
+    return Finding(
+        "warning", file, duplicate.line, "", "", Code.DUPLICATE_KEY.value, duplicate.message
     )
 
 
@@ -78,8 +85,8 @@ def _text(report: Report) -> Iterator[Line]:
 
 
 def _message(finding: Finding, *about: str) -> str:
-    place = ": ".join(part for part in (*about, finding.field) if part)
-    return f"{place}: {finding.message} [{finding.type}]"
+    text = ": ".join(part for part in (*about, finding.field, finding.message) if part)
+    return f"{text} [{finding.type}]"
 
 
 def _json(report: Report) -> dict[str, Any]:

@@ -21,6 +21,9 @@ class Code(enum.StrEnum):
     DROPPED_FIELD = "dropped-field"
     #: An API server serves this alpha or beta version only if its `--runtime-config` enables it.
     VERSION_NOT_SERVED = "version-not-served"
+    #: A mapping has a key twice, or `---` is missing between two objects. kubectl takes the last
+    #: value, and so does `dra`.
+    DUPLICATE_KEY = "duplicate-key"
     # Warnings about selectors
     #: The selector fails on a given device, so the claim gets no device at all.
     SELECTOR_ERROR = "selector-error"

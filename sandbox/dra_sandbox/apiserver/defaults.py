@@ -6,6 +6,7 @@ neither the sandbox nor DRA drivers use.
 
 from __future__ import annotations
 
+import base64
 import copy
 import datetime as dt
 import re
@@ -155,6 +156,11 @@ def _pod_status(status: JSON) -> None:
         status["podIP"] = addresses[0]["ip"]
 
 
+def _secret(secret: JSON) -> None:
+    for key, text in secret.pop("stringData", {}).items():
+        secret.setdefault("data", {})[key] = base64.b64encode((text or "").encode()).decode()
+
+
 def _service(service: JSON) -> None:
     spec = service["spec"]
     if spec["type"] != "ExternalName":
@@ -186,6 +192,7 @@ _RULES: Final[dict[str, Callable[[Any], None]]] = {
     "core.v1.Pod": _pod,
     "core.v1.PodSpec": _pod_spec,
     "core.v1.PodStatus": _pod_status,
+    "core.v1.Secret": _secret,
     "core.v1.Service": _service,
     "core.v1.Volume": _volume,
     "resource.v1.DeviceSubRequest": fill_count,

@@ -9,11 +9,13 @@ from typing import Any, Final
 
 import yaml
 
+from dra_core.errors import InvalidValue
 from dra_sandbox.apiserver import protobuf, statuses
 from dra_sandbox.apiserver.discovery import Catalog
 from dra_sandbox.apiserver.openapi import Types
 from dra_sandbox.apiserver.registry import Target, WriteOptions
 from dra_sandbox.apiserver.schema import JSON
+from dra_service.manifests import yaml_values
 
 _JSON: Final = "application/json"
 _YAML: Final = "application/yaml"
@@ -22,16 +24,6 @@ _MANAGER_MAX: Final = 128
 _VALIDATION: Final = ("Ignore", "Warn", "Strict")
 
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-
-
-class _WithoutTimes(_Loader):  # type: ignore[misc]
-    """A YAML loader that keeps timestamps as strings, as Kubernetes does."""
-
-
-_WithoutTimes.yaml_implicit_resolvers = {
-    first: [(tag, pattern) for tag, pattern in found if not tag.endswith(":timestamp")]
-    for first, found in _Loader.yaml_implicit_resolvers.items()
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,10 +95,17 @@ def parse_body(body: bytes, *, applied: bool = False) -> Any:
             if applied:  # kube-apiserver reads it as YAML, which refuses some escapes of JSON
                 list(yaml.scan(body, Loader=_Loader))
             return json.loads(body)
-        return yaml.load(body, Loader=_WithoutTimes)  # noqa: S506 (a SafeLoader)
-    except (ValueError, yaml.YAMLError, RecursionError) as error:
+        return _first_document(body.decode())
+    except (InvalidValue, ValueError, yaml.YAMLError, RecursionError) as error:
         reason = " ".join(str(error).split())
         raise statuses.bad_request(f"error decoding the body of the request: {reason}") from error
+
+
+def _first_document(text: str) -> object:
+    data = next((value.data for value in yaml_values.values(text)), None)
+    if isinstance(data, InvalidValue):
+        raise data
+    return data
 
 
 def parse_path(catalog: Catalog, path: str) -> Target:

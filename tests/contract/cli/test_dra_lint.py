@@ -410,7 +410,6 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
         CLASS.replace("{}", "&a {config: [*a]}"),
         "contains a recursive YAML alias",
     ),
-    "a key twice": (CLASS + "kind: Pod\n", "duplicate key 'kind'"),
     "a Python object": ("a: !!python/object/apply:os.system [id]", "is not valid YAML"),
     "half a document": (CLASS[:-5] + "[", "is not valid YAML"),
 }

@@ -46,13 +46,14 @@ def test_a_repository_with_workflows_and_charts(tmp_path: Path) -> None:
     write(tmp_path / ".github" / "workflows", ci=WORKFLOW)
     write(tmp_path / "charts" / "gpu" / "templates", gpu=HELM)
     write(tmp_path / "deploy", patch="- {op: remove, path: /spec}", empty="", gpu=BAD_NAME)
-    done = lint(tmp_path)
+    named = "charts/gpu/templates/gpu.yaml"
+    done = lint(tmp_path, named)
     assert done.returncode == 2
     assert "deploy/gpu.yaml:3: error: DeviceClass Gpu_1: metadata.name: " in done.stdout
     (unreadable,) = [line for line in done.stderr.splitlines() if line.startswith("dra: ")]
     assert unreadable.startswith("dra: charts/gpu/templates/gpu.yaml: ")
     assert "it looks like a template: render it first" in unreadable
-    report = json.loads(lint(tmp_path, "-o", "json").stdout)
+    report = json.loads(lint(tmp_path, named, "-o", "json").stdout)
     assert (report["unreadable"], len(report["findings"])) == (
         [unreadable.removeprefix("dra: ")],
         1,
@@ -64,7 +65,7 @@ def test_a_repository_with_workflows_and_charts(tmp_path: Path) -> None:
 )
 def test_excluded_files_are_not_read(tmp_path: Path, pattern: str) -> None:
     (tmp_path / "charts" / "gpu" / "templates").mkdir(parents=True)
-    write(tmp_path / "charts" / "gpu" / "templates", bad=HELM)
+    write(tmp_path / "charts" / "gpu" / "templates", bad=BAD_NAME + "x: [")
     write(tmp_path, gpu=BAD_NAME)
     assert lint(tmp_path).returncode == 2
     done = lint(tmp_path, "--exclude", pattern)
@@ -133,10 +134,11 @@ def test_pipes_and_links_to_folders_are_ignored(tmp_path: Path) -> None:
     assert (done.returncode, done.stdout.count("\n")) == (1, 1)
 
 
-@pytest.mark.parametrize("broken", ["a: [", "a: {{ .Values.x }}", "a: 1\na: 2", "a: \0", "\tb: 1"])
+@pytest.mark.parametrize("broken", ["a: [", "a: {{ .Values.x }}", "[a]: 1", "a: \0", "\tb: 1"])
 def test_documents_around_an_invalid_one_are_checked(tmp_path: Path, broken: str) -> None:
     write(tmp_path, a="---\n".join([BAD_NAME, f"{broken}\n", BAD_NAME.replace("Gpu_1", "Gpu_2")]))
-    done = lint(tmp_path)
+    # A template is left out unless it is named.
+    done = lint(tmp_path, "a.yaml") if "{{" in broken else lint(tmp_path)
     assert done.returncode == 2
     lines = (tmp_path / "a.yaml").read_text().splitlines()
     last = next(number for number, line in enumerate(lines, start=1) if "Gpu_2" in line)
@@ -169,3 +171,24 @@ def test_other_paths_are_checked_if_one_does_not_exist(tmp_path: Path) -> None:
     assert (done.returncode, done.stdout.count("Gpu_1: metadata.name")) == (2, 1)
     assert "dra: nowhere: No such file or directory\n" in done.stderr
     assert "dra: empty: contains no files with suffix .yaml" in done.stderr
+
+
+@pytest.mark.parametrize("template", [HELM, 'kind: DeviceClass\nx: "{{ include "name" . }}"\n'])
+def test_a_go_template_outside_a_chart_is_left_out_whole(tmp_path, template):
+    write(tmp_path, good=BAD_NAME.replace("Gpu_1", "gpu"), job=f"{BAD_NAME}---\n{template}")
+    done = lint(tmp_path, "--strict")
+    assert (done.returncode, done.stdout) == (0, "")
+    assert "job.yaml: templates are not checked" in done.stderr
+
+
+def test_braces_in_a_string_do_not_excuse_a_broken_manifest(tmp_path):
+    write(tmp_path, good=BAD_NAME, broken=BAD_NAME + 'note: "{{ $labels.node }}"\nx: [')
+    assert lint(tmp_path).returncode == 2
+
+
+def test_a_duplicate_key_is_a_warning_in_files_about_dra(tmp_path):
+    write(tmp_path, gpu=BAD_NAME + "metadata: {name: gpu}", other="a: 1\na: 2")
+    done = lint(tmp_path, "-o", "json")
+    (finding,) = json.loads(done.stdout)["findings"]
+    assert (finding["file"], finding["line"], finding["type"]) == ("gpu.yaml", 5, "duplicate-key")
+    assert (done.returncode, lint(tmp_path, "--strict").returncode) == (0, 1)

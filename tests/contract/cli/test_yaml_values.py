@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dra_cli.inputs import yaml_values
+from dra_service.manifests import yaml_values
 from testcluster.cluster import Cluster
 
 pytestmark = pytest.mark.control_plane
@@ -25,6 +25,8 @@ TAGGED = [
     "!Ref x",
     "!Ref [1, a]",
     "",
+    "{a: {b: 1}, a: {c: 2}}",
+    "{<<: {a: 1, a: 2}}",
     "{1: a, 2.5: b, y: c}",
     "{b: &b {a: 1}, c: &c {<<: *b, a: 2}, d: {<<: *c, e: 3}}",
     f"|-\n{' ' * 10}1",

@@ -13,12 +13,13 @@ import pytest
 import yaml
 
 from dra_cli import app
-from dra_cli.inputs import documents, yaml_values
+from dra_cli.inputs import documents
 from dra_core import input_limits, wire
 from dra_core.allocation.allocator.published import PublishedSlice
 from dra_core.cel import CelError
 from dra_core.errors import InvalidValue
 from dra_driver.profiles.host import sets
+from dra_service.manifests import yaml_values
 from dra_testing.command_line import dra
 from dra_testing.soak import cases
 
@@ -67,7 +68,8 @@ def test_the_list_of_commands_imports_none_of_them(word, expected):
 def test_lint_imports_no_client_and_no_allocator():
     status, modules = imported("lint", "-", text=CLASS)
     assert status == 0
-    assert not modules & {*HEAVY, *PROGRAMS, "dra_service", "dra_core.allocation"}
+    assert not modules & {*HEAVY, *PROGRAMS, "dra_core.allocation"}
+    assert not modules & {"dra_service.kube", "dra_service.process"}
     assert {m for m in modules if m.startswith("dra_cli.commands.")} == {"dra_cli.commands.lint"}
 
 
@@ -176,6 +178,47 @@ def test_too_many_values_are_refused_before_they_are_built(text, monkeypatch):
     monkeypatch.setattr(input_limits, "MAX_VALUES", 1000)
     monkeypatch.delattr(yaml_values, "_read")
     assert "more than 1000 values" in dra("lint", "-", stdin=text).err
+
+
+@pytest.mark.parametrize("item", ["[],", "{},", "- 0\n"])
+def test_millions_of_values_without_keys_are_refused_before_they_are_built(item, monkeypatch):
+    monkeypatch.delattr(yaml_values, "_read")
+    assert "2000000 values without a key" in dra("lint", "-", stdin=item * 2_000_001).err
+
+
+def test_a_lack_of_memory_is_one_line(tmp_path):
+    (tmp_path / "a.json").write_text("[" + '{"a":[[[]]]},' * 10**6 + "0]")
+    code = (
+        "import resource; from dra_core import input_limits; from dra_cli.__main__ import main;"
+        "input_limits.MAX_SIZE = 2**24; resource.setrlimit(resource.RLIMIT_DATA, (2**27, 2**27));"
+        "raise SystemExit(main())"
+    )
+    command = [sys.executable, "-c", code, "lint", tmp_path / "a.json"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
+    assert "out of memory" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("x: 1\n---\na: {b: 1}\na: {c: 2}", 4),
+        ('{"a": {"b": 1},\n"a": {"c": 2}}', 2),
+        ('{"a": "\\ud83d\\ude00", "a": {"c": 2}}', 1),
+        ("<<:\n  a: 1\n  a: {c: 2}", 3),
+    ],
+)
+def test_of_a_duplicate_key_the_last_value_counts(text, line):
+    *_, value = yaml_values.values(text)
+    assert (value.data, value.duplicates) == ({"a": {"c": 2}}, ((line, "a"),))
+
+
+@pytest.mark.parametrize("command", READERS)
+def test_all_commands_warn_of_a_duplicate_key_and_go_on(command):
+    plain = dra(*command.split(), "-f", "-", stdin=CLASS)
+    twice = dra(*command.split(), "-f", "-", stdin="kind: Pod\n" + CLASS)
+    assert twice.status == plain.status
+    assert (twice.out + twice.err).count("input:3: warning: duplicate key 'kind'") == 1
 
 
 def random_yaml(choose, depth=0):

@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from dra_cli.inputs import yaml_values
+from dra_service.manifests import yaml_values
 from dra_testing.command_line import CASES, VENDORS, claim_of, dra, resource, resource_slice, write
 
 HOSTILE = "a\x1b[2J\x9b1m\r\n::error::b\u2028\u202e\x07##[error]c ##vso[task.x]"

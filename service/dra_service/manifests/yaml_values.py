@@ -10,12 +10,14 @@ import contextlib
 import json
 import math
 import re
+from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 import yaml
 
+from dra_core import input_limits
 from dra_core.errors import InvalidValue
 
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -32,6 +34,10 @@ _STRAY: Final = {
     r"^[ -]*\xa0|:\xa0": "has a no-break space (U+00A0); use ordinary spaces",
 }
 _FALSE_INDENT: Final = re.compile(r"^\xa0[ \xa0]*[\w./-]+:", re.MULTILINE)
+#: An action of a Go template that can break YAML: it is outside of quotes, or has quotes itself.
+_ACTION: Final = re.compile(r"""^[^'"#\n]*\{\{|\{\{[^{}\n]*["']""", re.MULTILINE)
+#: So many duplicate keys of a document are reported.
+_DUPLICATES_MAX: Final = 20
 _INT64: Final = 2**63
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _ESCAPED_SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
@@ -59,12 +65,29 @@ _PLAIN: Final = {
 }
 
 
+class UnrenderedTemplate(InvalidValue):
+    """A document cannot be parsed, and has the placeholders of a template."""
+
+
+class DuplicateKey(NamedTuple):
+    line: int
+    key: str
+
+    @property
+    def message(self) -> str:
+        return f"duplicate key {self.key[:80]!r}; only its last value counts, as for kubectl"
+
+
 class _Strict(_Loader):  # type: ignore[misc]
-    """A YAML loader that rejects duplicate keys, like the API server. All keys become strings."""
+    """A loader that notes duplicate keys, counting lines from 0. All keys become strings."""
 
     yaml_implicit_resolvers: Final[dict[str, Any]] = {}
     yaml_constructors: Final = dict(_Loader.yaml_constructors)
     bool_values: Final = dict.fromkeys(_TRUE, True) | dict.fromkeys(_FALSE, False)
+
+    def __init__(self, text: str) -> None:
+        _Loader.__init__(self, text)
+        self.duplicates: list[DuplicateKey] = []
 
     def construct_mapping(self, node: Any, deep: bool = False) -> dict[str, Any]:
         self.flatten_mapping(node)
@@ -82,7 +105,7 @@ class _Strict(_Loader):  # type: ignore[misc]
             if not isinstance(key, yaml.ScalarNode) or key.tag == f"{_TAG}null":
                 raise _NodeError(key, "the keys of a mapping must be strings")
             if key.value in seen and key.tag != f"{_TAG}merge":
-                raise _NodeError(key, f"duplicate key {key.value!r} in a mapping")
+                self.duplicates.append(DuplicateKey(key.start_mark.line, key.value))
             seen.add(key.value)
         merges = [value for key, value in node.value if key.tag == f"{_TAG}merge"]
         if merges:
@@ -91,8 +114,9 @@ class _Strict(_Loader):  # type: ignore[misc]
             merged: dict[str, Any] = {}
             for merge in reversed(merges):
                 for other in merge.value if isinstance(merge, yaml.SequenceNode) else [merge]:
-                    for pair in other.value:
-                        merged.setdefault(pair[0].value, pair)
+                    last_pairs = {pair[0].value: pair for pair in other.value}
+                    for name, pair in last_pairs.items():
+                        merged.setdefault(name, pair)
             node.value = list((merged | own).values())
 
     def construct_yaml_float(self, node: Any) -> float | str:
@@ -131,7 +155,7 @@ class _Redefining(_Composer, _Strict):
     """Slower, but lets an anchor be defined again, as kubectl does."""
 
     def __init__(self, text: str) -> None:
-        _Loader.__init__(self, text)
+        _Strict.__init__(self, text)
         _Composer.__init__(self)
 
 
@@ -155,26 +179,31 @@ class Value(NamedTuple):
     line: int
     #: Whether ``data`` may contain one object several times, or itself.
     has_aliases: bool = False
+    duplicates: tuple[DuplicateKey, ...] = ()
 
 
-def values(text: str, most: float = math.inf) -> Iterator[Value]:
+def values(text: str) -> Iterator[Value]:
     """Parses each YAML document in the text. For an invalid one, ``data`` is an InvalidValue.
 
-    A document that evidently has more than ``most`` values is refused before any is built.
+    A document that evidently has too many values is refused before any is built.
     """
     for line, part in _documents(text):
-        if len(part) > 2 * most and any(part.count(mark) >= most for mark in (",", "- ", ": ")):
-            yield Value(InvalidValue(f"the document has more than {most} values; split it"), "", 1)
+        if reason := input_limits.evident_excess(part):
+            yield Value(InvalidValue(reason), "", 1)
             continue
         try:
             yield from (item for item in _read(part, line + 1) if item.data is not None)
         except _NodeError as error:
-            reason = f"line {line + error.line + 1}: {error}{_template(part) or _stray(part, line)}"
-            yield Value(InvalidValue(reason), part, line + 1)
+            yield _invalid(f"line {line + error.line + 1}: {error}", part, line)
         except (yaml.YAMLError, RecursionError, ValueError, TypeError, LookupError) as error:
-            reason = f"the document is not valid YAML: {_reason(error, line)}"
-            reason += _template(part) or _stray(part, line)
-            yield Value(InvalidValue(reason), part, line + 1)
+            yield _invalid(f"the document is not valid YAML: {_reason(error, line)}", part, line)
+
+
+def _invalid(reason: str, text: str, line: int) -> Value:
+    if "{{" in text and _ACTION.search(text):
+        template = UnrenderedTemplate(f"{reason}; it looks like a template: render it first")
+        return Value(template, text, line + 1)
+    return Value(InvalidValue(reason + _stray(text, line)), text, line + 1)
 
 
 def _documents(text: str) -> Iterator[tuple[int, str]]:
@@ -202,14 +231,22 @@ def _read(text: str, line: int) -> list[Value]:
     with contextlib.suppress(_UnusualError):
         return list(_from_events(text, line))
     try:
-        found = list(yaml.load_all(text, Loader=_Strict))
+        return list(_load(_Strict(text), text, line))
     except yaml.composer.ComposerError:
-        found = list(yaml.load_all(text, Loader=_Redefining))
-    return [Value(data, text, line, True) for data in found]
+        return list(_load(_Redefining(text), text, line))
+
+
+def _load(loader: _Strict, text: str, line: int) -> Iterator[Value]:
+    while loader.check_data():
+        data = loader.get_data()
+        first = sorted(loader.duplicates)[:_DUPLICATES_MAX]
+        loader.duplicates.clear()
+        duplicates = tuple(DuplicateKey(line + item.line, item.key) for item in first)
+        yield Value(data, text, line, has_aliases=True, duplicates=duplicates)
 
 
 class _UnusualError(Exception):
-    """The document has a tag, a key that is no string, or a mistake that the loader describes."""
+    """The document has a tag, a key that is no string or a duplicate, or a mistake."""
 
 
 class _PlainValues(dict[str, object]):
@@ -301,8 +338,9 @@ def _merged(own: dict[Any, Any]) -> dict[str, Any]:
 
 
 def _json(text: str, begin: int, line: int) -> Iterator[Value]:
+    repeated: list[str] = []
     decoder = json.JSONDecoder(
-        object_pairs_hook=partial(_object, {}), parse_constant=reject_constant
+        object_pairs_hook=partial(_object, {}, repeated), parse_constant=reject_constant
     )
     counted = 0
     while begin < len(text):
@@ -312,18 +350,30 @@ def _json(text: str, begin: int, line: int) -> Iterator[Value]:
         counted, begin = begin, space.end() if space else end
         own = text[counted:begin]
         has_surrogates = "\\" in own and _ESCAPED_SURROGATE.search(own)
-        yield Value(replace_surrogates(value) if has_surrogates else value, own, line)
+        if has_surrogates:
+            value = replace_surrogates(value)
+        yield Value(value, own, line, duplicates=_located(repeated, own, line) if repeated else ())
+        repeated.clear()
+
+
+def _located(keys: list[str], text: str, line: int) -> tuple[DuplicateKey, ...]:
+    """Finds the lines of duplicate keys in JSON. Only the parser of YAML knows lines."""
+    try:
+        return next(_load(_Strict(text), text, line)).duplicates
+    except yaml.YAMLError:
+        return tuple(DuplicateKey(line, key) for key in keys[:_DUPLICATES_MAX])
 
 
 def _object(
-    leaves: dict[object, dict[str, object]], pairs: list[tuple[str, object]]
+    leaves: dict[object, dict[str, object]], repeated: list[str], pairs: list[tuple[str, object]]
 ) -> dict[str, object]:
     """Equal attributes and amounts become one of ``leaves``, as with an alias in YAML."""
     if len(pairs) == 1 and pairs[0][0] in _LEAF_KEYS and type(pairs[0][1]) is str:
         return leaves.get(pairs[0]) or leaves.setdefault(pairs[0], dict(pairs))
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise ValueError("duplicate key")  # the YAML parser then reports the key
+        counts = Counter(key for key, _ in pairs)
+        repeated.extend(key for key, count in counts.items() if count > 1)
     return found
 
 
@@ -353,7 +403,3 @@ def _stray(text: str, line: int) -> str:
         if found := re.search(pattern, text, re.MULTILINE):
             return f"; line {line + text.count(chr(10), 0, found.start()) + 1} {what}"
     return ""
-
-
-def _template(text: str) -> str:
-    return "; it looks like a template: render it first" if "{{" in text else ""

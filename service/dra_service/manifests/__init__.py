@@ -1,0 +1,1 @@
+"""Reads manifests with the rules of kubectl, for ``dra`` and the sandbox."""
