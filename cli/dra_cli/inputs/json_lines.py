@@ -48,14 +48,15 @@ def parse(line: bytes, limit: int) -> dict[str, Any]:
         raise InvalidValue(f"the line is not valid UTF-8 (byte {error.start})") from error
     try:
         request = json.loads(text, parse_constant=reject_constant)
+        if "\\u" in text:
+            request = replace_surrogates(request)
     except RecursionError as error:
         raise InvalidValue("the line is too deeply nested") from error
     except ValueError as error:
         raise InvalidValue(f"the line is not valid JSON: {error}") from error
     if not isinstance(request, dict):
         raise InvalidValue("the line is not a JSON object")
-    found: dict[str, Any] = replace_surrogates(request) if "\\u" in text else request
-    return found
+    return request
 
 
 def write(result: dict[str, Any]) -> None:

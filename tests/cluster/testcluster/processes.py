@@ -8,6 +8,7 @@ folder, which also identifies the children of components, such as containerd's s
 
 from __future__ import annotations
 
+import ctypes
 import os
 import select
 import signal
@@ -25,6 +26,10 @@ from .polling import wait_for
 MARK = "TESTCLUSTER_RUN"
 """The environment variable that marks our processes with their run folder."""
 
+# conda-forge's Python lacks the functions for these system calls.
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
+_LIBC = ctypes.CDLL(None, use_errno=True)
 _BOOT = Path("/proc/sys/kernel/random/boot_id")
 # The shell writes its own pid file and then executes the component, which keeps pid and start time.
 _LAUNCH = """
@@ -165,6 +170,14 @@ def spawn(
         return wait_for(f"{pid_file} of {command[0]}", recorded, 10, interval=0.02)
 
 
+def _system_call(number: int, *arguments: int) -> int:
+    result: int = _LIBC.syscall(*map(ctypes.c_long, (number, *arguments)))
+    if result < 0:
+        error = ctypes.get_errno()
+        raise OSError(error, os.strerror(error))
+    return result
+
+
 @contextmanager
 def _descriptor(identity: Identity) -> Iterator[int | None]:
     """A pid descriptor of this process; None if it has ended.
@@ -174,7 +187,7 @@ def _descriptor(identity: Identity) -> Iterator[int | None]:
     with ExitStack() as stack:
         descriptor = None
         with suppress(ProcessLookupError):
-            descriptor = os.pidfd_open(identity.pid)
+            descriptor = _system_call(_PIDFD_OPEN, identity.pid, 0)
             stack.callback(os.close, descriptor)
         yield descriptor if of_pid(identity.pid) == identity else None
 
@@ -183,7 +196,7 @@ def send(identity: Identity, number: int) -> bool:
     """Send a signal to this process; returns False if it has ended."""
     with _descriptor(identity) as descriptor, suppress(ProcessLookupError):
         if descriptor is not None:
-            signal.pidfd_send_signal(descriptor, number)
+            _system_call(_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
             return True
     return False
 

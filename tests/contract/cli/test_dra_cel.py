@@ -697,8 +697,9 @@ BAD: dict[str, tuple[bytes, str]] = {
     "no number": (b'{"id": NaN, "expression": "true"}', "NaN is not a JSON number"),
     "infinity": (b'{"id": -Infinity, "expression": "true"}', "-Infinity is not a JSON number"),
     "a number of 5,000 digits": (b'{"id": ' + b"9" * 5000 + b"}", "the line is not valid JSON"),
-    "deep": (b"[" * 100_000, "the line is too deeply nested"),
-    "deep and whole": (b"[" * 50_000 + b"]" * 50_000, "the line is too deeply nested"),
+    "deep": (b"[" * 400_000, "the line is too deeply nested"),
+    "deep and whole": (b"[" * 400_000 + b"]" * 400_000, "the line is too deeply nested"),
+    "deep with an escape": (b'{"\\u0061":' + b"[" * 5000 + b"]" * 5000 + b"}", "too deeply nested"),
     "a deep id": (b'{"id":' + b"[" * 500 + b"]" * 500 + b"}", "id must be a string or a number"),
     "a deep device": (
         b'{"expression":"true","device":{"x":' + b"[" * 900 + b"]" * 900 + b"}}",

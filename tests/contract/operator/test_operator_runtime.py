@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import shutil
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,19 +21,21 @@ POD = {
     "metadata": {"namespace": "ns", "name": "a", "uid": "a", "resourceVersion": "1"},
     "spec": {"resourceClaims": [{"name": "x", "resourceClaimName": "missing"}]},
 }
-#: Adds the documented controller, and one that always fails.
-SITE = """
+#: Adds the documented controller, and one that always fails. Its arguments are the usual command.
+PROGRAM = """
+import sys
 import missing_claims
 from dra_operator import app
 app.CONTROLLERS += (missing_claims.setup, lambda manager: manager.add("broken", lambda: 1 / 0))
+sys.exit(app.main(sys.argv[sys.argv.index("dra_operator") + 1 :]))
 """
 
 
 @contextlib.contextmanager
-def running(folder: Path) -> Iterator[tuple[ApiServer134, Operator]]:
+def running(folder: Path, *wrapper: str) -> Iterator[tuple[ApiServer134, Operator]]:
     """The operator imports from ``folder`` first."""
     flags = "--mode=evict", "--no-leader-election"
-    prefix = "env", f"PYTHONPATH={folder}"
+    prefix = "env", f"PYTHONPATH={folder}", *wrapper
     with (
         contextlib.closing(ApiServer134(folder, pods=[POD])) as server,
         Operator(None, folder / "log", *flags, account=server.kubeconfig, prefix=prefix) as made,
@@ -67,8 +70,7 @@ def test_the_documented_controller_runs_beside_one_that_fails(tmp_path: Path) ->
     (tmp_path / "missing_claims.py").write_text(
         re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0]
     )
-    (tmp_path / "sitecustomize.py").write_text(SITE)
-    with running(tmp_path) as (server, operator):
+    with running(tmp_path, sys.executable, "-c", PROGRAM) as (server, operator):
         wait_for("an Event", lambda: [e for e in server.events() if e[:2] == ("ClaimMissing", "a")])
         errors = 'controller_errors_total{{controller="{}"}}'.format
         wait_for("it is called again", lambda: value(operator, errors("broken")) > 1)

@@ -226,7 +226,7 @@ def test_unknown_zones(function: str, zone: str) -> None:
         (LATEST, "Asia/Tokyo", 10000, 59),
         (LATEST, "+14:00", 10000, 59),
         (LATEST, "America/New_York", 9999, 59),
-        (-2208988800 * SECOND, "Europe/Amsterdam", 1900, 19),
+        (-2208988800 * SECOND, "Europe/Paris", 1900, 9),
     ],
 )
 def test_zones_at_the_ends_of_time(nanos: int, zone: str, year: int, minute: int) -> None:
