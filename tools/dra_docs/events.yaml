@@ -3,11 +3,11 @@ dra-driver:
   ClaimOrphaned:
     type: Warning
     object: Node
-    meaning: A claim is still [prepared](../build/claims.md), although it was deleted or deallocated.
+    meaning: A claim is still [prepared](claim-rules.md#files), although it was deleted or deallocated.
   ClaimRecordDamaged:
     type: Warning
     object: Node
-    meaning: The record of a [prepared claim](../build/claims.md#files) was damaged and is being replaced.
+    meaning: The record of a [prepared claim](claim-rules.md#files) was damaged and is being replaced.
   DeviceStatusFailed:
     type: Warning
     object: Node
