@@ -107,6 +107,7 @@ def test_a_driver_that_reports_changes_and_runs_commands(sandbox, api, python, t
     assert "hotplug_driver.py:5: DeprecationWarning: dra_driver.commands is deprecated" in log
 
 
+@pytest.mark.variation
 def test_an_attacher_and_a_driver_that_confirms(sandbox, api, python, tmp_path):
     python("fabric", "-m", "dra_fabric", "--listen=127.0.0.1:0", "--latency=0.1")
     log = tmp_path / "fabric"

@@ -128,6 +128,7 @@ def test_an_unprepare_that_has_not_run_fails(sandbox):
     assert list(sandbox.node("node-1").cdi.iterdir())
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("member", "message"),
     [
@@ -141,6 +142,7 @@ def test_an_attacher_is_refused_at_the_start(sandbox, tmp_path, member, message)
     assert message in (tmp_path / "log").read_text()
 
 
+@pytest.mark.variation
 def test_a_verify_that_returns_false_has_not_verified(sandbox, tmp_path):
     def conditions():
         status = sandbox.get("ResourceClaim", "waiting")["status"]

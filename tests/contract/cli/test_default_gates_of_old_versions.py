@@ -16,6 +16,8 @@ from testcluster import kubeconfig
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 
+pytestmark = pytest.mark.variation
+
 GROUP, DRIVER = "/apis/resource.k8s.io/v1", "host.dragoman.internal"
 PODS = "/api/v1/namespaces/default/pods"
 OFF = ("DRAConsumableCapacity", "DRADeviceTaints", "DRADeviceTaintRules", "DRAExtendedResource")
@@ -91,7 +93,6 @@ def test_drain_names_the_flags_of_the_version_and_leaves_nothing(cluster):
     assert ("v1alpha3" in printed, "DRADeviceTaintRules" in printed) == (minor < "36", minor > "34")
 
 
-@pytest.mark.variation
 def test_copies_are_one_row_and_an_unplugged_one_is_reported(cluster, short_path, start_driver):
     sets = short_path / "sets.yaml"
 

@@ -306,6 +306,7 @@ def test_the_golden_file_has_no_other_lines() -> None:
     assert sorted(json.loads(GOLDEN.read_text())) == sorted(WRONG)
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("name", WRONG_ALONE)
 def test_an_unusual_setting_is_reported_on_one_line_with_status_2(name: str) -> None:
     assert refusal(ALL[name])
@@ -362,6 +363,7 @@ def broken_package(tmp_path: Path) -> Mapping[str, str]:
     }
 
 
+@pytest.mark.variation
 def test_a_profile_that_cannot_be_imported_is_reported_on_one_line_with_status_2(
     broken_package: Mapping[str, str],
 ) -> None:
@@ -373,6 +375,7 @@ def test_a_profile_that_cannot_be_imported_is_reported_on_one_line_with_status_2
     assert "no_such_module" in done.stderr
 
 
+@pytest.mark.variation
 def test_a_profile_that_cannot_be_imported_does_not_break_the_help(
     broken_package: Mapping[str, str],
 ) -> None:
@@ -441,6 +444,7 @@ def test_sigterm_ends_a_constructor_that_waits(short_path: Path, start_driver: S
     assert driver.stop(20) == 0
 
 
+@pytest.mark.variation
 def test_with_umask_0_only_the_owner_may_write(short_path: Path, start_driver: Start) -> None:
     harness = DriverHarness(short_path)
     # A later chmod would leave a moment in which others can connect.

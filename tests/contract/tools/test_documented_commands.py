@@ -24,8 +24,8 @@ PAGES = [
     "docs/build/binding.md",
     "docs/build/node-resources.md",
 ]
-#: `make test` follows these. The others start sandboxes for features that have tests of their own.
-QUICK = {"README.md", "docs/use/lint.md", "docs/use/cel.md"}
+#: The other pages are slow: they start sandboxes for features that have tests of their own.
+MARKS = {"README.md": pytest.mark.variation, "docs/use/lint.md": (), "docs/use/cel.md": ()}
 #: Their commands push an image and change a real cluster.
 NOT_RUN = {"Install in a cluster"}
 #: Other pages extend the driver of the README.
@@ -55,7 +55,7 @@ def steps_without_kubectl(page):
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=() if page in QUICK else pytest.mark.slow)
+        pytest.param(page, marks=MARKS.get(page, pytest.mark.slow))
         for page in PAGES
         if steps_without_kubectl(page)
     ],
@@ -82,6 +82,7 @@ def test_a_page_that_shows_another_result_fails(text, short_path):
         follow(list(sessions.steps(page)), short_path)
 
 
+@pytest.mark.variation
 def test_kopf_handlers_stay_away_from_the_cluster_of_the_shell(dra_sandbox, short_path):
     dra_sandbox.apply(pods.claim("of-the-shell", pods.request("r", "any")))
     before = dra_sandbox.objects("resourceclaims")

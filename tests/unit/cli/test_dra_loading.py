@@ -103,6 +103,7 @@ def test_all_commands_have_the_same_limits(command, tmp_path, monkeypatch, capsy
     assert "4000000 additional values" in error(f"a0: &a0 x\n{aliases}")
 
 
+@pytest.mark.variation
 def test_lint_takes_a_file_as_large_as_the_dump_of_5000_nodes(tmp_path, capsys):
     (tmp_path / "a.json").write_text(json.dumps(yaml.safe_load(CLASS)) + " " * 72 * 10**6)
     assert app.main(["lint", str(tmp_path / "a.json")]) == 0
@@ -118,6 +119,7 @@ def test_the_limit_of_depth_is_exact(alias, levels, errors, tmp_path):
     assert (len(read), len(found)) == (1 - errors, errors)
 
 
+@pytest.mark.variation
 def test_yaml_needs_no_more_memory_than_json(tmp_path):
     def item(n):
         attributes = {"model": {"string": "A100"}, "index": {"int": n}}

@@ -14,7 +14,7 @@ from dra_testing.driver_harness import VENDOR, Result
 from dra_testing.prepared_claims import Node
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = [pytest.mark.sandbox, pytest.mark.variation]
 
 
 @pytest.fixture

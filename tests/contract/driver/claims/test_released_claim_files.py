@@ -14,7 +14,7 @@ from dra_testing.driver_harness import VENDOR, Result
 from dra_testing.prepared_claims import Node
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = [pytest.mark.sandbox, pytest.mark.variation]
 
 
 @pytest.fixture
@@ -147,7 +147,6 @@ def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_fol
     assert (claim[2] in node.prepare(other)) == (lost == "the records")
 
 
-@pytest.mark.variation
 @pytest.mark.parametrize("outage", [False, True])
 def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage):
     """That release changes only CDI files."""

@@ -9,7 +9,7 @@ from dra_testing.operator_harness import GROUP, NODE, EvictionHarness, pod_spec
 from testcluster import fixtures
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
 
 #: Runs ``FILE python -m dra_operator …``. It creates FILE at the first selector, and parses that
 #: again and again until FILE is gone, as if a tenant had selectors without end.

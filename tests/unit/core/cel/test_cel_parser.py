@@ -567,6 +567,7 @@ _NESTED: dict[str, tuple[int, Callable[[int], str]]] = {
 }
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("kind", _NESTED)
 def test_the_deepest_of_each_kind(kind: str) -> None:
     most, make = _NESTED[kind]
@@ -664,6 +665,7 @@ def _deep_in_the_stack(work: Callable[[], object], room: int) -> None:
     down(sys.getrecursionlimit() - len(inspect.stack(0)) - room)
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize("kind", _NESTED)
 def test_deep_expressions_take_no_room_on_the_stack(kind: str) -> None:
     most, make = _NESTED[kind]

@@ -109,6 +109,7 @@ def test_the_cost_limit_holds_for_a_device_beyond_the_limits_of_the_api() -> Non
     assert program.matches(device(model="abcdef" * 10))
 
 
+@pytest.mark.variation
 @pytest.mark.parametrize(
     "expression",
     [

@@ -12,6 +12,8 @@ from dra_testing.host_kernel import GPU, NPU
 from dra_testing.host_node import Node
 from dra_testing.host_tree import CAPTURES, HostTree
 
+pytestmark = pytest.mark.variation
+
 FIRST, SECOND = "/dev/dri/renderD128", "/dev/dri/renderD129"
 RENDER = {"sets": {"s": {"nodes": ["/dev/dri/renderD*"]}, "render": None}}
 STORED = json.loads((CAPTURES / "stored-by-f5fa9a2.json").read_text())
