@@ -466,7 +466,8 @@ spec:
               maxFailed:
                 description: How many Failed cards do not count for maxUnavailable,
                   as a number or as a share such as 5%. The default is 0, and no more
-                  than 300 are left out.
+                  than 300 are left out. The cards that wait for the reboot of one
+                  node count as one.
                 x-kubernetes-int-or-string: true
               maxUnavailable:
                 description: How many of the selected devices may be out of service,
@@ -521,7 +522,8 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               repeatedFaults:
                 description: A card with so many faults in so many days, the present
-                  one included, stays out.
+                  one included, stays out. A node that needs so many reboots is asked
+                  for no further one.
                 nullable: true
                 properties:
                   count:
@@ -1026,9 +1028,13 @@ spec:
                       description: TestOnly, or TestFirst if a reset follows a failed
                         test; absent if the card is reset and then tested.
                       type: string
+                    needsPerson:
+                      description: Why a Failed repair waits for a person, and not
+                        just for its retry, a reboot or the vendor.
+                      type: string
                     needsReboot:
-                      description: Whether the reset has shown in this boot that the
-                        card needs a reboot, so that the driver is not stopped.
+                      description: Whether the card needs a reboot in this boot, whatever
+                        its reason says, so that the driver is not stopped.
                       type: boolean
                     newFaultAt:
                       description: When such a fault began.
@@ -1044,6 +1050,10 @@ spec:
                       type: string
                     nodeSeen:
                       description: Whether the Node has existed during the repair.
+                      type: boolean
+                    ofNode:
+                      description: Whether the fault only showed that the node needs
+                        a reboot, so that it does not count against the card.
                       type: boolean
                     overrun:
                       description: Whether it has run for longer than its timeout.
@@ -1124,11 +1134,15 @@ spec:
                         driver.
                       type: boolean
                     retests:
-                      description: How many of them were tests on an Unhealthy device.
+                      description: How many of them were tests on an Unhealthy device,
+                        or failed tests after a boot.
                       type: integer
                     retries:
                       description: How often such trouble has postponed the repair.
                       type: integer
+                    retryAfterReboot:
+                      description: Whether the retry waits for a reboot of the node.
+                      type: boolean
                     retryAt:
                       description: Set while the repair is Failed for trouble of the
                         cluster. It goes on by itself from this time.
@@ -1320,6 +1334,11 @@ spec:
               fault:
                 description: Why the card is repaired.
                 properties:
+                  bootID:
+                    description: 'If it needed a reboot: the boot ID of the node at
+                      the fault.'
+                    maxLength: 63
+                    type: string
                   fromPods:
                     description: Whether only the status of pods reported it.
                     type: boolean
@@ -1327,6 +1346,10 @@ spec:
                     description: What the source of the fault or the person said.
                     maxLength: 1024
                     type: string
+                  ofNode:
+                    description: Whether it only showed that the node needs a reboot,
+                      so that it does not count against the card.
+                    type: boolean
                   time:
                     description: When the fault began.
                     format: date-time
@@ -1409,7 +1432,8 @@ spec:
                   type: object
                 type: array
               completionTime:
-                description: When it reached its outcome.
+                description: When it reached its outcome. Not set while it waits for
+                  a retry or for a reboot that is asked for.
                 format: date-time
                 type: string
               conditions:
