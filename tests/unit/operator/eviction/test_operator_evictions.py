@@ -283,6 +283,18 @@ def test_a_repeated_list_neither_delays_nor_repeats_an_eviction() -> None:
 
 
 # -- pods
+def test_a_pod_that_a_restore_of_etcd_brings_back_is_evicted_again():
+    harness = tainted("u1")
+    harness.run(1)
+    harness.update(shutting_down("u1"))
+    harness.run(10)
+    assert harness.evicted == ["u1"]
+
+    harness.update(a_pod("u1"))
+    harness.run(10)
+    assert harness.evicted == ["u1", "u1"]
+
+
 def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
     harness = Harness()
     shared(harness, "u1", "u2", "u3")
