@@ -134,7 +134,14 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
             assert harness.unfinished_records()
         finally:
             first.signal(signal.SIGCONT)
-        assert running.result(20)[claim[2]].error == ""
+
+        def is_answered() -> bool:
+            # strace counts for each thread, so the publisher's first file stops the process again.
+            first.signal(signal.SIGCONT)
+            return running.done()
+
+        wait_for("the call is answered", is_answered)
+        assert running.result()[claim[2]].error == ""
     assert [path.name for path in harness.cdi.iterdir()] == [harness.cdi_file(claim[2]).name]
     claims.delete_all()
 
