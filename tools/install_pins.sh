@@ -30,16 +30,25 @@ if [ -n "$python" ]; then
   fi
 fi
 
-# --no-deps: the file lists every package, and pip 23.2 takes one that is required with extras for unpinned.
-if output=$("$environment/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile \
-  --only-binary=:all: --no-deps --require-hashes -r "$requirements" 2>&1); then
-  exit 0
-fi
+install_wheels() {
+  local output missing
+  # --no-deps: the file lists every package, and pip 23.2 takes one that is required with extras for unpinned.
+  if output=$("$environment/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile \
+    --only-binary=:all: --no-deps --require-hashes "$@" 2>&1); then
+    return
+  fi
+  missing=$(sed -n 's/^ERROR: No matching distribution found for //p' <<<"$output")
+  # pip ends with the same line if it cannot reach its index, but then it has warned before.
+  if [ -z "$missing" ] || grep -qiE '^WARNING: .*(retry|connect|ssl|401)' <<<"$output"; then
+    fail "$output"
+  fi
+  fail "pip finds no wheel of $missing for $("$environment/bin/python" -V) on $(uname -sm);" \
+    "give make another Python, such as PYTHON=python3.13"
+}
 
-missing=$(sed -n 's/^ERROR: No matching distribution found for //p' <<<"$output")
-# pip ends with the same line if it cannot reach its index, but then it has warned before.
-if [ -z "$missing" ] || grep -qiE '^WARNING: .*(retry|connect|ssl|401)' <<<"$output"; then
-  fail "$output"
+# The pip that comes with an older Python takes more than twice as long as the pinned one.
+export PYTHONPATH=$environment/pinned-pip
+if "$environment/bin/python" -c 'import pip, sys; sys.exit(int(pip.__version__.split(".")[0]) >= 25)'; then
+  install_wheels -r "$(dirname "$requirements")/pip.txt" --target "$PYTHONPATH"
 fi
-fail "pip finds no wheel of $missing for $("$environment/bin/python" -V) on $(uname -sm);" \
-  "give make another Python, such as PYTHON=python3.13"
+install_wheels -r "$requirements"

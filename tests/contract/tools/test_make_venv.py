@@ -50,6 +50,7 @@ def project(tmp_path: Path) -> Path:
     (tmp_path / "requirements").mkdir()
     (tmp_path / "requirements" / "dev.txt").write_text("")
     (tmp_path / "requirements" / "run.txt").write_text("")
+    (tmp_path / "requirements" / "pip.txt").write_text("")
     (tmp_path / "tools").symlink_to(ROOT / "tools")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     (tmp_path / "backend.py").write_text(BACKEND)
