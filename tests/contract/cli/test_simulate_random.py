@@ -7,6 +7,7 @@ workloads; ``DRAGOMAN_SEED`` repeats such a run.
 from __future__ import annotations
 
 import copy
+import itertools
 import os
 import sys
 from collections import Counter
@@ -20,6 +21,7 @@ import pytest
 from dra_testing.command_line import dra, write
 from dra_testing.pods import claim
 from dra_testing.random_workloads import RandomWorkload
+from dra_testing.role_workloads import KINDS, OBSTACLES, RoleWorkload
 from dra_testing.scheduling_harness import RESOURCES, Harness
 from dra_testing.soak import FACTOR, cases
 from testcluster.cluster import Cluster
@@ -71,7 +73,38 @@ def test_random_workloads(
     assert tried
 
 
-def wait_decided(item: RandomWorkload, answer: Any) -> None:
+@pytest.mark.parametrize("batch", range(cases(1, 1)))
+def test_random_workloads_with_several_roles(batch, make_control_plane, tmp_path) -> None:
+    cluster = make_control_plane(controllers="*,-node-lifecycle-controller")
+    flags = ("-ojson", f"--kubeconfig={cluster.kubeconfig}")
+    wait_for("pods can be made", lambda: cluster.api("GET", ACCOUNT), timeout=60)
+    sorts = itertools.product(KINDS, OBSTACLES)
+    drawn = [RoleWorkload(cluster.api, *sort, f"{SEED}/{batch}") for sort in sorts]
+    file = write(tmp_path / "workloads.json", *(item.manifest for item in drawn))
+    answers = dra("simulate", "-f", file, *flags).json()["workloads"]
+    expected = dict(zip(drawn, answers, strict=True))
+    for item in drawn:
+        item.create()
+    for item, answer in expected.items():
+        assert not answer["caveats"], item
+        wait_decided(item, answer)
+
+    names = [f"{item.kind.lower()}/{item.harness.name}/w" for item in drawn]
+    explanations = dra("explain", *names, *flags).json()["details"]
+    for item, answer, explained in zip(drawn, answers, explanations, strict=True):
+        simulated = {c["text"]: c["facts"] for reason in answer["reasons"] for c in changes(reason)}
+        assert simulated or answer["fitting"], item
+        assert {change["text"] for change in changes(explained)} == simulated.keys(), item
+        for text, facts in simulated.items():
+            twin = item.changed(facts)
+            twin.create()
+            expected[twin] = facts | {"cause": text}
+    for item, answer in expected.items():
+        wait_decided(item, answer)
+    sys.stdout.write(f"{len(drawn)} compared, {len(expected) - len(drawn)} changes applied\n")
+
+
+def wait_decided(item: RandomWorkload | RoleWorkload, answer: Any) -> None:
     """Waits until so many pods have a node, and each of the others has failed in some way."""
     harness = item.harness
 
