@@ -149,6 +149,9 @@ class GpuProfile:
         api.Option(
             "driver-version", "1.0.0", "attribute 'driverVersion', a semantic version", _version
         ),
+        api.Option(
+            "uuid-seed", "", "any text; gives a second driver of this profile on a node other UUIDs"
+        ),
         api.Option("memory", "80Gi", "capacity 'memory', a quantity", api.Quantity.parse),
         api.Option(
             "failed",
@@ -235,7 +238,7 @@ class GpuProfile:
         if simulation.yes(options["ring"]):  # link N is between the GPUs N and N + 1
             ring["links"] = tuple(sorted({index, (index - 1) % int(options["count"])}))
         return {
-            "uuid": f"GPU-{self._uuid(index)}",
+            "uuid": f"GPU-{self._uuid(index, options)}",
             "model": options["model"],
             "driverVersion": api.Version(options["driver-version"]),
             "index": index,
@@ -264,8 +267,11 @@ class GpuProfile:
         parts = _layout(options).parts  # a GPU fails with all its partitions
         return {f"{name}{end}": state for name, state in found.items() for end in {"", *parts}}
 
-    def _uuid(self, index: int) -> uuid.UUID:
-        return uuid.uuid5(uuid.NAMESPACE_DNS, f"gpu-{index}.{self._node}")
+    def _uuid(self, index: int, options: Mapping[str, str]) -> uuid.UUID:
+        name = f"gpu-{index}.{self._node}"
+        if options["uuid-seed"]:
+            name += f"/{options['uuid-seed']}"
+        return uuid.uuid5(uuid.NAMESPACE_DNS, name)
 
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
@@ -302,7 +308,9 @@ class GpuProfile:
             },
             device_nodes=(api.DeviceNode(path, "c", _MAJOR, minor),),
             mounts=(
-                api.Mount(str(self._write_description(index)), f"/run/sim-gpu/gpu-{index}.json"),
+                api.Mount(
+                    str(self._write_description(index, options)), f"/run/sim-gpu/gpu-{index}.json"
+                ),
             ),
         )
         status, metadata = simulation.yes(options["status"]), simulation.yes(options["metadata"])
@@ -310,7 +318,7 @@ class GpuProfile:
             return edits
         part = _layout(options).parts.get(match[2] or "", _Part("", {}))
         data = {
-            "uuid": {"string": f"GPU-{self._uuid(index)}"},
+            "uuid": {"string": f"GPU-{self._uuid(index, options)}"},
             "model": {"string": options["model"]},
             "driverVersion": {"version": options["driver-version"]},
         }
@@ -332,11 +340,11 @@ class GpuProfile:
                 settings[capacity.upper()] = str(amount)
         return {f"{name}_{key}": value for key, value in settings.items()}
 
-    def _write_description(self, index: int) -> Path:
+    def _write_description(self, index: int, options: Mapping[str, str]) -> Path:
         path = self._context.plugin_dir / _RUNTIME_DIR / f"gpu-{index}.json"
+        text = json.dumps({"index": index, "uuid": f"GPU-{self._uuid(index, options)}"}) + "\n"
         try:
-            if not path.exists():
-                text = json.dumps({"index": index, "uuid": f"GPU-{self._uuid(index)}"}) + "\n"
+            if not path.exists() or path.read_bytes() != text.encode():
                 path.parent.mkdir(mode=0o755, exist_ok=True)
                 temporary = path.with_suffix(f".{uuid.uuid4().hex}.tmp")
                 temporary.write_text(text)

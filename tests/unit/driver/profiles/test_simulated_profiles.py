@@ -131,3 +131,15 @@ def test_two_shares_give_their_sum_and_each_its_own(
 def test_two_shares_of_a_card_are_two_interfaces(tmp_path):
     items = shares(NetProfile, tmp_path, "nic-0", "egressBandwidth", "1", "1")
     assert [item.network.interface_name for item in items] == ["net0", "net0-1"]
+
+
+def test_only_a_seed_changes_the_uuids_of_gpus(tmp_path):
+    def first_uuid(driver, seed):
+        options = {option.name: option.default for option in GpuProfile.OPTIONS} | seed
+        (pool,) = GpuProfile(api.Context(driver, "node-2", tmp_path, lambda: options)).pools()
+        return pool.devices[0].attributes["uuid"]
+
+    released = "GPU-4ef6deab-5a62-507e-afe4-d59b31edc50f"
+    assert first_uuid("gpu.example.com", {}) == released
+    assert first_uuid("other.example.com", {}) == released
+    assert first_uuid("other.example.com", {"uuid-seed": "other"}) != released
