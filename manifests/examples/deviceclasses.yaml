@@ -30,3 +30,19 @@ metadata:
 spec:
   selectors:
     - cel: {expression: device.driver == 'ports.example.com'}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: cores.example.com
+spec:
+  selectors:
+    - cel: {expression: device.driver == 'cores.example.com'}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: fabric.example.com
+spec:
+  selectors:
+    - cel: {expression: device.driver == 'fabric.example.com'}

@@ -36,6 +36,8 @@ need() {
 
 kube() { kubectl --context "kind-$cluster" "$@"; }
 
+helm_in_cluster() { helm --kube-context "kind-$cluster" -n dragoman-system "$@"; }
+
 exists() { kind get clusters 2>/dev/null | grep -qxF -- "$cluster"; }
 
 check() {
@@ -43,6 +45,12 @@ check() {
   local pattern='v0\.([0-9]+)\.[0-9]+'
   if [[ $(kind version) =~ $pattern ]] && [ "${BASH_REMATCH[1]}" -lt 33 ]; then
     fail "kind ${BASH_REMATCH[0]} is too old for nodes of Kubernetes 1.37; install v0.33.0 or newer"
+  fi
+  # The first form is Docker's and the second is podman's, which may also be installed as `docker`.
+  pattern='"name=rootless"|"rootless": *true'
+  if [[ $("$tool" info --format '{{json .}}') =~ $pattern ]]; then
+    fail "$tool is rootless, so containers cannot get the device files of simulated GPUs. Use an engine that runs as root" \
+      "(podman: sudo make kind-up, or podman machine set --rootful); without one run: make demo"
   fi
 }
 
@@ -76,17 +84,50 @@ up() {
   fi
   say "load image $image"
   make_scratch
-  "$tool" save --output "$scratch/image.tar" "$image"
+  # Docker from a snap has a /tmp of its own, so the shell writes the file.
+  "$tool" save "$image" >"$scratch/image.tar"
   kind load image-archive "$scratch/image.tar" --name "$cluster"
-  say "install driver and operator"
-  local installed
-  installed=$(kube -n dragoman-system get daemonset/dragoman-driver --ignore-not-found -o name)
-  helm --kube-context "kind-$cluster" upgrade --install dragoman manifests/chart -n dragoman-system --create-namespace \
-    --values manifests/kind/values.yaml --set-string "image.repository=${image%:*},image.tag=${image##*:}"
-  # The pods of an earlier run may use an older image of the same name.
-  [ -z "$installed" ] || kube -n dragoman-system rollout restart daemonset/dragoman-driver deployment/dragoman-operator
-  kube -n dragoman-system rollout status daemonset/dragoman-driver --timeout=180s
-  kube -n dragoman-system rollout status deployment/dragoman-operator --timeout=180s
+  say "install drivers and operator"
+  install_releases
+}
+
+install_releases() {
+  image_id=$("$tool" image inspect --format '{{.Id}}' "$image")
+  releases=$(helm_in_cluster list --short)
+  install_release dragoman manifests/kind/values.yaml
+  local installed=dragoman drivers file name
+  drivers=$(kube get deviceclasses,resourceslices -o 'jsonpath={range .items[*]}{.metadata.name}{"\n"}{.spec.driver}{"\n"}{end}')
+  for file in manifests/kind/drivers/*.yaml; do
+    name=$(basename "$file" .yaml)
+    if ! has_release "dragoman-$name" && grep -qxF "$name.example.com" <<<"$drivers"; then
+      echo "release dragoman-$name: not installed, because the cluster has your own driver or class $name.example.com"
+      continue
+    fi
+    install_release "dragoman-$name" "$file"
+    installed+=",dragoman-$name"
+  done
+  kube -n dragoman-system rollout status daemonsets,deployments --timeout=180s \
+    --selector "app.kubernetes.io/instance in ($installed)"
+}
+
+has_release() { grep -qxF -- "$1" <<<"$releases"; }
+
+# Takes the name of a release and the file with its first values. A release that exists keeps its values.
+install_release() {
+  local values=(--values "$2") kept=$scratch/$1.yaml
+  if has_release "$1"; then
+    helm_in_cluster get values "$1" --output yaml >"$kept"
+    values=(--values "$kept")
+    # A release of 0.3.0 has no image-id, and lacks the options of profile gpu that the examples need.
+    if ! grep -q ' image-id:' "$kept" && grep -qx '  profile: gpu' "$kept"; then
+      values=(--values "$2" --values "$kept")
+    fi
+  fi
+  echo "release $1"
+  # The image keeps its name when its content changes. The annotation then replaces the pods.
+  helm_in_cluster upgrade --install "$1" manifests/chart --create-namespace "${values[@]}" \
+    --set-string "image.repository=${image%:*},image.tag=${image##*:},image.digest=" \
+    --set-string "driver.podAnnotations.image-id=$image_id,operator.podAnnotations.image-id=$image_id" >/dev/null
 }
 
 demo() {
@@ -105,21 +146,59 @@ run_story() {
   PYTHONSAFEPATH=1 "$python" -m dra_sandbox.demo.in_cluster "$scratch/kubeconfig" manifests/chart
 }
 
+# Prints the commands in the example's README that match a pattern.
+example_commands() { sed -n "s/^    \($1.*\)/\1/p" "$example/README.md"; }
+
+# With other options of a driver, the example's pods could run and yet not show what it is about.
+check_example_drivers() {
+  local running command candidates flag fix class
+  running=$(kube get daemonsets --all-namespaces \
+    -o 'jsonpath={range .items[*]}{.spec.template.spec.containers[0].args}{"\n"}{end}')
+  fix=$(example_commands 'helm upgrade')
+  while read -r command; do
+    candidates=$running
+    if [[ $command != *--driver-name* ]]; then
+      candidates=$(grep -vE -- '--driver-name=(cores|demo|fabric)\.' <<<"$running" || true)
+    fi
+    for flag in $(sed -E 's/(--[a-z-]+) /\1=/g' <<<"${command#dra-driver }"); do
+      candidates=$(grep -F -- "\"$flag\"" <<<"$candidates") ||
+        fail "example $EXAMPLE needs a driver like: $command"$'\n'"To get it: ${fix:-see manifests/kind/README.md}"
+    done
+  done < <(example_commands dra-driver)
+  for class in $(sed -n 's/^ *deviceClassName: //p' "$example/example.yaml"); do
+    kube get deviceclass "$class" >/dev/null ||
+      fail "example $EXAMPLE needs the DeviceClass $class and its driver; see $example/README.md"
+  done
+}
+
 run_example() {
-  [ -d "$example" ] || fail "$example does not exist"
+  [ -f "$example/example.yaml" ] || fail "$example does not exist; manifests/examples/README.md lists the examples"
+  check_example_drivers
   say "published devices"
   kube get resourceslices
   say "example $example"
-  kube apply -k "$example"
-  trap 'kube delete -k "$example" --wait=true' EXIT
-  local pods
-  pods=$(kube get pods -o name)
-  [ -z "$pods" ] || kube wait --for=condition=Ready pod --all --timeout=180s
-  kube get pods,resourceclaims
+  namespace=dragoman-example-$$
+  make_scratch
+  cp "$example/example.yaml" "$scratch"
+  printf 'namespace: %s\nresources: [example.yaml]\n' "$namespace" >"$scratch/kustomization.yaml"
+  kube create namespace "$namespace" --save-config
+  trap 'rm -rf "$scratch"; kube delete namespace "$namespace"' EXIT
+  # Kubernetes refuses pods until it has created this account.
+  kube -n "$namespace" wait --for=create serviceaccount/default --timeout=180s >/dev/null
+  kube apply -k "$scratch"
+  local pods words
+  pods=$(kube -n "$namespace" get pods -o name)
+  [ -z "$pods" ] || kube -n "$namespace" wait --for=condition=Ready pod --all --timeout=180s
+  kube -n "$namespace" get pods,resourceclaims
   for pod in $pods; do
     say "$pod"
-    kube logs "$pod" --all-containers --prefix
+    kube -n "$namespace" logs "$pod" --all-containers --prefix
   done
+  while read -ra words; do
+    say "${words[*]}"
+    kube -n "$namespace" "${words[@]:1}"
+    echo
+  done < <(example_commands 'kubectl get .*jsonpath')
 }
 
 down() {

@@ -1,14 +1,16 @@
-# The values of the chart for the cluster of cluster.yaml.
+# The first values of the release dragoman in the cluster of cluster.yaml. Those of the other releases are in drivers/.
 driver:
   profile: gpu
-  # The demo does not wait long for a fault or its end.
+  # For the examples on topology and overhead.
+  options: {numa: 2, pod-overhead: memory=64Mi, container-overhead: memory=16Mi}
+  # A simulated fault and its end show at once.
   extraArgs: [--health-interval=1, --health-recovery=1]
   # However slowly a new driver starts, the kubelet does not delete the slices meanwhile.
   maxSurge: 100%
 operator:
   # cluster.yaml turns the device taint eviction controller off.
   mode: evict
-  repair: {enabled: true, namespace: default, createNamespace: false}
+  repair: {enabled: true}
   attachers:
     fabric.example.com:
       name: delay

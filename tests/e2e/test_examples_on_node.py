@@ -19,8 +19,8 @@ CGROUPS = {
     "cpu-by-count": (25_000, 32 * MI),
     "overhead": (5_000, 112 * MI),
 }
-#: `make test-versions` runs the others.
-EACH_TIME = {*CGROUPS, "derived-attributes", "metadata", "network", "tolerations"}
+#: `make test-versions` runs the others. Of those, test_kind.py runs some each time.
+EACH_TIME = {*CGROUPS, "metadata", "network"}
 #: These run with the installed driver.
 ELSEWHERE = {"selector", "shared-claim", "two-pods"}
 

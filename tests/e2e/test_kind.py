@@ -8,11 +8,13 @@ import re
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import pytest
 
-from dra_testing.pods import Namespace, pod, request, template
+from dra_testing.examples import Example
+from dra_testing.pods import Namespace, claim, pod, request, template
 from testcluster import fixtures, kind
 from testcluster.errors import Unavailable
 from testcluster.installation import DAEMONSET, MANIFESTS, NAMESPACE, OPERATOR, REPOSITORY
@@ -56,9 +58,13 @@ class Kind:
     def kubectl_json(self, *arguments: str) -> Any:
         return json.loads(self.kubectl(*arguments, "-o", "json"))
 
-    def slices(self) -> dict[str, str]:
+    def helm(self, *arguments: str) -> str:
+        return self.run("helm", f"--kube-context=kind-{self.name}", "-n", NAMESPACE, *arguments)
+
+    def slices(self, driver: str = "gpu.example.com") -> dict[str, str]:
         """The UID of the slice of each node; there is one, with all GPUs."""
-        items = self.kubectl_json("get", "resourceslices")["items"]
+        selector = f"--field-selector=spec.driver={driver}"
+        items = self.kubectl_json("get", "resourceslices", selector)["items"]
         found = {item["spec"]["nodeName"]: str(item["metadata"]["uid"]) for item in items}
         assert len(items) == len(found)
         assert found.keys() == self.nodes
@@ -87,9 +93,85 @@ def cluster() -> Iterator[Kind]:
         pytest.skip(str(reason))
 
 
+def test_the_doctor_finds_no_problem(cluster: Kind) -> None:
+    def is_quiet() -> bool:
+        report = cluster.run("dra", "doctor", f"--context=kind-{cluster.name}", "-ojson")
+        assert json.loads(report)["findings"] == []
+        return True
+
+    wait_for("the doctor has no finding", is_quiet, 120.0)
+
+
+def apply_examples(cluster: Kind, *names: str) -> None:
+    """Returns when the commands of each README print what it shows."""
+    for name in names:
+        cluster.kubectl("apply", "-k", f"manifests/examples/{name}")
+    cluster.kubectl("wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s")
+
+    def prints_its_output(example: Example) -> bool:
+        outputs = [cluster.kubectl(*words) for words in example.commands]
+        assert [line for output in outputs for line in output.splitlines()] == example.output
+        return True
+
+    for name in names:
+        wait_for(f"the output of {name}", partial(prints_its_output, Example(name)), 60.0)
+
+
+@pytest.fixture
+def default_namespace(cluster: Kind) -> Iterator[None]:
+    yield
+    cluster.kubectl("delete", "pods,resourceclaims,resourceclaimtemplates", "--all")
+
+
+@pytest.mark.usefixtures("default_namespace")
+def test_examples_need_kubectl_alone(cluster: Kind) -> None:
+    """They take different devices, so they can run at the same time."""
+    mappings = ("cpu-by-capacity", "cpu-by-count")
+    apply_examples(cluster, "binding-conditions", *mappings, "overhead", "derived-attributes")
+
+
+@pytest.mark.usefixtures("default_namespace")
+def test_the_rule_of_the_example_evicts_by_tolerations(cluster: Kind) -> None:
+    apply_examples(cluster, "tolerations")
+    rule = "--filename=manifests/examples/tolerations/rule.yaml"
+    cluster.kubectl("apply", rule)
+    try:
+        cluster.kubectl("wait", "--for=delete", "pod/strict", "--timeout=120s")
+        # This saves waiting for the 30 seconds of the pod patient.
+        earlier = {"spec": {"taint": {"timeAdded": "2020-01-01T00:00:00Z"}}}
+        cluster.kubectl("patch", rule, "--type=merge", f"--patch={json.dumps(earlier)}")
+        cluster.kubectl("wait", "--for=delete", "pod/patient", "--timeout=120s")
+        assert "deletionTimestamp" not in cluster.kubectl_json("get", "pod/tolerant")["metadata"]
+    finally:
+        cluster.kubectl("delete", rule)
+
+
+def work_of_the_user(cluster: Kind) -> dict[str, Any]:
+    kinds = "pods,resourceclaims,resourceclaimtemplates"
+    items = cluster.kubectl_json("get", kinds)["items"]
+    return {
+        "objects": [(item["metadata"]["uid"], item["spec"]) for item in items],
+        "containers": cluster.kubectl("get", "pods", "-o=jsonpath={..containerID}"),
+        "releases": cluster.helm("list", "--short"),
+        "values": re.sub("image-id: .*", "", cluster.helm("get", "values", "dragoman")),
+        "slices": cluster.slices(),
+    }
+
+
+@pytest.mark.usefixtures("default_namespace")
 @pytest.mark.parametrize("attempt", ["first", pytest.param("again", marks=pytest.mark.versions)])
-def test_the_demo_shows_all_steps_and_removes_its_objects(cluster: Kind, attempt: str) -> None:
+def test_the_demo_shows_all_steps_and_removes_only_its_objects(cluster: Kind, attempt: str) -> None:
+    # The demo has a template one-gpu, too, and pods whose names begin with train.
+    cluster.kubectl("apply", "-k", "manifests/examples/two-pods")
+    quick_end = '--overrides={"spec": {"terminationGracePeriodSeconds": 1}}'
+    cluster.kubectl("run", "trainer", "--image=busybox:1.37", quick_end, "--", "sleep", "1d")
+    # The first value replaces one of values.yaml.
+    values = "--set=driver.maxSurge=2,driver.allowDeviceStatus=true"
+    cluster.helm("upgrade", "dragoman", "manifests/chart", "--reset-then-reuse-values", values)
+    cluster.kubectl("wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s")
+    before = work_of_the_user(cluster)
     printed = cluster.run("make", "kind-demo")
+    assert work_of_the_user(cluster) == before
     for node in cluster.nodes:
         assert f"Pool {node}: 8 -> 10 devices, generation" in printed
     assert "its 3 simulated CPUs take 300m" in printed
@@ -97,16 +179,58 @@ def test_the_demo_shows_all_steps_and_removes_its_objects(cluster: Kind, attempt
     assert re.search("Event from dragoman-operator .* DeviceTaintRule overheated-gpu", printed)
     assert "Pod remote has no node yet" in printed
     assert "Demo completed" in printed
-    kinds = "pods,resourceclaims,devicetaintrules,devicemaintenances,devicerepairs"
-    wait_for("its objects are gone", lambda: not cluster.kubectl("get", kinds, "-o", "name"))
-    wait_for("the GPUs are as before", cluster.slices)
+    assert "dragoman-demo" not in cluster.kubectl("get", "namespaces")
+    kinds = "podtemplates,devicetaintrules,devicemaintenances,devicerepairs,devicerepairpolicies"
+    wait_for("its objects are gone", lambda: not cluster.kubectl("get", kinds, "-A", "-o=name"))
+    wait_for("its GPUs are as before", lambda: cluster.slices("demo.example.com"))
+
+
+@pytest.mark.parametrize(
+    ("item", "reason"),
+    [
+        (claim("mine", request("gpu", "demo.example.com")), "default/mine uses demo.example.com"),
+        (
+            {
+                "apiVersion": "dragoman.internal/v1alpha1",
+                "kind": "DeviceRepairPolicy",
+                "metadata": {"name": "mine"},
+                "spec": {"when": {"unhealthy": True}},
+            },
+            "DeviceRepairPolicy mine could repair",
+        ),
+        (
+            {
+                "apiVersion": "v1",
+                "kind": "PodTemplate",
+                "metadata": {"name": "test-gpu-demo", "namespace": "dragoman-repair"},
+                "template": {"spec": {"containers": [{"name": "a", "image": "busybox:1.37"}]}},
+            },
+            "needs the name of podtemplate/test-gpu-demo",
+        ),
+    ],
+    ids=["claim", "policy", "name"],
+)
+def test_the_demo_does_not_begin_if_it_could_do_harm(cluster: Kind, item, reason) -> None:
+    cluster.kubectl("create", "-f-", input=json.dumps(item))
+    printed = cluster.run("make", "--assume-old=kind-up", "kind-demo", check=False)
+    cluster.kubectl("delete", "-f-", input=json.dumps(item))  # fails if the demo has deleted it
+    assert reason in printed
+    assert "== 1/" not in printed
+
+
+@pytest.mark.parametrize(
+    ("example", "lacking"), [("ports", "DeviceClass ports.example.com"), ("capacity", "shared=yes")]
+)
+def test_an_example_without_its_driver_is_refused(cluster: Kind, example, lacking) -> None:
+    printed = cluster.run("manifests/kind/kind.sh", "demo", EXAMPLE=example, check=False)
+    assert re.search(f"example {example} needs .*{lacking}", printed)
 
 
 @pytest.mark.parametrize(
     "example",
     [
-        "ports",
         "two-pods",
+        pytest.param("binding-conditions", marks=pytest.mark.versions),
         pytest.param("selector", marks=pytest.mark.versions),
         pytest.param("shared-claim", marks=pytest.mark.versions),
     ],
@@ -210,8 +334,8 @@ def test_pods_of_tainted_devices_move_to_the_other_node(cluster: Kind, workload:
 
 
 def test_a_second_release_gives_pods_devices_of_the_host(cluster: Kind) -> None:
-    def helm(*arguments: str) -> None:
-        cluster.run("helm", f"--kube-context=kind-{cluster.name}", "-n", NAMESPACE, *arguments)
+    helm = cluster.helm
+    classes = cluster.kubectl("get", "deviceclasses", "-o", "name")
 
     def published() -> set[str]:
         items = cluster.kubectl_json("get", "resourceslices")["items"]
@@ -228,7 +352,7 @@ def test_a_second_release_gives_pods_devices_of_the_host(cluster: Kind) -> None:
         helm("uninstall", "host", "--wait", "--cascade=foreground")
         # The kubelets would do this after 30 seconds.
         cluster.kubectl("delete", "resourceslices", f"--field-selector=spec.driver={HOST}")
-    assert cluster.kubectl("get", "deviceclasses", "-o", "name").count("\n") == 1
+    assert cluster.kubectl("get", "deviceclasses", "-o", "name") == classes
 
 
 @pytest.mark.versions  # test_installed_driver.py has it for one node

@@ -7,7 +7,7 @@ spec:
     requests:
       - name: cpus
         exactly:
-          deviceClassName: cpu.example.com
+          deviceClassName: cores.example.com
           count: 2
 ---
 apiVersion: v1

@@ -11,18 +11,19 @@ from dra_sandbox.demo.steps import StepPrinter
 from dra_service.kube.client import JSON, ApiClient
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-PODS: Final = "/api/v1/namespaces/default/pods"
 _DRA: Final = "/apis/resource.k8s.io/v1"
-_CLAIMS: Final = f"{_DRA}/namespaces/default/resourceclaims"
+ALL_CLAIMS: Final = f"{_DRA}/resourceclaims"
 SLICES: Final = f"{_DRA}/resourceslices"
-_EVENTS: Final = "/api/v1/namespaces/default/events"
+_EVENTS: Final = "/api/v1/events"
 
 
 class Cluster:
-    def __init__(self, kubeconfig: Path, output: StepPrinter) -> None:
+    def __init__(self, kubeconfig: Path, output: StepPrinter, namespace: str = "default") -> None:
         self._api = ApiClient.connect(kubeconfig)
         self._output = output
         self.kubeconfig = kubeconfig
+        self.pods_path = f"/api/v1/namespaces/{namespace}/pods"
+        self._claims_path = f"{_DRA}/namespaces/{namespace}/resourceclaims"
         self._earlier_events = {event["metadata"]["uid"] for event in self.list(_EVENTS)}
 
     def list(self, path: str) -> list[JSON]:
@@ -56,7 +57,7 @@ class Cluster:
         )
 
     def pod(self, name: str) -> JSON:
-        return self._api.request("GET", f"{PODS}/{name}")
+        return self._api.request("GET", f"{self.pods_path}/{name}")
 
     def claimed_cpu(self, pod: str) -> str:
         """Returns the cpu that the scheduler has counted against the node for a pod's claims."""
@@ -65,9 +66,9 @@ class Cluster:
 
     def running_pods(self, prefix: str) -> dict[str, str]:
         """Returns the device of each running pod whose name begins with ``prefix``, by pod name."""
-        claims = {claim["metadata"]["name"]: claim for claim in self.list(_CLAIMS)}
+        claims = {claim["metadata"]["name"]: claim for claim in self.list(self._claims_path)}
         found = {}
-        for pod in self.list(PODS):
+        for pod in self.list(self.pods_path):
             metadata, status = pod["metadata"], pod.get("status") or {}
             running = status.get("phase") == "Running" and "deletionTimestamp" not in metadata
             if running and metadata["name"].startswith(prefix):
@@ -83,7 +84,7 @@ class Cluster:
 
     def binding_condition(self, driver: str) -> JSON:
         """Returns the binding condition of the driver's allocated device; empty if it is unset."""
-        for claim in self.list(_CLAIMS):
+        for claim in self.list(self._claims_path):
             status = claim.get("status") or {}
             for device in status.get("devices") or []:
                 if device["driver"] == driver:
@@ -93,15 +94,18 @@ class Cluster:
         return {}
 
     def log(self, pod: str) -> str:
-        with self._api.open("GET", f"{PODS}/{pod}/log", accept="*/*", silence=30.0) as response:
+        with self._api.open(
+            "GET", f"{self.pods_path}/{pod}/log", accept="*/*", silence=30.0
+        ) as response:
             return response.read().decode()
 
-    def events(self, reason: str, component: str = "") -> str:
-        """Returns the Events since the demo began; with ``component``, only those that it sent."""
+    def events(self, reason: str, about: str, component: str = "") -> str:
+        """Returns the Events of an object since the demo began; ``component`` is their sender."""
         return "\n".join(
             f"{event['involvedObject']['name']}: {event.get('message', '')}"
             for event in self.list(_EVENTS)
             if event["reason"] == reason
+            and event["involvedObject"].get("name") == about
             and event["metadata"]["uid"] not in self._earlier_events
             and component in ("", event.get("reportingComponent"))
         )

@@ -19,6 +19,9 @@ _QUICK_HEALTH: Final = {"health-interval": 0.5, "health-recovery": 1}
 
 
 class SandboxEnvironment:
+    gpu_driver = GPU
+    repair_namespace = "default"
+
     def __init__(self, sandbox: Sandbox, output: StepPrinter, without: Collection[str]) -> None:
         self._sandbox = sandbox
         self._output = output

@@ -2,7 +2,8 @@
 apiVersion: v1
 kind: PodTemplate
 metadata:
-  name: reset-gpu
+  name: reset-gpu-demo
+  namespace: "$NAMESPACE"
 template:
   metadata:
     annotations: {sandbox.dragoman.internal/exit-code: "0", sandbox.dragoman.internal/exit-after: "1"}
@@ -13,7 +14,8 @@ template:
 apiVersion: v1
 kind: PodTemplate
 metadata:
-  name: test-gpu
+  name: test-gpu-demo
+  namespace: "$NAMESPACE"
 template:
   metadata:
     annotations: {sandbox.dragoman.internal/exit-code: "0"}
@@ -24,10 +26,11 @@ template:
 apiVersion: dragoman.internal/v1alpha1
 kind: DeviceRepairPolicy
 metadata:
-  name: gpus
+  name: gpus-demo
 spec:
+  devices: [{driver: gpu.example.com}]
   when:
     taints: [{key: gpu.example.com/unhealthy, effects: [NoSchedule, NoExecute]}]
     for: 0s
-  repair: {template: reset-gpu}
-  test: {template: test-gpu, deviceClassName: gpu.example.com}
+  repair: {template: reset-gpu-demo}
+  test: {template: test-gpu-demo, deviceClassName: gpu.example.com}

@@ -10,7 +10,8 @@ from importlib import resources
 from typing import Final, Protocol
 
 from dra_core.control import maintenance, repair
-from dra_sandbox.demo.cluster import PODS, SLICES, Cluster
+from dra_core.quantity import Quantity
+from dra_sandbox.demo.cluster import SLICES, Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_service.kube.client import JSON
 
@@ -22,14 +23,22 @@ FABRIC: Final = "fabric.example.com"
 CPU_OPTIONS: Final = {"topology": "1x4", "multiplier": "100m"}
 _CLAIMED_CPU: Final = "300m"
 CPU_GATE: Final = "DRANodeAllocatableResources"
+#: The names of the DeviceRepairPolicy in repair.yaml, and of the drain.
+POLICY: Final = "gpus-demo"
+MAINTENANCE: Final = "drain-demo"
 _OPERATOR: Final = "dragoman-operator"
 
 
 class Environment(Protocol):
     """Starts programs and causes faults. Its methods raise DraError."""
 
+    #: The driver whose GPUs the demo breaks, taints and drains. No other pod uses them.
+    gpu_driver: str
+    #: Where the operator looks for PodTemplates.
+    repair_namespace: str
+
     def start_programs(self) -> set[str]:
-        """Provide the operator and the drivers GPU, CPU and FABRIC. Returns their nodes."""
+        """Provide the operator, ``gpu_driver``, CPU and FABRIC. Returns the nodes with GPUs."""
 
     def apply(self, manifest: str) -> str:
         """Returns what kubectl prints for it."""
@@ -49,6 +58,7 @@ class Story:
         self._environment = environment
         self._cluster = cluster
         self._output = output
+        self._driver = environment.gpu_driver
         #: The first of the pods with a GPU, and that GPU. The next step happens to them.
         self._pod = ""
         self._gpu = ""
@@ -79,22 +89,24 @@ class Story:
 
     def _publish(self) -> None:
         nodes = self._environment.start_programs()
-        self._output.wait("a slice of each node", lambda: nodes <= self._cluster.pools(GPU).keys())
+        self._output.wait(
+            "a slice of each node", lambda: nodes <= self._cluster.pools(self._driver).keys()
+        )
         self._cluster.print_table(SLICES)
 
     def _prepare(self) -> None:
         self._apply("gpu.yaml")
         self._wait_for_gpu_pods()
-        self._cluster.print_table(PODS)
+        self._cluster.print_table(self._cluster.pods_path)
         self._check_container(self._pod, self._gpu)
 
     def _grow_pools(self) -> None:
-        before = self._cluster.pools(GPU)
+        before = self._cluster.pools(self._driver)
         count = max(len(spec["devices"]) for spec in before.values()) + 2
         self._environment.set_gpu_count(count)
 
         def grown(name: str) -> JSON | None:
-            spec = self._cluster.pools(GPU).get(name)
+            spec = self._cluster.pools(self._driver).get(name)
             return spec if spec and len(spec["devices"]) == count else None
 
         for name, old in before.items():
@@ -107,14 +119,19 @@ class Story:
                 raise StepFailed(f"the generation of pool {name} has not risen")
 
     def _claim_cpus(self) -> None:
+        pools = self._output.wait(f"a slice of {CPU}", lambda: self._cluster.pools(CPU))
+        devices = [device for spec in pools.values() for device in spec.get("devices") or []]
+        device = next(filter(_suits_cpu_claim, devices), None)
+        if device is None:  # a user's own driver, or options
+            self._output.write(f"Not shown: no device of {CPU} has 3 CPUs that count as 100m each")
+            return
         self._apply("cpu.yaml")
         node = self._wait_for_pod("compute").partition("/")[0]
-        (device,) = self._cluster.pools(CPU)[node]["devices"]
         mapping = device.get("nodeAllocatableResources")
         if mapping is None:  # in the cluster of --kubeconfig
             self._output.wait(
                 "the Event that says why the ResourceSlice has no mapping",
-                lambda: CPU_GATE in self._cluster.events("FeatureUnavailable"),
+                lambda: CPU_GATE in self._cluster.events("FeatureUnavailable", node),
             )
             self._output.write(f"Not shown: this cluster lacks the feature gate {CPU_GATE}")
             return
@@ -131,13 +148,15 @@ class Story:
         self._environment.break_gpu(node, name, "no answer for 10 s")
         health = self._output.wait("the pod's status", lambda: self._cluster.health(self._pod))
         self._output.write(f"Status of pod {self._pod}: {health}")
-        taints = self._output.wait("a taint", lambda: self._cluster.taints(GPU, self._gpu))
+        taints = self._output.wait("a taint", lambda: self._cluster.taints(self._driver, self._gpu))
         self._output.write(f"Taint in the ResourceSlice: {taints}")
 
     def _repair(self) -> None:
-        self._apply("repair.yaml")
+        self._apply("repair.yaml", NAMESPACE=self._environment.repair_namespace)
         for reason in ("RepairDraining", "RepairRunning", "RepairTesting", "RepairSucceeded"):
-            event = self._output.wait(f"the Event {reason}", partial(self._cluster.events, reason))
+            event = self._output.wait(
+                f"the Event {reason}", partial(self._cluster.events, reason, POLICY)
+            )
             self._output.write(f"Event {reason} for policy {event}")
             if reason == "RepairRunning":
                 self._environment.mend_gpu()  # what the command of a real repair pod would do
@@ -149,13 +168,13 @@ class Story:
         self._apply("rule.yaml", POOL=pool, DEVICE=name)
         event = self._output.wait(
             "an eviction by the operator",
-            lambda: self._cluster.events("DeviceTaintEviction", _OPERATOR),
+            lambda: self._cluster.events("DeviceTaintEviction", self._pod, _OPERATOR),
         )
         self._output.write(f"Event from {_OPERATOR} for pod {event}")
         self._wait_for_gpu_pods(unused=self._gpu)
 
     def _drain(self) -> None:
-        arguments = ["drain", f"{GPU}/{self._gpu}"]
+        arguments = ["drain", f"{self._driver}/{self._gpu}", f"--name={MAINTENANCE}"]
         self._output.write(f"$ kubectl dra {' '.join(arguments)}")
         arguments += [f"--kubeconfig={self._cluster.kubeconfig}", "--timeout=5m"]
         command = [sys.executable, "-m", "dra_cli", *arguments]
@@ -189,6 +208,7 @@ class Story:
 
     def _apply(self, name: str, **values: str) -> None:
         manifest = resources.files(__package__).joinpath(name).read_text()
+        manifest = manifest.replace(GPU, self._driver)
         for key, value in values.items():
             manifest = manifest.replace(f"${key}", value)
         self._output.write(f"$ kubectl apply --server-side -f {name}")
@@ -223,3 +243,11 @@ class Story:
     def _print_devices(self, pods: dict[str, str]) -> None:
         self._output.write("Allocated devices:")
         self._output.write_table(["POD", "DEVICE"], sorted(pods.items()))
+
+
+def _suits_cpu_claim(device: JSON) -> bool:
+    cpus = device.get("capacity", {}).get("cpus")
+    if cpus is None or Quantity(cpus["value"]) < Quantity(3):
+        return False
+    mapping = device.get("nodeAllocatableResources", {}).get("cpu", {}).get("mapping")
+    return mapping is None or mapping.get("capacityMultiplier") == CPU_OPTIONS["multiplier"]

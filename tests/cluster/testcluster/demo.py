@@ -33,6 +33,9 @@ def main() -> int:
             node.import_image(archive)
             node.ctr("images", "tag", BUSYBOX, "docker.io/library/busybox:1.37")
             helm.install(cluster, "--wait", f"--values={MANIFESTS}/kind/values.yaml")
+            for name in ("cpu", "fabric", "demo"):
+                values = f"--values={MANIFESTS}/kind/drivers/{name}.yaml"
+                helm.install(cluster, "--wait", values, release=f"dragoman-{name}")
         kubectl = cluster.record.program("kubectl")
         in_cluster.run(cluster.kubeconfig, helm.CHART, output, kubectl, helm.program())
     except StepFailed as error:

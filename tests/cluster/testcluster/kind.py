@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,8 +24,9 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
     """
     programs = f"{build.ensure('kind', progress)}:{build.ensure('kube-1.37', progress)}"
     programs += f":{Path(helm.program()).parent}"
+    dra = Path(sys.executable).with_name("dra")
     if _installed():
-        yield {"KIND_CLUSTER": name, "PATH": f"{programs}:{packages.search_path()}"}
+        yield {"KIND_CLUSTER": name, "PATH": f"{programs}:{packages.search_path()}:{dra.parent}"}
         return
     images = kind_images.ensure(progress)
     driver_image.collect_wheels()
@@ -36,7 +38,7 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
         inside = " ".join(engine.inside)
         # make runs the demo, which also reaches the API server without kubectl.
         make = Path(packages.program("make") or "/usr/bin/make")
-        for program in (build.result("kube-1.37") / "kubectl", Path(helm.program()), make):
+        for program in (build.result("kube-1.37") / "kubectl", Path(helm.program()), make, dra):
             (wrappers / program.name).write_text(f'#!/bin/sh\nexec {inside} {program} "$@"\n')
             (wrappers / program.name).chmod(0o755)
         yield {

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -21,10 +22,10 @@ from testcluster import versions
 
 ROOT = Path(__file__).resolve().parents[3]
 CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
-SCRIPT = ROOT / "manifests" / "kind" / "kind.sh"
 GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
 # The only other programs in PATH.
-TOOLS = ("bash", "dirname", "grep", "mktemp", "rm")
+TOOLS = ("basename", "bash", "cp", "dirname", "grep", "mktemp", "rm", "sed")
+DRIVERS = ("cores", "cpu", "demo", "fabric", "net")
 
 
 @pytest.fixture(scope="module")
@@ -102,9 +103,8 @@ class FakePrograms:
         self._bin.mkdir()
         self._calls = folder / "calls"
         self._tree = folder / "tree"
-        (self._tree / "manifests" / "kind").mkdir(parents=True)
-        (self._tree / "manifests" / "kind" / "kind.sh").write_bytes(SCRIPT.read_bytes())
-        (self._tree / "manifests" / "examples" / "two-pods").mkdir(parents=True)
+        for name in ("kind", "examples"):
+            shutil.copytree(ROOT / "manifests" / name, self._tree / "manifests" / name)
         for tool in TOOLS:
             found = next(p for d in ("/usr/bin", "/bin") if (p := Path(d) / tool).exists())
             (self._bin / tool).symlink_to(found)
@@ -126,7 +126,13 @@ class FakePrograms:
         )
 
     def calls(self) -> list[str]:
-        return re.sub(r"\S+/image.tar", "image.tar", self._calls.read_text()).splitlines()
+        text = re.sub(r"\S+/tmp\.\w+", "SCRATCH", self._calls.read_text())
+        return re.sub(r"dragoman-example-\d+", "OWN", text).splitlines()
+
+    def values_files(self) -> dict[str, list[str]]:
+        """By release that was installed or upgraded. Helm lets the last file win."""
+        upgrades = re.findall(r"upgrade --install (\S+) (.*)", "\n".join(self.calls()))
+        return {release: re.findall(r"--values (\S+)", flags) for release, flags in upgrades}
 
 
 @pytest.fixture
@@ -142,33 +148,81 @@ def programs(tmp_path: Path) -> FakePrograms:
 def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> None:
     done = programs.run("up")
     assert done.returncode == 0, done.stderr
-    kube = "kubectl --context kind-dragoman"
-    daemonset = "daemonset/dragoman-driver"
-    assert programs.calls() == [
+    calls = programs.calls()
+    assert calls[:8] == [
         "docker info",
         "kind version",
+        "docker info --format {{json .}}",
         "kind get clusters",
         "docker build --tag localhost/dragoman:dev .",
         "kind create cluster --name dragoman --config manifests/kind/cluster.yaml --wait 120s",
-        "docker save --output image.tar localhost/dragoman:dev",
-        "kind load image-archive image.tar --name dragoman",
-        f"{kube} -n dragoman-system get {daemonset} --ignore-not-found -o name",
-        (
-            "helm --kube-context kind-dragoman upgrade --install dragoman manifests/chart "
-            "-n dragoman-system --create-namespace --values manifests/kind/values.yaml "
-            "--set-string image.repository=localhost/dragoman,image.tag=dev"
-        ),
-        f"{kube} -n dragoman-system rollout status {daemonset} --timeout=180s",
-        f"{kube} -n dragoman-system rollout status deployment/dragoman-operator --timeout=180s",
+        "docker save localhost/dragoman:dev",
+        "kind load image-archive SCRATCH/image.tar --name dragoman",
     ]
+    releases = {"dragoman": ["manifests/kind/values.yaml"]}
+    releases |= {f"dragoman-{name}": [f"manifests/kind/drivers/{name}.yaml"] for name in DRIVERS}
+    assert programs.values_files() == releases
+    assert all("context kind-dragoman " in call for call in calls[9:])
+    assert "image.repository=localhost/dragoman,image.tag=dev" in calls[-2]
+    assert "rollout status daemonsets,deployments" in calls[-1]
+    assert calls[-1].endswith(f"instance in ({','.join(releases)})")
 
 
-def test_only_a_driver_that_was_installed_before_is_restarted(programs: FakePrograms) -> None:
-    programs.add("kubectl", 'case "$*" in *" get daemonset"*) echo daemonset.apps/x;; esac')
+def test_another_image_of_the_same_name_changes_the_pods(programs: FakePrograms) -> None:
+    programs.add("docker", '[ "$1" != image ] || echo sha256:1')
     assert programs.run("up").returncode == 0
-    install, restart = programs.calls()[-4:-2]
-    assert install.startswith("helm")
-    assert restart.endswith("restart daemonset/dragoman-driver deployment/dragoman-operator")
+    upgrade = next(call for call in programs.calls() if "--install dragoman " in call)
+    for program in ("driver", "operator"):
+        assert f"{program}.podAnnotations.image-id=sha256:1" in upgrade
+
+
+@pytest.mark.parametrize(
+    ("driver", "added"),
+    [
+        ({"profile": "gpu", "podAnnotations": {"image-id": "1"}}, []),
+        ({"profile": "gpu"}, ["manifests/kind/values.yaml"]),
+        ({"profile": "host"}, []),
+    ],
+    ids=["current", "0.3.0", "0.3.0 with another profile"],
+)
+def test_a_release_keeps_its_values(programs, driver, added):
+    values = yaml.safe_dump({"driver": driver})
+    programs.add("helm", f'case $5 in list) echo dragoman;; get) echo "{values}";; esac')
+    assert programs.run("up").returncode == 0
+    assert programs.values_files()["dragoman"] == [*added, "SCRATCH/dragoman.yaml"]
+
+
+@pytest.mark.parametrize("command", ["list", "get"])
+def test_values_that_cannot_be_read_are_not_replaced(programs, command):
+    programs.add("helm", f"[ $5 != {command} ] && echo dragoman")
+    assert programs.run("up").returncode == 1
+    assert programs.values_files() == {}
+
+
+def test_a_driver_of_the_user_stays_in_place_of_ours(programs):
+    programs.add("kubectl", "echo cpu.example.com; echo net.example.com")
+    programs.add("helm", "echo dragoman-net")
+    done = programs.run("up")
+    assert "your own driver or class cpu.example.com" in done.stdout
+    assert "dragoman-cpu" not in programs.values_files()
+    assert "dragoman-net" in programs.values_files()
+
+
+@pytest.mark.parametrize(
+    ("tool", "info", "status"),
+    [
+        ("docker", {"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}, 2),
+        ("podman", {"host": {"security": {"rootless": True}}}, 2),
+        ("podman", {"host": {"security": {"rootless": False}, "rootlessNetworkCmd": "pasta"}}, 0),
+    ],
+)
+def test_a_rootless_engine_is_refused_before_the_build(programs, tool, info, status):
+    programs.add(tool, f"echo '{json.dumps(info)}'")
+    done = programs.run("up", CONTAINER_TOOL=tool)
+    assert done.returncode == status
+    if status:
+        assert f"{tool} is rootless" in done.stderr
+        assert not [call for call in programs.calls() if " build " in call]
 
 
 def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: FakePrograms) -> None:
@@ -211,7 +265,7 @@ def test_podman_takes_the_place_of_docker(programs, tmp_path, variables):
     programs.add("podman")
     programs.add("kind", '[ "$KIND_EXPERIMENTAL_PROVIDER" = podman ]')
     assert programs.run("up", **variables).returncode == 0
-    assert "podman save --output image.tar localhost/dragoman:dev" in programs.calls()
+    assert "podman save localhost/dragoman:dev" in programs.calls()
     assert not [call for call in programs.calls() if call.startswith("docker")]
     assert programs.run("down", **variables).returncode == 0
     assert "use docker or podman" in programs.run("up", CONTAINER_TOOL="buildah").stderr
@@ -222,30 +276,52 @@ def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> No
     done = programs.run("demo", EXAMPLE="two-pods")
     assert done.returncode == 0, done.stderr
     words = [call.removeprefix("kubectl --context kind-dragoman ") for call in programs.calls()]
-    assert words[2:] == [
+    assert words[4:] == [
         "get resourceslices",
-        "apply -k manifests/examples/two-pods",
-        "get pods -o name",
-        "wait --for=condition=Ready pod --all --timeout=180s",
-        "get pods,resourceclaims",
-        "logs pod/pod-1 --all-containers --prefix",
-        "delete -k manifests/examples/two-pods --wait=true",
+        "create namespace OWN --save-config",
+        "-n OWN wait --for=create serviceaccount/default --timeout=180s",
+        "apply -k SCRATCH",
+        "-n OWN get pods -o name",
+        "-n OWN wait --for=condition=Ready pod --all --timeout=180s",
+        "-n OWN get pods,resourceclaims",
+        "-n OWN logs pod/pod-1 --all-containers --prefix",
+        "delete namespace OWN",
     ]
+
+
+@pytest.mark.parametrize(
+    ("flags", "status"),
+    [
+        (["--option=partitions=4"], 0),
+        ([], 2),
+        (["--option=partitions=2"], 2),
+        (["--option=partitions=4", "--driver-name=fabric.example.com"], 2),
+    ],
+)
+def test_an_example_is_refused_without_the_options_that_it_needs(programs, flags, status):
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    arguments = json.dumps(["--profile=gpu", *flags])
+    programs.add("kubectl", f"[ \"$4\" != daemonsets ] || echo '{arguments}'")
+    done = programs.run("demo", EXAMPLE="partitions")
+    assert done.returncode == status, done.stderr
+    if status:
+        assert re.search("helm upgrade dragoman .* driver.options.partitions=4", done.stderr)
+        assert not [call for call in programs.calls() if " apply " in call]
 
 
 def test_an_example_needs_no_pods(programs: FakePrograms) -> None:
     programs.add("kind", "[ $1 = get ] && echo dragoman")
-    programs.add("kubectl", 'case "$*" in *" wait --for"*) exit 1;; esac')
+    programs.add("kubectl", 'case "$*" in *=Ready*) exit 1;; esac')
     assert programs.run("demo", EXAMPLE="two-pods").returncode == 0
 
 
 def test_the_example_is_deleted_if_its_pods_never_run(programs: FakePrograms) -> None:
     programs.add("kind", "[ $1 = get ] && echo dragoman")
     programs.add(
-        "kubectl", 'case "$*" in *" wait "*) exit 1;; *"get pods -o name") echo pod/pod-1;; esac'
+        "kubectl", 'case "$*" in *=Ready*) exit 1;; *"get pods -o name") echo pod/pod-1;; esac'
     )
     assert programs.run("demo", EXAMPLE="two-pods").returncode == 1
-    assert programs.calls()[-1].endswith("delete -k manifests/examples/two-pods --wait=true")
+    assert programs.calls()[-1].endswith("delete namespace OWN")
 
 
 @pytest.mark.parametrize("command", ["check", "up", "demo", "down"])

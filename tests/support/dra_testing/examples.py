@@ -34,11 +34,8 @@ class Example:
         self.output = self.comparable(output.splitlines())
         self.commands = [words[1:] for words in lines if words[0] == "kubectl"][1:]
         self.operator = next((words[1:] for words in lines if words[0] == "dra-operator"), None)
-        self.drivers = {
-            words[2]: dict(option.split("=", 1) for option in words[4::2])
-            for words in lines
-            if words[0] == "dra-driver"
-        } or {"gpu": {}}
+        drivers = [words[1:] for words in lines if words[0] == "dra-driver"]
+        self.drivers = {_driver_name(flags): flags for flags in drivers or [["--profile", "gpu"]]}
         text = (FOLDER / self.name / "example.yaml").read_text()
         self.objects = list(yaml.safe_load_all(text))
 
@@ -69,6 +66,11 @@ class Example:
             _wait_for_scheduler(cluster)
 
 
+def _driver_name(flags):
+    values = dict(zip(flags[::2], flags[1::2], strict=True))
+    return values.get("--driver-name", f"{values['--profile']}.example.com")
+
+
 def _wait_for_scheduler(cluster: Cluster):
     """Returns when the scheduler knows that all devices are free: the READMEs name the first ones.
 
@@ -89,7 +91,7 @@ def _namespace(item):
 
 
 class Drivers:
-    """One process of each profile, which is replaced if an example needs other options."""
+    """One process of each driver, which is replaced if an example needs other options."""
 
     def __init__(self, cluster: Cluster, node: str, folder: Path, arguments: list[str]):
         self._cluster, self._folder = cluster, folder
@@ -97,18 +99,17 @@ class Drivers:
         self._running = {}
 
     def set_up(self, wanted):
-        for profile, options in wanted.items():
-            process, before = self._running.get(profile, (None, None))
-            if options == before:
+        for name, flags in wanted.items():
+            process, before = self._running.get(name, (None, None))
+            if flags == before:
                 continue
             if process:
                 process.kill()
             for item in self._cluster.objects("resourceslices"):
-                if item["spec"]["driver"] == f"{profile}.example.com":
+                if item["spec"]["driver"] == name:
                     self._cluster.delete("resourceslices", item["metadata"]["name"])
-            flags = [f"--profile={profile}", *(f"--option={k}={v}" for k, v in options.items())]
-            log = self._folder / f"{profile}-{time.monotonic_ns()}.log"
-            self._running[profile] = DriverProcess([*flags, *self._arguments], log), options
+            log = self._folder / f"{name}-{time.monotonic_ns()}.log"
+            self._running[name] = DriverProcess([*flags, *self._arguments], log), flags
         for process, _ in self._running.values():
             process.wait_for("registered with the kubelet", timeout=60)
             process.wait_for("pool published", timeout=60)
