@@ -46,3 +46,11 @@ metadata:
 spec:
   selectors:
     - cel: {expression: device.driver == 'fabric.example.com'}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: overhead.example.com
+spec:
+  selectors:
+    - cel: {expression: device.driver == 'overhead.example.com'}

@@ -158,7 +158,7 @@ check_example_drivers() {
   while read -r command; do
     candidates=$running
     if [[ $command != *--driver-name* ]]; then
-      candidates=$(grep -vE -- '--driver-name=(cores|demo|fabric)\.' <<<"$running" || true)
+      candidates=$(grep -vE -- '--driver-name=(cores|demo|fabric|overhead)\.' <<<"$running" || true)
     fi
     for flag in $(sed -E 's/(--[a-z-]+) /\1=/g' <<<"${command#dra-driver }"); do
       candidates=$(grep -F -- "\"$flag\"" <<<"$candidates") ||

@@ -1,8 +1,8 @@
 # The first values of the release dragoman in the cluster of cluster.yaml. Those of the other releases are in drivers/.
 driver:
   profile: gpu
-  # For the examples on topology and overhead.
-  options: {numa: 2, pod-overhead: memory=64Mi, container-overhead: memory=16Mi}
+  # For the examples on topology.
+  options: {numa: 2}
   # A simulated fault and its end show at once.
   extraArgs: [--health-interval=1, --health-recovery=1]
   # However slowly a new driver starts, the kubelet does not delete the slices meanwhile.

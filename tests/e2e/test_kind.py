@@ -127,7 +127,8 @@ def default_namespace(cluster: Kind) -> Iterator[None]:
 def test_examples_need_kubectl_alone(cluster: Kind) -> None:
     """They take different devices, so they can run at the same time."""
     mappings = ("cpu-by-capacity", "cpu-by-count")
-    apply_examples(cluster, "binding-conditions", *mappings, "overhead", "derived-attributes")
+    others = ("overhead", "derived-attributes", "extended-resource")
+    apply_examples(cluster, "binding-conditions", *mappings, *others)
 
 
 @pytest.mark.usefixtures("default_namespace")

@@ -7,7 +7,7 @@ spec:
     requests:
       - name: gpu
         exactly:
-          deviceClassName: gpu.example.com
+          deviceClassName: overhead.example.com
 ---
 apiVersion: v1
 kind: Pod

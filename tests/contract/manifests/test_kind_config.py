@@ -25,7 +25,7 @@ CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
 GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
 # The only other programs in PATH.
 TOOLS = ("basename", "bash", "cp", "dirname", "grep", "mktemp", "rm", "sed")
-DRIVERS = ("cores", "cpu", "demo", "fabric", "net")
+DRIVERS = ("cores", "cpu", "demo", "fabric", "net", "overhead")
 
 
 @pytest.fixture(scope="module")
