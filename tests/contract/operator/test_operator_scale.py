@@ -91,7 +91,7 @@ def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
         assert time.monotonic() - begun < MOST_TIME
         assert process_figures.peak(operator.pid) < MOST_MEMORY
         found = pages(audit.events(USER, since))
-        assert {limit for _, limit in found} == {"1", str(kopf_settings.PAGE_SIZE)}
+        assert {limit for _, limit in found} == {str(kopf_settings.PAGE_SIZE)}
         for plural, count in (("pods", PODS), ("resourceclaims", PODS), ("resourceslices", SLICES)):
             assert found[plural, str(kopf_settings.PAGE_SIZE)] == math.ceil(
                 count / kopf_settings.PAGE_SIZE
