@@ -180,7 +180,7 @@ def patches(client, claim, *operations, version="v1"):
     path = f"/apis/resource.k8s.io/{version}/{claim}/status"
     content = "application/json-patch+json"
     try:
-        return client.request("PATCH", path, {"dryRun": "All"}, operations, content=content)
+        return client.request("PATCH", path, {"dryRun": "All"}, list(operations), content=content)
     except (ApiForbidden, ApiInvalid) as error:
         if not re.search("denied request: |requires resource=", str(error)):
             raise
