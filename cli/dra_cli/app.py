@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs.connection import connection_error, without_booleans
+from dra_cli.inputs.connection import connection_error
+from dra_cli.inputs.flag_syntax import for_click
 from dra_core import __version__
 from dra_core.errors import DraError
 
@@ -85,7 +86,7 @@ _SWITCHES = (
 def main(arguments: Sequence[str] | None = None) -> int:  # noqa: PLR0911 - one for each error
     try:
         result = cli.main(
-            without_booleans(sys.argv[1:] if arguments is None else arguments),
+            for_click(sys.argv[1:] if arguments is None else arguments),
             prog_name=PROGRAM,
             standalone_mode=False,
         )

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -21,10 +20,6 @@ if TYPE_CHECKING:
 _RETRIES: Final = 10
 #: Seconds that stand for "no limit".
 _NO_LIMIT: Final = 86400.0
-_SWITCH: Final = re.compile(
-    r"(--insecure-skip-tls-verify|--disable-compression"
-    r"|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)=(true|false)"
-)
 #: By flag: what it sets (the name of an entry, or a field of the cluster or user), and its help.
 _FLAGS: Final = {
     "context": ("names", "NAME", "Context of the kubeconfig. Default: the current one."),
@@ -93,12 +88,6 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
     if (timeout := options.get("request_timeout")) is not None:
         client.timeout = _seconds(timeout) or _NO_LIMIT
     return client, target.namespace
-
-
-def without_booleans(arguments: Sequence[str]) -> list[str]:
-    """kubectl also accepts a value for a switch, which click does not."""
-    found = ((_SWITCH.fullmatch(argument), argument) for argument in arguments)
-    return [m[1] if m else argument for m, argument in found if not m or m[2] == "true"]
 
 
 def connection_error(error: DraError) -> str:

@@ -23,7 +23,8 @@ import yaml
 
 from dra_cli import app
 from dra_cli.commands.explain import explain
-from dra_cli.inputs.connection import connect, without_booleans
+from dra_cli.inputs.connection import connect
+from dra_cli.inputs.flag_syntax import for_click
 from dra_core.errors import DraError
 from dra_operator.cache.session import create_session
 from dra_service.kube import credentials, kubeconfig
@@ -240,9 +241,7 @@ def test_the_session_of_kopf(world, arrange, name):
         await asyncio.sleep(0.01)  # TLS closes in the next iterations of the loop
 
     case = arrange(CASES[name])
-    given = explain.make_context(
-        "explain", without_booleans(["pod/x", *case.get("flags", ())])
-    ).params
+    given = explain.make_context("explain", for_click(["pod/x", *case.get("flags", ())])).params
     with contextlib.suppress(DraError, aiohttp.ClientError):
         client, namespace = connect(given)
         asyncio.run(ask(client, given["namespace"] or namespace))
