@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dra_cli.inputs import cluster
 from dra_cli.outputs import explanations
 from dra_core.cluster import workloads
-from dra_core.cluster.simulation import Simulation
+from dra_core.cluster.simulation import Simulation, is_recreated
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.errors import DraError, counted
@@ -56,3 +56,6 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
         yield f"  {workloads.title(outcome.workload)}"
         for reason in outcome.reasons if number < 3 else ():
             yield from explanations.lines(reason, 2)
+    bare = [pod for pod in evicted if not is_recreated(pod)]
+    if bare:
+        yield f"This assumes that you recreate {counted(len(bare), 'pod')} without a controller."

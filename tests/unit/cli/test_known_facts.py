@@ -67,9 +67,10 @@ def test_the_pods_of_a_group_move_to_one_device_if_the_group_is_made_anew():
     assert "PodGroup default/all keeps its devices until it is deleted" in simulated.err
     cluster = ClusterSnapshot(whole=True)
     cluster.add(objects)
-    condition, forecast = drain_forecast.lines(cluster, [GPU])
+    condition, forecast, bare = drain_forecast.lines(cluster, [GPU])
     assert condition.startswith("PodGroup default/all keeps")
     assert forecast == "All 2 evicted pods would find other devices."
+    assert bare == "This assumes that you recreate 2 pods without a controller."
 
 
 def test_a_waiting_pod_learns_which_group_has_the_device():

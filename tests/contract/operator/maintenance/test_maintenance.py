@@ -226,6 +226,7 @@ def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) ->
     assert f"would drain {GPUS} devices with 4 pods" in printed
     assert all(f"{name}: would be evicted" in printed for name in pods)
     assert "All 4 evicted pods would find other devices." in printed
+    assert "without a controller" not in printed
     assert (admin.tainted(), admin.api("GET", PATH)["items"]) == ([], [])
     assert admin.running_on("node-1") == pods
 
