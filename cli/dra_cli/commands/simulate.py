@@ -214,7 +214,7 @@ def _remove(name: str, simulation: Simulation) -> list[JSON]:
     if kind == "node":
         raise InvalidValue(f"--without: there is no node {name!r}")
     noun = kind or "node or device"
-    known = NamedDevices(snapshot, "", "", noun, advice="use POOL/NAME, or")
+    known = NamedDevices(snapshot, "", "", noun)
     try:
         return simulation.remove_devices(known.selected(known.selectors([name])))
     except InvalidValue as error:

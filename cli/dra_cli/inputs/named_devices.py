@@ -10,7 +10,7 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY, Selector
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, listed
 from dra_core.model.devices import DeviceId
 from dra_core.names import original_name
 from dra_core.pools import cards
@@ -23,7 +23,7 @@ _PCI: Final = re.compile(r"(?:([0-9a-f]{4,8}):)?([0-9a-f]{2}:[0-9a-f]{2}\.[0-7])
 class NamedDevices:
     """The devices of ``node`` and ``driver``; an empty one stands for all.
 
-    Errors call what was looked for ``noun``, and give ``advice`` if a name is ambiguous.
+    Errors call what was looked for ``noun``.
     """
 
     def __init__(
@@ -32,9 +32,8 @@ class NamedDevices:
         node: str,
         driver: str,
         noun: str = "device",
-        advice: str = "add --node, or use",
     ) -> None:
-        self._noun, self._advice = noun, advice
+        self._noun = noun
         self._pools = snapshot.devices.pools()
         self._node, self._driver = node, driver
         # The pool of a device that is no longer published is assumed to be named after its node.
@@ -73,9 +72,9 @@ class NamedDevices:
         }
         matches = sorted(set(forms.values()))
         if len(matches) > 1:
+            names = listed(map(str, matches), 8)
             raise InvalidValue(
-                f"{len(matches)} devices are named {name!r}; {self._advice} a full name such as "
-                f"{matches[0]}"
+                f"{len(matches)} devices are named {name!r}; use a full name: {names}"
             )
         if found := [Selector(*device) for device in forms] or self._find_hardware(name):
             return found

@@ -179,7 +179,9 @@ def test_without_a_node_or_device_its_pods_look_for_another(simulate: Simulator)
     ]
     assert len(simulate.run(objects, "--without", "device/node-1/d1")) == 1
     assert simulate.run(objects, "--without", "node/node-2") == ["no pod would lose a device"]
-    assert "2 devices are named 'd0'" in simulate.run(objects, "--without", "d0", status=2)[-1]
+    error = simulate.run(objects, "--without", "d0", status=2)[-1]
+    choices = error.partition("2 devices are named 'd0'; use a full name: ")[2].split(", ")
+    assert [name.partition("/")[2] for name in choices] == ["node-1/d0", "node-2/d0"]
     assert "no node or device 'x'" in simulate.run(objects, "--without", "x", status=2)[-1]
     assert "no workload" in simulate.run(objects, status=2)[-1]
 
