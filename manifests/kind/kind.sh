@@ -89,6 +89,7 @@ up() {
   kind load image-archive "$scratch/image.tar" --name "$cluster"
   say "install drivers and operator"
   install_releases
+  say "context kind-$cluster is ready; manifests/kind/README.md has a first pod"
 }
 
 install_releases() {

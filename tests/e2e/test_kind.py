@@ -106,7 +106,8 @@ def apply_examples(cluster: Kind, *names: str) -> None:
     """Returns when the commands of each README print what it shows."""
     for name in names:
         cluster.kubectl("apply", "-k", f"manifests/examples/{name}")
-    cluster.kubectl("wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s")
+    for name in names:
+        cluster.kubectl(*Example(name).wait)
 
     def prints_its_output(example: Example) -> bool:
         outputs = [cluster.kubectl(*words) for words in example.commands]

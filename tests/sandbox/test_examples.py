@@ -82,3 +82,9 @@ def test_the_ports_of_the_example_are_allocated(sandbox):
     sandbox.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "ports"}, "spec": spec})
     found = sandbox.wait("allocated", lambda: sandbox.claim_of("ports")["status"].get("allocation"))
     assert [result["pool"] for result in found["devices"]["results"]] == ["network"] * 2
+
+
+def test_each_readme_waits_for_the_pods_whose_logs_it_reads():
+    for example in map(examples.Example, examples.NAMES):
+        pods = {words[1] for words in example.commands if words[0] == "logs"}
+        assert pods <= set(example.wait), example.name

@@ -84,7 +84,7 @@ class Story:
             self._drain()
         with step("A pod waits for a binding condition: its device must first be attached"):
             self._wait_for_binding()
-        with step("The device is attached; the pod starts"):
+        with step(f"The device of {FABRIC} is attached; the pod starts"):
             self._start_attached()
 
     def _publish(self) -> None:

@@ -32,7 +32,9 @@ class Example:
         before, output = re.search(r"(.*)```output\n(.+?)```", readme, re.DOTALL).groups()
         lines = [shlex.split(line) for line in re.findall(r"^    (\S.*)$", before, re.MULTILINE)]
         self.output = self.comparable(output.splitlines())
-        self.commands = [words[1:] for words in lines if words[0] == "kubectl"][1:]
+        kubectl = [words[1:] for words in lines if words[0] == "kubectl"]
+        self.wait = next((words for words in kubectl if words[0] == "wait"), None)
+        self.commands = [words for words in kubectl if words[0] not in ("apply", "wait")]
         self.operator = next((words[1:] for words in lines if words[0] == "dra-operator"), None)
         drivers = [words[1:] for words in lines if words[0] == "dra-driver"]
         self.drivers = {_driver_name(flags): flags for flags in drivers or [["--profile", "gpu"]]}
