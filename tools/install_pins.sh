@@ -20,21 +20,22 @@ echo "setting up $environment from $requirements"
 if [ -n "$python" ]; then
   "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
     fail "$python is not Python 3.11 or newer; give make another, such as PYTHON=python3.13"
-  # Debian and Ubuntu package ensurepip apart from Python. Without it, venv leaves an environment without pip.
+  # Debian and Ubuntu package ensurepip apart from Python.
   "$python" -c 'from ensurepip import version' 2>/dev/null ||
     fail "$python lacks the module ensurepip; on Debian and Ubuntu install it with: apt install ${python##*/}-venv"
   if [ -f "$environment/pyvenv.cfg" ]; then
-    "$python" -m venv --clear "$environment"
+    "$python" -m venv --clear --without-pip "$environment"
   else
-    "$python" -m venv "$environment"
+    "$python" -m venv --without-pip "$environment"
   fi
 fi
 
+# --no-deps: the file lists every package, and pip 23.2 takes one that is required with extras for unpinned.
+install=(install --quiet --disable-pip-version-check --no-compile --only-binary=:all: --no-deps --require-hashes)
+
 install_wheels() {
   local output missing
-  # --no-deps: the file lists every package, and pip 23.2 takes one that is required with extras for unpinned.
-  if output=$("$environment/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile \
-    --only-binary=:all: --no-deps --require-hashes "$@" 2>&1); then
+  if output=$("$environment/bin/python" -m pip "${install[@]}" "$@" 2>&1); then
     return
   fi
   missing=$(sed -n 's/^ERROR: No matching distribution found for //p' <<<"$output")
@@ -46,9 +47,18 @@ install_wheels() {
     "give make another Python, such as PYTHON=python3.13"
 }
 
+has_pip() {
+  "$environment/bin/python" -c 'import pip' 2>/dev/null
+}
+
 # The pip that comes with an older Python takes more than twice as long as the pinned one.
-export PYTHONPATH=$environment/pinned-pip
-if "$environment/bin/python" -c 'import pip, sys; sys.exit(int(pip.__version__.split(".")[0]) >= 25)'; then
-  install_wheels -r "$(dirname "$requirements")/pip.txt" --target "$PYTHONPATH"
+pinned_pip=$(dirname "$requirements")/pip.txt
+if [ -n "$python" ]; then
+  # If this Python has a pip of its own, that is seconds quicker than ensurepip.
+  "$python" -m pip --python "$environment/bin/python" "${install[@]}" --retries=0 -r "$pinned_pip" >/dev/null 2>&1 || true
+fi
+if ! has_pip; then
+  "$environment/bin/python" -m ensurepip --default-pip >/dev/null
+  install_wheels -r "$pinned_pip"
 fi
 install_wheels -r "$requirements"
