@@ -75,7 +75,7 @@ layers: venv  ## import-linter: who may import whom
 
 .PHONY: unit
 unit: venv  ## Unit tests without the long variations
-	@$(PY) -m pytest -q --suite=quick tests/unit
+	@$(PY) -m pytest -q --suite=quick --cluster=sandbox tests/unit
 
 .PHONY: check
 check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minutes
@@ -84,15 +84,27 @@ PYTEST := $(PY) -m pytest --no-loadscope-reorder
 
 .PHONY: test test-variations
 test: lint layers  ## Lint, types and each feature's tests, on sandboxes; needs Python alone
-	@$(MAKE) --no-print-directory -j 2 types test-quick
+	@$(MAKE) --no-print-directory -j 3 types unit-aside test-edges
 
 test-variations: venv  ## The long variations that `make test` leaves out
 	@$(PYTEST) -n $(or $(WORKERS),4) --suite=variations --cluster=sandbox tests
 
+# The unit tests keep a core busy while the others mostly wait. Their output comes in one piece.
+.PHONY: unit-aside
+unit-aside: venv
+	@status=0; output=$$($(MAKE) --no-print-directory unit 2>&1) || status=$$?; \
+	  printf '\n%s\n' "$$output"; exit $$status
+
+# Python and pytest compile modules when they first import them. Each worker would do that by itself.
+# The run itself reports a module that cannot be imported.
+$(VENV)/.compiled: $(VENV)/.installed
+	@$(PYTEST) --collect-only --ignore=tests/unit tests >/dev/null || true
+	@touch $@
+
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
-.PHONY: test-quick test-sandbox
-test-quick: venv
-	@$(PYTEST) -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox tests
+.PHONY: test-edges test-sandbox
+test-edges: $(VENV)/.compiled
+	@$(PYTEST) -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox --ignore=tests/unit tests
 
 test-sandbox: venv
 	@$(PYTEST) -n $(or $(WORKERS),4) --suite=sandbox --cluster=sandbox tests
@@ -100,7 +112,7 @@ test-sandbox: venv
 .PHONY: test-kubernetes
 test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)
 	@$(TESTCLUSTER) build default
-	@$(PYTEST) -n $(or $(WORKERS),2) --suite=kubernetes tests
+	@$(PYTEST) -n $(or $(WORKERS),3) --suite=kubernetes tests
 
 .PHONY: test-kernel
 test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)

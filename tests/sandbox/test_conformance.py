@@ -97,7 +97,7 @@ def cards(tmp_path_factory):
         yield run
 
 
-@pytest.mark.variation(keep=2)
+@pytest.mark.variation
 @pytest.mark.parametrize("check", [c for c in suite.CHECKS if c not in NEED_MORE])
 def test_a_driver_without_a_bug_passes(cards, check):
     assert cards("Cache", check) == Result(check, "passed")

@@ -69,6 +69,7 @@ def metadata(container):
     return found
 
 
+@pytest.mark.variation
 def test_status_and_metadata_are_right_after_changes_and_restarts(sandbox):
     (folder(sandbox) / "value").write_text("one")
     claim, _ = sandbox.apply(CLAIM.format("user", {}))

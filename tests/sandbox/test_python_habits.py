@@ -108,6 +108,7 @@ def operator(sandbox, folder, member):
     return DriverProcess(flags, folder / "log", environment, [sys.executable, "-m", "dra_operator"])
 
 
+@pytest.mark.variation
 def test_options_arrive_as_they_are_written(sandbox):
     attributes = devices(sandbox)["plain"]["attributes"]
     assert {name: value["string"] for name, value in attributes.items()} == OPTIONS

@@ -58,6 +58,7 @@ def test_a_failed_start_reports_its_cause_and_leaves_no_files() -> None:
         ("exit 3", "it exited with status 3"),
     ],
 )
+@pytest.mark.variation(keep=1)
 def test_a_start_that_fails_silently_says_how(script, reason, short_path, monkeypatch) -> None:
     python = short_path / "python"
     python.write_text(f"#!/bin/sh\n{script}\n")

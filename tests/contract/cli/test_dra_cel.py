@@ -372,6 +372,7 @@ class TestSlices:
         assert done.returncode == 2
         assert "spec.devices[0].attributes" in done.stderr
 
+    @pytest.mark.variation
     def test_thousands_of_devices_come_quickly_and_as_they_are_found(self) -> None:
         slices = [slice_(f"p{n}", *(gpu(f"d{i}") for i in range(128))) for n in range(40)]
         text = "\n---\n".join(map(json.dumps, slices))
@@ -476,6 +477,7 @@ class TestCalls:
             ("dra lint --kub", {"--kubernetes-version"}),
         ],
     )
+    @pytest.mark.variation(keep=1)
     def test_completion_in_a_shell(self, words: str, found: set[str]) -> None:
         asked = words.split(" ")
         environment = os.environ | {
@@ -487,6 +489,7 @@ class TestCalls:
         done = subprocess.run(program, env=environment, capture_output=True, check=True)
         assert {line.split(",")[1] for line in done.stdout.decode().split()} == found
 
+    @pytest.mark.variation
     def test_a_reader_that_goes_away(self) -> None:
         """``dra cel … | head``: no complaint."""
         lines = "".join(f'{{"id": {n}, "expression": "true"}}\n' for n in range(20_000))
@@ -497,6 +500,7 @@ class TestCalls:
         assert json.loads(done.stdout)["id"] == 0
         assert done.stderr == b""
 
+    @pytest.mark.variation
     def test_an_interrupt_ends_it_without_a_trace(self) -> None:
         with Asking(before=("env", "--default-signal=INT")) as asked:
             asked.ask({"id": 1, "expression": "true"})
@@ -622,6 +626,7 @@ class TestBatch:
                 assert answer["outputType"] == case["outputType"], case
                 assert answer["cost"] == case["cost"] or case["id"] in cel_golden.RANDOM_ORDER, case
 
+    @pytest.mark.variation
     def test_a_bad_line_never_ends_it(self) -> None:
         good = {"id": "good", "expression": "true"}
         with Asking() as asked:
@@ -643,6 +648,7 @@ class TestBatch:
             (6, True),
         ]
 
+    @pytest.mark.variation
     def test_a_last_line_without_an_end(self) -> None:
         done = dra("cel", "--batch", "-", stdin='{"expression": "true"}', process=True)
         assert json.loads(done.stdout)["match"] is True
@@ -805,7 +811,7 @@ class TestHostile:
         assert max(before, after) * 1024 < GIB
         assert min(kinds[kind] for kind in ("match", "compileError", "evalError")) >= 10, kinds
 
-    @pytest.mark.variation(keep=1)
+    @pytest.mark.variation
     @pytest.mark.parametrize(
         ("expression", "error"),
         [

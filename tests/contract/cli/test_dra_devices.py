@@ -156,6 +156,7 @@ def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> 
         assert process.wait() == 130
 
 
+@pytest.mark.variation
 def test_a_slice_deleted_before_the_watch_starts_is_removed(
     control_plane: Cluster, tmp_path: Path
 ) -> None:

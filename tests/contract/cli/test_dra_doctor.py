@@ -160,6 +160,7 @@ def test_each_of_fifteen_ailments_is_named_with_its_fix(control_plane: Cluster) 
     assert (report["notChecked"], status) == ([], 1)
 
 
+@pytest.mark.variation
 @pytest.mark.control_plane
 @pytest.mark.sandbox
 def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cluster) -> None:
@@ -183,6 +184,7 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
     assert ("operator-missing", f"DeviceMaintenance {harness.name}") in codes(report)
 
 
+@pytest.mark.variation
 def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
     api = Api(embedded_api.url)
     definition = yaml.safe_load(files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text())
@@ -206,6 +208,7 @@ def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
     }
 
 
+@pytest.mark.variation
 def test_a_snapshot_tells_of_repairs_and_drivers_without_their_secrets(embedded_api, tmp_path):
     api = Api(embedded_api.url)
     config = kubeconfigs.write(tmp_path / "config", embedded_api.url)
@@ -308,6 +311,7 @@ def test_nothing_is_found_in_a_healthy_cluster(healthy: Sandbox) -> None:
     ]
 
 
+@pytest.mark.variation
 def test_damaged_files_of_a_node_are_named(healthy: Sandbox) -> None:
     folders = healthy.node(NODE)
     options = ["--node", f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"]

@@ -52,6 +52,7 @@ def test_an_error_has_the_path_and_type_of_the_api_server() -> None:
 @pytest.mark.parametrize(
     ("redirection", "message"), [("<&-", "input is closed"), (">/dev/full", "No space left")]
 )
+@pytest.mark.variation(keep=1)
 def test_an_unusable_stream_is_one_line_and_status_2(redirection: str, message: str) -> None:
     command = ["sh", "-c", f'"$0" -m dra_cli lint -o json - {redirection}', sys.executable]
     done = subprocess.run(command, input=CLASS, capture_output=True, text=True, check=False)

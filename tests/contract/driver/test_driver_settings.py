@@ -416,7 +416,7 @@ def vendor_program(statement: str) -> tuple[str, ...]:
     return sys.executable, "-c", "\n".join(lines)
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [

@@ -603,6 +603,7 @@ def test_an_operator_without_attachers_deletes_expired_taints(harness: EvictionH
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_an_expired_taint_of_1037c30_is_deleted(harness: EvictionHarness) -> None:
     file = Path(__file__).parents[2] / "data/releases/1037c30/operator/hold-rule.json"
     stored = json.loads(file.read_text())

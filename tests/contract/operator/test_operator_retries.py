@@ -62,6 +62,7 @@ def test_all_ends_rightly_while_three_of_ten_requests_are_refused(harness):
     assert "watch_starts_total 1.0" in harness.process.get("/metrics")[1]
 
 
+@pytest.mark.variation
 def test_discovery_repeats_only_the_request_that_was_refused(harness):
     harness.proxy.add(lambda call: call.path == "/version", times=1, **BUSY)
     harness.start()

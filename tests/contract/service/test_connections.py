@@ -220,6 +220,7 @@ def expected(case):
 
 
 @pytest.mark.parametrize("name", CASES)
+@pytest.mark.variation(keep=30)
 def test_dra(world, arrange, capsys, name):
     case = arrange(CASES[name])
     assert app.main(["explain", "pod/x", *case.get("flags", ())]) == 1

@@ -258,6 +258,7 @@ def test_values_of_variables_are_not_logged(
     assert not any(frame.get("locals") for frame in exception["frames"])
 
 
+@pytest.mark.variation
 def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     short_path: Path, start_driver: Start
 ) -> None:

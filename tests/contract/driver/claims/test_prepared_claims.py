@@ -217,6 +217,7 @@ def test_the_kubelet_gets_cdi_devices_of_other_vendors_after_a_restart_too(node:
     assert len(node.harness.calls()) == 1
 
 
+@pytest.mark.variation
 def test_missing_cdi_files_are_written_again_without_a_call(node: Node) -> None:
     claims = [node.claim(f"plain-{n}") for n in range(3)]
     first = node.start()

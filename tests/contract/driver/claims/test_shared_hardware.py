@@ -111,6 +111,7 @@ def test_the_record_keeps_the_counters_of_a_partition_that_is_no_longer_reported
     assert node.prepare(node.claim("part-half-1")) == ""
 
 
+@pytest.mark.variation
 def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
     """So that the scheduler counts what it consumes."""
     held = node.claim("part-half-0")
@@ -130,6 +131,7 @@ def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
     wait_for("it is gone", lambda: {"part-half-0", "plain-0"} & {*published(node)} == {"plain-0"})
 
 
+@pytest.mark.variation
 def test_unknown_counters_count_as_taken(node):
     held, other = node.claim("part-half-0"), node.claim("part-quarter")
     driver = node.start(CARD)
@@ -151,6 +153,7 @@ def test_unknown_counters_count_as_taken(node):
     wait_for("the record has them", lambda: b"consumesCounters" in record.read_bytes())
 
 
+@pytest.mark.variation
 def test_a_driver_that_cannot_report_its_devices_overruns_nothing(node):
     first = node.claim(share("shared", 0))
     driver = node.start(CARD, "--option=shared=1Gi")

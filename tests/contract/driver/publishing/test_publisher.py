@@ -78,6 +78,7 @@ class TestOnEveryVersion:
         assert len(harness.slices()) == 4
         assert harness.watcher.now.generation == 2
 
+    @pytest.mark.variation(keep=1)
     def test_profile_gpu_publishes_its_devices(
         self, harness: PublishingHarness, start_driver: Callable[..., DriverProcess]
     ) -> None:

@@ -103,6 +103,7 @@ def test_an_evicted_pod_has_the_condition_disruption_target(
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation(keep=1)
 def test_a_taint_in_a_slice_evicts_with_effect_no_execute_only(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -362,6 +363,7 @@ def test_tolerations(operator: Operator, harness: EvictionHarness) -> None:
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation(keep=1)
 def test_a_rule_that_is_too_wide_is_held_until_it_is_confirmed(
     operator: Operator, harness: EvictionHarness
 ) -> None:

@@ -322,6 +322,7 @@ def test_a_pod_that_tolerates_the_taint_is_reported(admin: Admin) -> None:
     assert admin.running_on("node-1") == pods
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_devices_come_and_go_under_two_maintenances(admin: Admin) -> None:
     admin.maintain("typo", {"expression": "device.drivr == 'a'"})
@@ -443,6 +444,7 @@ def test_a_terminal_is_asked_before_a_pod_is_lost(admin: Admin) -> None:
     assert admin.read("pods", "bare")
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_running_a_drain_again_keeps_its_deadline(admin: Admin) -> None:
     def drain(*flags: str) -> str:
@@ -459,6 +461,7 @@ def test_running_a_drain_again_keeps_its_deadline(admin: Admin) -> None:
     assert f"context {context} " in admin.dra("undrain", "--name=m")
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_a_drain_of_a_whole_driver_from_143b76f_continues(admin: Admin) -> None:
     stored, rule = (
@@ -500,6 +503,7 @@ def test_a_drain_is_not_done_while_a_device_in_use_cannot_be_judged(admin: Admin
 
 @pytest.mark.sandbox
 @pytest.mark.usefixtures("deleting")
+@pytest.mark.variation
 def test_a_deadline_spares_a_claim_that_new_pods_would_join(admin: Admin) -> None:
     admin.claim("shared", admin.request())
     pods = admin.deploy(2, {"name": "gpu", "resourceClaimName": "shared"})
@@ -537,6 +541,7 @@ def test_a_drain_by_uuid_holds_the_card_and_not_its_name(admin: Admin) -> None:
     assert not admin.tainted()
 
 
+@pytest.mark.variation
 @pytest.mark.sandbox
 def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> None:
     admin.use_own_driver()
@@ -549,7 +554,7 @@ def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> Non
     assert admin.dra("undrain", "GPU-A").count("deleted") == 2
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.variation
 @pytest.mark.sandbox
 @pytest.mark.parametrize("selector", [{"device": "a"}, {"uuid": "GPU-A"}])
 @pytest.mark.parametrize("name", ["a", "GPU-A"])

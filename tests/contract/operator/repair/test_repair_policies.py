@@ -105,6 +105,7 @@ def test_the_brake_holds_when_200_devices_fail_at_once(running):
 
 @pytest.mark.sandbox
 @pytest.mark.reference
+@pytest.mark.variation
 def test_a_mass_fault_is_confirmed_and_a_deleted_node_frees_the_brake(running):
     (cluster, _), name = running, "mass.example.com"
     for node in ("mass-a", "mass-b"):

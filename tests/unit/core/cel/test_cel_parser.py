@@ -730,6 +730,7 @@ def test_parsing_ends_after_a_hundred_issues() -> None:
     assert len(issues("[" + "for," * 300 + "]")) == 100
 
 
+@pytest.mark.variation
 def test_a_selector_takes_less_time_than_the_parse_tree_of_cel_python():
     def seconds(read):
         begin = time.process_time()

@@ -19,6 +19,7 @@ def boot(world, seconds=300):
 @pytest.mark.parametrize(
     ("times", "gap", "reason"), [(2, 300, "Relapse"), (3, DAY, "RepeatedFaults")]
 )
+@pytest.mark.variation(keep=1)
 def test_only_the_lost_card_has_a_history(times, gap, reason):
     world = MonitoredWorld()
     lost = world.cards[1]
