@@ -28,6 +28,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from dra_core import wire
+from dra_core.errors import InvalidObject
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation.problems import Problem
 from testcluster import versions
@@ -85,7 +86,7 @@ def path_of(obj: Mapping[str, Any], *, collection: bool = False) -> str:
     return f"/apis/{obj['apiVersion']}{namespace}/{plural}{tail}"
 
 
-def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
+def difference(problems: Iterable[Problem], verdict: Verdict, old: JSON | None = None) -> str:
     """Empty if ``problems`` equal the server's causes, otherwise one line per difference."""
     if verdict.status not in {200, 201, 422}:
         return f"the server answered {verdict.status}: {verdict.message}"
@@ -96,17 +97,31 @@ def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
     more = [f"too much {c}: {ours[c]}" for c in sorted(ours.keys() - verdict.causes)]
     if verdict.accepted == bool(ours):
         more.append(f"accepted by the server: {verdict.accepted}")
-    if verdict.stored and (changed := round_trip_difference(verdict.stored)):
+    if verdict.stored and (changed := round_trip_difference(verdict.stored, old)):
         more.append(changed)
     text = "\n".join([*missing, *more])
     return f"{text}\nthe server: {verdict.message}" if text else ""
 
 
-def round_trip_difference(stored: JSON) -> str:
-    """Empty if the codec reads and writes a stored object without changing it."""
+def round_trip_difference(stored: JSON, old: JSON | None = None) -> str:
+    """Empty if the codec reads and writes a stored object without changing it.
+
+    ``old`` went past validation into etcd. If it lacks a required field, an update can keep that
+    gap, which no cluster has. The codec may then refuse the result, too.
+    """
+    if old is not None and not _is_readable(stored) and not _is_readable(old):
+        return ""
     version = stored["apiVersion"].partition("/")[2]
     written = _without_empty(wire.from_v1(wire.write(wire.read(stored)), version))
     return "" if written == _without_empty(stored) else f"the codec changes {stored} to {written}"
+
+
+def _is_readable(obj: JSON) -> bool:
+    try:
+        wire.read(obj)
+    except InvalidObject:
+        return False
+    return True
 
 
 def _without_empty(data: Any) -> Any:

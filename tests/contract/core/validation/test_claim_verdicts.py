@@ -116,7 +116,7 @@ def difference(result: CheckedWrite, server: Server) -> str:
         )
     if verdict.stored is None:
         return ""
-    return stored_difference(result, server) or round_trip_difference(verdict.stored)
+    return stored_difference(result, server) or round_trip_difference(verdict.stored, result.old)
 
 
 def stored_difference(result: CheckedWrite, server: Server) -> str:

@@ -103,7 +103,7 @@ def offline(new: JSON, old: JSON | None, server: Server) -> Ours:
     return Ours(problems, None if problems else drop_disabled(KIND, new, old, server)["spec"])
 
 
-def compared(ours: Ours, verdict: Verdict) -> str:
+def compared(ours: Ours, verdict: Verdict, old: JSON | None = None) -> str:
     """The difference between the two verdicts; empty if there is none."""
     if verdict.status in {400, 403} and ADMISSION.search(verdict.message):
         return "\n".join(map(str, ours.problems))
@@ -113,7 +113,7 @@ def compared(ours: Ours, verdict: Verdict) -> str:
         return "" if equal else f"offline: {ours.problems}; server: {verdict.message}"
     if verdict.status == PANIC:  # 1.36, for a step of 0 or of more than 64 bits
         return "" if ours.problems else "the server panicked, offline validation found no problem"
-    text = difference(ours.problems, verdict)
+    text = difference(ours.problems, verdict, old)
     if text or verdict.stored is None:
         return text
     assert ours.spec is not None
@@ -186,7 +186,7 @@ def test_updates(api: ApiServer, capsys: pytest.CaptureFixture[str]) -> None:
         seed = f"{SEED}-u{i}"
         made = slice_objects.random_update(seed, api.server.minor)
         verdict = update_verdict(api, made.old, made.new)
-        text = compared(offline(made.new, made.old, api.server), verdict)
+        text = compared(offline(made.new, made.old, api.server), verdict, made.old)
         tally.add(seed, made.change, verdict, text, made.old, made.new)
     tally.check(capsys)
 
