@@ -112,7 +112,7 @@ test-sandbox: venv
 .PHONY: test-kubernetes
 test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)
 	@$(TESTCLUSTER) build default
-	@$(PYTEST) -n $(or $(WORKERS),3) --suite=kubernetes tests
+	@$(PYTEST) -n $(or $(WORKERS),2) --suite=kubernetes tests
 
 .PHONY: test-kernel
 test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)
