@@ -186,6 +186,10 @@ def test_the_list_after_an_expired_watch_removes_what_was_deleted(harness):
     def expire_at_deletion(line):
         return error_event(410) if b'"DELETED"' in line else line
 
+    def claims():
+        return harness.cluster.api("GET", f"/apis/resource.k8s.io/v1/{CLAIMS}")["items"]
+
+    wait_for("the claims of other tests are gone: they would count", lambda: not claims(), LONG)
     harness.pod_with("dev-0", "train")
     harness.drain("dev-0", evict=False)
     released = harness.silence(CLAIMS, then=lambda _: error_event(410))

@@ -22,6 +22,9 @@ def control_plane(config):
     with fixtures.running(config, controllers=controllers, without=("kube-scheduler",)) as cluster:
         operator_harness.install_repair(cluster)
         cluster.apply(operator_harness.MANIFESTS.with_name("operator-attaching") / "rbac.yaml")
+        path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/dragoman-operator-attaching"
+        role = json.dumps(cluster.api("GET", path))
+        cluster.api("PUT", path, json.loads(role.replace("fabric.example.com", DRIVER)))
         yield cluster
 
 
