@@ -86,7 +86,7 @@ _SWITCHES = (
 def main(arguments: Sequence[str] | None = None) -> int:  # noqa: PLR0911 - one for each error
     try:
         result = cli.main(
-            for_click(sys.argv[1:] if arguments is None else arguments),
+            sys.argv[1:] if arguments is None else arguments,
             prog_name=PROGRAM,
             standalone_mode=False,
         )
@@ -141,6 +141,14 @@ class _Commands(click.Group):
             module = importlib.import_module(f"dra_cli.commands.{_COMMANDS[cmd_name][0]}")
             self.add_command(getattr(module, cmd_name.replace("-", "_")))
         return super().get_command(ctx, cmd_name)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, arguments = super().resolve_command(ctx, args)
+        if command is not None:
+            arguments = for_click(command, arguments)
+        return name, command, arguments
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         click.Group(commands=self.commands).format_commands(ctx, formatter)

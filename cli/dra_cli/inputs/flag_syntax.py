@@ -6,6 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+import click
+
 _SWITCH_WITH_VALUE: Final = re.compile(
     r"(--insecure-skip-tls-verify|--disable-compression"
     r"|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)=(true|false)"
@@ -14,12 +16,11 @@ _SWITCH_WITH_VALUE: Final = re.compile(
 _SHORT_WITH_VALUE: Final = re.compile(r"(-[flLnos])=(.*)", re.DOTALL)
 
 
-def for_click(arguments: Sequence[str]) -> list[str]:
-    """What follows ``--`` stays as it is: it can be the command line of another program."""
+def for_click(command: click.Command, arguments: Sequence[str]) -> list[str]:
+    """What follows the flags stays as it is: it can be the command line of another program."""
+    end = _end_of_flags(command, arguments)
     converted: list[str] = []
-    for index, argument in enumerate(arguments):
-        if argument == "--":
-            return [*converted, *arguments[index:]]
+    for argument in arguments[:end]:
         if switch := _SWITCH_WITH_VALUE.fullmatch(argument):
             if switch[2] == "true":
                 converted.append(switch[1])
@@ -27,4 +28,19 @@ def for_click(arguments: Sequence[str]) -> list[str]:
             converted.extend(short.groups())
         else:
             converted.append(argument)
-    return converted
+    return [*converted, *arguments[end:]]
+
+
+def _end_of_flags(command: click.Command, arguments: Sequence[str]) -> int:
+    flags_come_first = command.context_settings.get("allow_interspersed_args") is False
+    options = [item for item in command.params if isinstance(item, click.Option)]
+    with_value = {name for option in options if not option.is_flag for name in option.opts}
+    remaining = enumerate(arguments)
+    for index, argument in remaining:
+        if argument == "--":
+            return index
+        if flags_come_first and not argument.startswith("-"):
+            return index
+        if argument in with_value:
+            next(remaining, None)
+    return len(arguments)

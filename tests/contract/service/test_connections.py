@@ -242,7 +242,8 @@ def test_the_session_of_kopf(world, arrange, name):
         await asyncio.sleep(0.01)  # TLS closes in the next iterations of the loop
 
     case = arrange(CASES[name])
-    given = explain.make_context("explain", for_click(["pod/x", *case.get("flags", ())])).params
+    arguments = for_click(explain, ["pod/x", *case.get("flags", ())])
+    given = explain.make_context("explain", arguments).params
     with contextlib.suppress(DraError, aiohttp.ClientError):
         client, namespace = connect(given)
         asyncio.run(ask(client, given["namespace"] or namespace))
