@@ -102,6 +102,15 @@ def test_the_doctor_finds_no_problem(cluster: Kind) -> None:
     wait_for("the doctor has no finding", is_quiet, 120.0)
 
 
+@pytest.mark.usefixtures("default_namespace")
+def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind) -> None:
+    page = (MANIFESTS / "kind/README.md").read_text()
+    (commands,) = (block for block in page.split("\n\n") if block.startswith("    make venv-run"))
+    printed = cluster.run("bash", "-ec", commands)
+    holders = re.findall(r"gpu-\d .*(pod-\d)", printed)
+    assert sorted(holders) == ["pod-1", "pod-2"], printed
+
+
 def apply_examples(cluster: Kind, *names: str) -> None:
     """Returns when the commands of each README print what it shows."""
     for name in names:
