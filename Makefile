@@ -65,9 +65,10 @@ requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requi
 lint: venv  ## Lint and format check
 	@$(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check .
 
+# nice: in `make test` it has time to spare, and fills the gaps that the tests leave.
 .PHONY: types
 types: venv  ## mypy, strict, on the source
-	@$(VENV)/bin/mypy
+	@nice $(VENV)/bin/mypy
 
 .PHONY: layers
 layers: venv  ## import-linter: who may import whom
@@ -112,7 +113,7 @@ test-sandbox: venv
 .PHONY: test-kubernetes
 test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)
 	@$(TESTCLUSTER) build default
-	@$(PYTEST) -n $(or $(WORKERS),2) --suite=kubernetes tests
+	@$(PYTEST) -n $(or $(WORKERS),3) --suite=kubernetes tests
 
 .PHONY: test-kernel
 test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)

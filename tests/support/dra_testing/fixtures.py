@@ -9,10 +9,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import structlog
 
 from dra_testing.driver_process import DriverProcess
 
 _numbers = itertools.count(1)
+
+
+def pytest_configure() -> None:
+    """Plain tracebacks, as in our programs: each of structlog's own takes half a second to draw."""
+    *processors, _ = structlog.get_config()["processors"]
+    plain = structlog.dev.plain_traceback
+    renderer = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=plain)
+    structlog.configure(processors=[*processors, renderer])
 
 
 @pytest.fixture

@@ -46,6 +46,7 @@ class Machine(RuleBasedStateMachine):
         super().__init__()
         # Logging thousands of tracebacks would take most of the time.
         quiet = structlog.make_filtering_bound_logger(logging.CRITICAL)
+        self.log_config = structlog.get_config()
         structlog.configure(wrapper_class=quiet)
         self.harness = SimulationHarness(Limits(deadline=DEADLINE))
         self.server = self.harness.server
@@ -282,7 +283,7 @@ class Machine(RuleBasedStateMachine):
         try:
             self._check_final_state()
         finally:
-            structlog.reset_defaults()
+            structlog.configure(**self.log_config)
 
     def _check_final_state(self) -> None:
         event(f"ready: {min(self.ready, 5)}")
