@@ -343,6 +343,7 @@ class Application:
         used = ((p.node, device["driver"]) for p in outcome.placed for device in p.devices)
         outcome.caveats += omissions.on_nodes(used, self._cluster)
         together = [placed.pod for placed in outcome.placed]
+        outcome.caveats += omissions.refused_binding(together, self._cluster)
         if outcome.rollout and outcome.rollout.facts["maxSurge"]:
             together += self._before
         outcome.caveats += omissions.shared_volumes(together, self._cluster)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from dra_core.allocation.placement import extended_resources, node_resources
 from dra_core.allocation.placement.neighbours import keys_of, labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.placement.places import Fleet, places_for
@@ -83,6 +84,20 @@ def shared_volumes(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[F
     if names := volumes.attached_twice(pods, cluster):
         text = f"volume {listed(names)} is ReadWriteOnce, so pods on a second node may not start"
         yield omission("volumes", text, volumes=names)
+
+
+def refused_binding(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """``pods`` have been placed. This is no verdict, since a patch release may have the fix."""
+    if cluster.devices.minor >= 38:
+        return
+    claims = {name for pod in pods for name in node_resources.claims_in_statuses(pod)}
+    if extended_resources.CLAIM_NAME in claims:
+        text = (
+            "Kubernetes before 1.38 may fail to bind a pod whose extended resource is a device "
+            "that takes cpu or memory of the node (kubernetes/kubernetes#141467); request the "
+            "device with a ResourceClaim"
+        )
+        yield omission("extended-resource-binding", text)
 
 
 def of_unschedulable(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:

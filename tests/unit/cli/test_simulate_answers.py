@@ -284,6 +284,31 @@ def test_what_is_not_modelled_is_named_if_it_applies(
     assert ("not modelled: " in simulate(tmp_path, [*FOUR, *more], [item]).out) == bool(topic)
 
 
+OVERHEAD = {"nodeAllocatableResources": {"cpu": {"overhead": {"perPod": "1"}}}}
+MAPPING = {"nodeAllocatableResources": {"cpu": {"mapping": {"deviceMultiplier": "1"}}}}
+ONE_GPU = {"limits": {f"deviceclass.resource.kubernetes.io/{GPU}": "1"}}
+EXTENDED = pod_spec(resources=ONE_GPU, resourceClaims=[])
+
+
+@pytest.mark.parametrize(
+    ("minor", "device", "spec", "topics"),
+    [
+        (37, OVERHEAD, EXTENDED, ["extended-resource-binding"]),
+        (37, MAPPING, EXTENDED, ["extended-resource-binding"]),
+        (37, {}, EXTENDED, []),
+        (37, OVERHEAD, pod_spec(), []),
+        (38, OVERHEAD, EXTENDED, []),
+    ],
+)
+def test_node_resources_behind_an_extended_resource(minor, device, spec, topics, tmp_path):
+    header = HEADER | {"spec": OLD_SNAPSHOT["spec"] | {"minor": minor}}
+    cluster = [header, *node("n1", device), stored(template())]
+    (found,) = simulate(tmp_path, cluster, [workload(spec)], "-o", "json").json()["workloads"]
+    assert found["fitting"] == 1, found
+    omitted = [caveat for caveat in found["caveats"] if caveat["code"] == "not-modelled"]
+    assert [caveat["facts"]["topic"] for caveat in omitted] == topics
+
+
 def test_a_refused_object_that_no_workload_uses_fails_the_run(tmp_path: Path) -> None:
     wrong = template(request("gpu", count=-1), name="other")
     found = simulate(tmp_path, FOUR, [wrong, workload()], "-o", "json")

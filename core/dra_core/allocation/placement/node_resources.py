@@ -55,6 +55,10 @@ def with_statuses(pod: JSON, found: Sequence[JSON]) -> JSON:
     return {**pod, "status": {**status_of(pod), _FIELD: list(found)}} if found else pod
 
 
+def claims_in_statuses(pod: JSON) -> set[str]:
+    return {item.get("resourceClaimName", "") for item in status_of(pod).get(_FIELD) or []}
+
+
 def status_for(found: Sequence[JSON], minor: int) -> JSON:
     """Returns the result of :func:`statuses` as the status of a pod in Kubernetes 1.36 or 1.37."""
     if minor > 36:
