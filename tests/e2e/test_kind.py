@@ -106,7 +106,8 @@ def test_the_doctor_finds_no_problem(cluster: Kind) -> None:
 def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind) -> None:
     page = (MANIFESTS / "kind/README.md").read_text()
     (commands,) = (block for block in page.split("\n\n") if block.startswith("    make venv-run"))
-    printed = cluster.run("bash", "-ec", commands)
+    # Its first line would hide the dra that runs in the network namespace of the test's Docker.
+    printed = cluster.run("bash", "-ec", commands.partition("\n")[2])
     holders = re.findall(r"gpu-\d .*(pod-\d)", printed)
     assert sorted(holders) == ["pod-1", "pod-2"], printed
 
