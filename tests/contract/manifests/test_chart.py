@@ -64,7 +64,8 @@ def cluster(pytestconfig, tmp_path_factory):
 
 
 def objects(text):
-    return {(i["kind"], i["metadata"]["name"]): i for i in yaml.safe_load_all(text) if i}
+    items = yaml.load_all(text, yaml.CSafeLoader)
+    return {(i["kind"], i["metadata"]["name"]): i for i in items if i}
 
 
 def template(*flags, **values):

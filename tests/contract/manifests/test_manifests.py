@@ -43,7 +43,7 @@ OWNED = "may not write slices that a Node owns"
 
 def render(cluster: Cluster, folder: str) -> list[dict[str, Any]]:
     text = cluster.kubectl("kustomize", str(MANIFESTS / folder))
-    return [item for item in yaml.safe_load_all(text) if item]
+    return [item for item in yaml.load_all(text, yaml.CSafeLoader) if item]
 
 
 def find(items: list[dict[str, Any]], kind: str, name: str) -> dict[str, Any]:
