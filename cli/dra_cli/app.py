@@ -26,51 +26,39 @@ if TYPE_CHECKING:
 PROGRAM = "dra"
 _USAGE = 2
 _INTERRUPTED = 130
-#: For each command: its module in ``commands``, and the first sentence of its help.
-_COMMANDS = {
-    "cel": ("cel", "Evaluate a CEL EXPRESSION as the scheduler does."),
-    "conformance": (
-        "conformance",
-        "Check that a DRA driver in any language treats the kubelet and its claims right.",
-    ),
-    "cordon": ("drain", "Keep new pods away from devices, and leave the pods that use them alone."),
-    "demo": ("sandbox", "Run a half-minute demo of DRA with simulated devices."),
-    "devices": (
-        "devices",
-        "List the devices of the cluster: which are free, and which pods use the others.",
-    ),
-    "doctor": (
-        "doctor",
-        "Find out what is wrong with the devices of a cluster, and how to fix it.",
-    ),
-    "drain": (
-        "drain",
-        "Take devices out of service, and evict their pods within PodDisruptionBudgets.",
-    ),
-    "explain": ("explain", "Explain why pods or a ResourceClaim get no devices."),
-    "host": ("host", "Offer host devices to pods: /dev/fuse, render nodes, USB sticks."),
-    "lint": ("lint", "Validate resource.k8s.io objects without a cluster."),
-    "new-driver": ("new_driver", "Write the project of a new DRA driver."),
-    "repair": ("repair", "Start the repair of a card, and list past repairs."),
-    "sandbox": (
-        "sandbox",
-        "Try DRA drivers on an embedded Kubernetes, without root privileges or containers.",
-    ),
-    "simulate": (
-        "simulate",
-        "Tell whether workloads would run, on which nodes and devices, and how many replicas fit.",
-    ),
-    "snapshot": (
-        "snapshot",
-        "Write all that explain, simulate, devices and doctor read of a cluster to one file.",
-    ),
-    "state": ("state", "Inspect and repair a driver's records of prepared claims."),
-    "uncordon": (
-        "drain",
-        "Put cordoned or drained devices back into service. The same as dra undrain.",
-    ),
-    "undrain": ("drain", "Put drained or cordoned devices back into service."),
+#: By task, as ``dra --help`` lists them: the module of each command in ``commands``, and a summary
+#: that fits on a line of 80 columns.
+_TASKS = {
+    "Look at a cluster": {
+        "devices": ("devices", "List the devices, and the pods that use them"),
+        "explain": ("explain", "Explain why pods or a ResourceClaim get no devices"),
+        "doctor": ("doctor", "Find out what is wrong, and how to fix it"),
+        "snapshot": ("snapshot", "Write what these commands read to one file"),
+    },
+    "Check before you apply": {
+        "lint": ("lint", "Validate manifests without a cluster"),
+        "simulate": ("simulate", "Tell whether workloads would run, and on which devices"),
+        "cel": ("cel", "Evaluate a CEL expression as the scheduler does"),
+    },
+    "Take devices out of service": {
+        "cordon": ("drain", "Keep new pods away from devices"),
+        "drain": ("drain", "Cordon devices, and evict their pods"),
+        "undrain": ("drain", "Put drained or cordoned devices back into service"),
+        "uncordon": ("drain", "The same as undrain"),
+        "repair": ("repair", "Start the repair of a card, and list past repairs"),
+    },
+    "Run a driver": {
+        "host": ("host", "Offer host devices to pods: /dev/fuse, GPUs, USB sticks"),
+        "state": ("state", "Inspect and repair a driver's records of prepared claims"),
+    },
+    "Try DRA and build a driver": {
+        "demo": ("sandbox", "Run a half-minute demo with simulated devices"),
+        "sandbox": ("sandbox", "Run an embedded Kubernetes, without root or containers"),
+        "new-driver": ("new_driver", "Write the project of a new driver"),
+        "conformance": ("conformance", "Check that a driver in any language behaves correctly"),
+    },
 }
+_COMMANDS = {name: entry for commands in _TASKS.values() for name, entry in commands.items()}
 #: Commands that run drivers, or lock their files.
 _NOT_ON = {
     "darwin": ("conformance", "demo", "sandbox"),
@@ -150,8 +138,17 @@ class _Commands(click.Group):
             arguments = for_click(command, arguments)
         return name, command, arguments
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        click.Group(commands=self.commands).format_commands(ctx, formatter)
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
+        others = sorted(self.commands.keys() - _COMMANDS.keys())
+        width = max(map(len, self.commands))
+        for task, names in {**_TASKS, "Other commands": others}.items():
+            with formatter.section(task):
+                formatter.write_dl([(name.ljust(width), self._summary(name)) for name in names])
+
+    def _summary(self, name: str) -> str:
+        if name in _COMMANDS:
+            return _COMMANDS[name][1]
+        return self.commands[name].get_short_help_str(limit=60).rstrip(".")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         listing = click.Group(commands=self.commands, params=self.params)
@@ -186,7 +183,7 @@ class _Commands(click.Group):
 @click.version_option(__version__, prog_name=PROGRAM)
 @click.pass_context
 def cli(context: click.Context) -> None:
-    """Check and try Dynamic Resource Allocation (DRA) for Kubernetes.
+    """Work with the devices of Kubernetes: Dynamic Resource Allocation (DRA).
 
     dra help COMMAND describes a command. dra completion sets up the completion of a shell.
     """

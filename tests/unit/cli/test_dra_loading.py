@@ -8,7 +8,6 @@ import sys
 import tracemalloc
 from pathlib import Path
 
-import click
 import pytest
 import yaml
 
@@ -78,13 +77,6 @@ def test_a_file_without_selectors_needs_neither_client_nor_parser(command):
     _, modules = imported(command, "-f", "-", text=CLASS)
     assert "dra_core.cluster.snapshot" in modules
     assert not modules & {"kubernetes", "celpy"}
-
-
-def test_the_list_of_commands_has_the_first_sentence_of_each():
-    group = type(app.cli)()
-    listed = {name: item.get_short_help_str(200) for name, item in group.commands.items()}
-    context = click.Context(group)
-    assert listed == {n: group.get_command(context, n).get_short_help_str(200) for n in listed}
 
 
 @pytest.mark.parametrize("command", READERS)

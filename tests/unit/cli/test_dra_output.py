@@ -11,6 +11,7 @@ import sys
 
 import pytest
 
+from dra_cli import app
 from dra_service.manifests import yaml_values
 from dra_testing.command_line import CASES, VENDORS, claim_of, dra, resource, resource_slice, write
 
@@ -107,8 +108,17 @@ def test_a_failed_program_before_the_pipe_is_no_success(content):
 @pytest.mark.parametrize("words", [[], ["host"], ["state"], ["sandbox"]])
 def test_a_group_alone_prints_its_help(words):
     done = dra(*words)
-    assert (done.status, "\nCommands:\n" in done.out) == (0, True)
+    assert (done.status, "commands:\n" in done.out.lower()) == (0, True)
     assert done == dra("help", *words) == dra(*words, "--help")
+
+
+def test_the_help_groups_the_commands_by_task_with_one_whole_line_for_each(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    _, _, text = dra().out.partition("\nLook at a cluster:\n")
+    rows = [line for line in text.splitlines() if line.startswith(" ")]
+    assert sorted(row.split()[0] for row in rows) == sorted(app.cli.commands)
+    assert not [row for row in rows if len(row) > 80 or row.endswith("...")]
+    assert "\nTake devices out of service:\n  cordon " in text
 
 
 @pytest.mark.parametrize(
