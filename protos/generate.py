@@ -76,6 +76,10 @@ def generate(target: Path) -> None:
     )
     if result.returncode != 0:
         raise ToolError(f"protoc failed with exit code {result.returncode}:\n{result.stderr}")
+    for source in map(Path, sources):
+        if "\nservice " not in (ROOT / source).read_text(encoding="utf-8"):
+            for stub in (target / PACKAGE).glob(f"{source.stem}_pb2_grpc.*"):
+                stub.unlink()
 
 
 def stubs(folder: Path) -> dict[str, str]:

@@ -32,6 +32,7 @@ from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.conditions import BindingConditions
 from dra_driver.claims.controller import ClaimController
 from dra_driver.claims.orphans import OrphanPolicy
+from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.cluster_publisher import ClusterPublisher
 from dra_driver.health.faults import Faults
 from dra_driver.health.monitor import HealthMonitor
@@ -117,11 +118,11 @@ class _KubeletPlugin:
         own = sockets.paths(node.plugin_dir, node.registry_dir, s.driver_name, s.pod_uid)
         api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
         sockets.make_folders(own)
-        driver = self._create_driver(api)
         events = EventSender(api, s.driver_name, s.pod_uid or node.name)
         # The kubelet, too, uses the name of the Node as the UID in its Events.
         subject = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.name}
         report = partial(events.send, subject)
+        driver = self._create_driver(api, report)
         claims = self._claims = ClaimController(
             s.driver_name,
             driver,
@@ -151,10 +152,10 @@ class _KubeletPlugin:
             self._serve(stack, lock, api, claims, events=events, report=report)
         return self._lifetime.end()
 
-    def _create_driver(self, api: ApiClient) -> Driver:
+    def _create_driver(self, api: ApiClient, report: Callable[[str, str], None]) -> Driver:
         s = self._settings
         conditions = BindingConditions(
-            s.driver_name, ClaimClient(api), lambda: dt.datetime.now(dt.UTC)
+            s.driver_name, ClaimClient(api), lambda: dt.datetime.now(dt.UTC), StatusRefusals(report)
         )
         context = Context(
             s.driver_name,

@@ -15,5 +15,6 @@ modules                    gRPC service (and the name it is advertised by)
 ``dra_health_v1``          ``v1.DRAResourceHealth`` (the same)
 ``dra_health_v1alpha1``    ``v1alpha1.DRAResourceHealth`` (the same)
 ``podresources_v1``        ``v1.PodResourcesLister`` (served by the kubelet)
+``claim_status``           none: the part of a ResourceClaim that has its status
 =========================  =======================================================
 """

@@ -11,7 +11,7 @@ dra-driver:
   DeviceStatusFailed:
     type: Warning
     object: Node
-    meaning: The API server refuses [the data of a prepared device](../build/claims.md#data-about-prepared-devices) in the status of its claim, usually for lack of a permission.
+    meaning: The API server refuses [the data of a prepared device](../build/claims.md#data-about-prepared-devices), or a binding condition of the driver, in the status of its claim, usually for lack of a permission.
   DeviceUnhealthy:
     type: Warning
     object: Node
@@ -90,7 +90,7 @@ dra-operator:
   DeviceConditionRefused:
     type: Warning
     object: ResourceClaim
-    meaning: The API server refuses the binding conditions of a device as invalid.
+    meaning: The API server refuses the binding conditions of a device, as invalid or [for lack of a permission](../operate/troubleshooting.md#a-claim-refuses-every-patch).
   DeviceDetached:
     type: Normal
     object: ResourceClaim

@@ -133,6 +133,7 @@ def read_about(
         cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)
     if "Event" not in cluster.unlisted:
         snapshots.read_driver_events(client, cluster, rejections.REASONS)
+        snapshots.read_refused_writes(client, cluster, items)
     missing = "errors reported by the kubelet are not shown"
     for namespace in sorted(set(map(namespace_of, pods))):
         about = {pod["metadata"]["name"] for pod in pods if namespace_of(pod) == namespace}

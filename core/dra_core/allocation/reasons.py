@@ -187,6 +187,9 @@ class Code(enum.StrEnum):
     #: Attaching the device failed.
     #: Fix: see the message.
     BINDING_FAILED = "binding-failed"
+    #: The API server has refused to write a condition or data of a device into the claim.
+    #: Fix: see the message; usually the driver or the operator needs a further right.
+    STATUS_REFUSED = "status-refused"
     # How far a workload has come
     #: The API server would refuse the object, or the pods of the workload.
     #: Fix: see the message.

@@ -21,7 +21,14 @@ from dra_core.allocation.placement.extended_resources import dropped_name
 from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
-from dra_core.cluster import admission, circumstances, omissions, terminating, workloads
+from dra_core.cluster import (
+    admission,
+    circumstances,
+    omissions,
+    refused_writes,
+    terminating,
+    workloads,
+)
 from dra_core.cluster.pod_claims import PodClaims, find_claim, pod_claims, unknown
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.starting import devices_of, explain_on_node, failed_container
@@ -166,7 +173,7 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
         return
     places = claims.places(cluster) if claims.allocated else anywhere
     found = [*claims.obstacles]
-    found += filter(None, (_not_usable(claim, anywhere) for claim in claims.allocated))
+    found += filter(None, (_not_usable(claim, anywhere, cluster) for claim in claims.allocated))
     if not places.nodes:
         names = listed(claim.metadata.name for claim in claims.allocated)
         text = f"the devices of the claims {names} are on different nodes; use other claims"
@@ -286,11 +293,11 @@ def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Findin
     return Finding(Code.NO_NODE, text, details=tuple(details), summary=summary)
 
 
-def _not_usable(claim: Claim, places: Places) -> Finding | None:
+def _not_usable(claim: Claim, places: Places, cluster: ClusterSnapshot) -> Finding | None:
     """Returns why the pod cannot use an allocated claim yet, or None if it can."""
     name, selector = claim.metadata.name, claim.allocation and claim.allocation.node_selector
     if not selector or any(matches_node(selector, node) for node in places.nodes.values()):
-        return _binding(claim)
+        return _binding(claim, cluster)
     reasons = [
         f"{node}: {why}"
         for node, why in places.refused.items()
@@ -313,11 +320,11 @@ def _not_usable(claim: Claim, places: Places) -> Finding | None:
     return Finding(Code.OTHER_NODES, text, {"claim": name})
 
 
-def _binding(claim: Claim) -> Finding | None:
+def _binding(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
     for result in claim.results or ():
         missing, failed = binding_state(claim, result)
         device = f"claim {claim.metadata.name}: device {result.device_id}"
-        facts = {"claim": claim.metadata.name, "device": str(result.device_id)}
+        facts: JSON = {"claim": claim.metadata.name, "device": str(result.device_id)}
         if failed:
             text = f"{device} cannot be attached: {failed.type}: {failed.message or failed.reason}"
             return Finding(Code.BINDING_FAILED, text, facts)
@@ -326,7 +333,11 @@ def _binding(claim: Claim) -> Finding | None:
                 f"{device} is allocated, and the pod waits until it is attached: the controller of "
                 f"{result.driver} has to set the condition {', '.join(missing)}"
             )
-            return Finding(Code.BINDING, text, facts | {"conditions": list(missing)})
+            facts |= {"conditions": list(missing)}
+            if refusal := refused_writes.last_refusal(claim, cluster):
+                text += ", but the API server has refused its write"
+                return Finding(Code.BINDING, text, facts, (refusal,))
+            return Finding(Code.BINDING, text, facts)
     return None
 
 
@@ -347,7 +358,8 @@ def explain_claim(
     waiting = [pod for pod in _pods_of(found, namespace, cluster) if pod not in users]
     whole = f"claim {namespace}/{name}"
     if found.results is not None:
-        details: Sequence[Finding] = [*filter(None, [_binding(found)]), devices_of(found)]
+        lacking = _binding(found, cluster) or refused_writes.missing_data(found, cluster)
+        details: Sequence[Finding] = [*filter(None, [lacking]), devices_of(found)]
         ended = cluster.ended_users(f"{namespace}/{name}")
         marked = [f"{user} (ended)" if user in ended else user for user in users]
         by = f" and in use by pod {', '.join(marked)}" if users else ", but no pod uses it"

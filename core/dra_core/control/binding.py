@@ -132,6 +132,13 @@ def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> Co
     return ConditionState.PENDING
 
 
+def is_awaited(target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
+    """Whether the pod still waits for a binding condition, whoever has to set it."""
+    conditions = tuple(name for result in target.results for name in result.binding_conditions)
+    whole = replace(target, binding_conditions=conditions)
+    return condition_state(whole, devices) is ConditionState.PENDING
+
+
 def next_action(
     target: AttachTarget | None, state: ConditionState, failed: bool, expired: bool
 ) -> Action:

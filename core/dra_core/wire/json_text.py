@@ -31,6 +31,12 @@ def loads(content: bytes) -> Any:
     return json.loads(readable(content).decode())
 
 
+def as_go_writes(value: Any) -> str:
+    """Returns JSON that stays the same if the API server decodes and encodes it, floats aside."""
+    text = json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+    return re.sub("[&<>\u2028\u2029]", lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
 def readable(content: bytes) -> bytes:
     """Cuts values that are too deep, and replaces invalid characters by U+FFFD, as Go does."""
     if not content.isascii():

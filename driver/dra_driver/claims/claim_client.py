@@ -10,7 +10,7 @@ from dra_core import wire
 from dra_core.errors import ApiNotFound, ApiUnavailable, ClaimGone
 from dra_core.model.claims import Claim, ClaimReference, DeviceStatus
 from dra_core.names import ClaimUID
-from dra_service.kube import conditions
+from dra_service.kube import claim_status
 from dra_service.kube.client import JSON, ApiClient
 
 _GROUP: Final = f"/apis/{wire.API_VERSION}"
@@ -54,20 +54,20 @@ class ClaimClient:
         return found
 
     def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
-        """Write device conditions to the claim's status, using server-side apply.
+        """Write device conditions to the claim's status.
 
         Each ``owner`` gets its own field manager, so it does not remove the conditions of others.
         """
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
-        conditions.apply(self._api, _path(reference), body, "driver", owner)
+        claim_status.write(self._api, _path(reference), body, claim_status.DRIVER, owner)
 
     def apply_data(self, claim: Claim, owner: Sequence[str], entries: Sequence[JSON]) -> bool:
         """Replace the data that ``owner``, a driver and its node, has in ``status.devices``.
 
         Returns False if the status had nothing to change.
         """
-        name = conditions.manager("driver", owner)
+        name = claim_status.DRIVER.manager(owner)
         managers = claim.metadata.unknown.get("managedFields") or ()
         has_written = any(item.get("manager") == name for item in managers)
         present = [
@@ -81,7 +81,9 @@ class ClaimClient:
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, (), "v1")
         body["status"] = {"devices": list(entries)} if entries else {}
-        conditions.apply(self._api, _path(reference), body, "driver", owner, force=True)
+        claim_status.write(
+            self._api, _path(reference), body, claim_status.DRIVER, owner, force=True
+        )
         return True
 
 

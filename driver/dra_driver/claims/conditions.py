@@ -9,11 +9,12 @@ from typing import Final
 import structlog
 
 from dra_core.control import binding
-from dra_core.errors import ApiConflict
+from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
 from dra_core.names import DriverName
 from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.interfaces import BindingConditionUpdate
 
 _log = structlog.get_logger(__name__)
@@ -25,7 +26,14 @@ _ATTEMPTS: Final = 5
 class BindingConditions:
     """Sets binding conditions in the status of claims. Thread-safe."""
 
-    def __init__(self, name: DriverName, claims: ClaimClient, now: Callable[[], datetime]) -> None:
+    def __init__(
+        self,
+        name: DriverName,
+        claims: ClaimClient,
+        now: Callable[[], datetime],
+        refusals: StatusRefusals,
+    ) -> None:
+        self._refusals = refusals
         self._name = name
         self._claims = claims
         self._now = now
@@ -45,6 +53,10 @@ class BindingConditions:
             except ApiConflict:
                 if attempt == _ATTEMPTS:
                     raise
+            except (ApiForbidden, ApiInvalid) as error:
+                self._refusals.report(update.claim, error)
+                raise
+        self._refusals.forget(update.claim)
         _log.info(
             "binding condition set",
             claim=str(update.claim),

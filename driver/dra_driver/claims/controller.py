@@ -22,6 +22,7 @@ from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.repairs import Repairs
+from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.claims.vendor_calls import VendorCalls
 from dra_driver.interfaces import Driver
 from dra_driver.linux import files
@@ -74,7 +75,7 @@ class ClaimController:
         )
         operations = ClaimOperations(timeout, metrics)
         self._workers = operations.workers
-        self._statuses = DeviceStatuses(name, node, claims, self.prepared, report)
+        self._statuses = DeviceStatuses(name, node, claims, self.prepared, StatusRefusals(report))
         self.preparer = Preparer(
             name,
             VendorCalls(name, driver, config, self._metadata, folder / "serialize.lock"),

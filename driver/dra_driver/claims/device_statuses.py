@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from typing import Final
 
 import structlog
 
 from dra_core.claims import device_details
-from dra_core.errors import ApiForbidden, ClaimGone, DraError, ThreadLimitReached
+from dra_core.errors import ClaimGone, DraError, ThreadLimitReached
 from dra_core.model.claims import ClaimReference
 from dra_core.names import DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.claims.status_refusals import StatusRefusals
 from dra_service.process import threads
 from dra_service.process.backoff import Backoff
 
@@ -38,21 +38,19 @@ class DeviceStatuses:
         node: NodeName,
         claims: ClaimClient,
         prepared: PreparedClaims,
-        report: Callable[[str, str], None],
+        refusals: StatusRefusals,
     ) -> None:
         self._driver = driver
         self._node = node
         self._claims = claims
         self._prepared = prepared
-        self._report = report
+        self._refusals = refusals
         #: Guards the fields below.
         self._changed = threading.Condition()
         #: When each claim is due, and how often it has failed.
         self._due: dict[ClaimReference, tuple[float, int]] = {}
         self._running = False
         self._stopping = False
-        #: Whether the missing permission was reported. It is missing for all claims.
-        self._reported = False
 
     def update(self, claim: ClaimReference) -> None:
         """Bring the claim's status in line with its record, soon. No record means no data."""
@@ -103,24 +101,14 @@ class DeviceStatuses:
         )
         if self._claims.apply_data(claim, (self._driver, self._node), entries):
             _log.info("device status written", claim=str(reference), devices=len(entries))
-            self._reported = False
+            self._refusals.forget(reference)
 
     def _failed(self, claim: ClaimReference, failures: int, error: Exception) -> None:
         text = str(error) if isinstance(error, DraError) else repr(error)
         if failures & (failures - 1) == 0:  # ever more rarely
             _log.warning("failed to write device status", claim=str(claim), error=text)
-        forbidden = isinstance(error, ApiForbidden)
         temporary = isinstance(error, DraError) and error.retryable
-        due = failures == _PATIENCE or (failures == 1 and not temporary)
-        if not self._reported if forbidden else due:
-            self._reported |= forbidden
-            advice = (
-                "; set driver.allowDeviceStatus in the chart, or add components/driver-conditions"
-            )
-            self._report(
-                "DeviceStatusFailed",
-                f"cannot write status.devices of claim {claim}"
-                f"{advice if forbidden else ''}: {text}",
-            )
+        if failures == _PATIENCE or not temporary:
+            self._refusals.report(claim, error)
         with self._changed:
             self._due.setdefault(claim, (time.monotonic() + _RETRIES.delay(failures), failures))

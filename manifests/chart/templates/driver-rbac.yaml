@@ -19,11 +19,11 @@ rules:
   - {apiGroups: [dragoman.internal], resources: [pools], verbs: [publish]}
   {{- end }}
   {{- if or .Values.driver.allowConditions .Values.driver.allowDeviceStatus }}
-  - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch, update]}
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]
     resourceNames: [{{ quote $driver }}]
-    verbs: ["associated-node:patch"]
+    verbs: ["associated-node:patch", "associated-node:update"]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

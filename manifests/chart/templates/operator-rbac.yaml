@@ -38,11 +38,11 @@ rules:
   {{- with $values.attachers }}
   - {apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
   - {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [get]}
-  - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch, update]}
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]
     resourceNames: {{ keys . | sortAlpha | toJson }}
-    verbs: ["arbitrary-node:patch"]
+    verbs: ["arbitrary-node:patch", "arbitrary-node:update"]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

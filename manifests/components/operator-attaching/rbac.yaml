@@ -6,14 +6,15 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [get]
+  # update is for claims that refuse a patch (docs/operate/troubleshooting.md).
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/status]
-    verbs: [patch]
+    verbs: [patch, update]
   # For the entries of status.devices. List the drivers that have an attacher.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]
     resourceNames: [fabric.example.com]
-    verbs: [arbitrary-node:patch]
+    verbs: [arbitrary-node:patch, arbitrary-node:update]
   # Its UID identifies the cluster to the fabric.
   - apiGroups: [""]
     resources: [namespaces]

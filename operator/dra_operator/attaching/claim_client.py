@@ -16,7 +16,7 @@ from dra_core.wire import reduced
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
 from dra_operator.process import installation
 from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version, collection
-from dra_service.kube import conditions
+from dra_service.kube import claim_status
 from dra_service.kube.client import JSON, ApiClient
 
 _log = structlog.get_logger(__name__)
@@ -43,7 +43,7 @@ class ClaimStatusClient:
         path, version = self._locate(claim)
         body = wire.device_conditions_patch(claim, current.version, entries, version)
         try:
-            answer = conditions.apply(self._api, path, body, "binding", device)
+            answer = claim_status.write(self._api, path, body, claim_status.OPERATOR, device)
         except ApiConflict as error:
             # Any other conflict means that the resourceVersion has changed.
             if "Apply failed" in str(error):

@@ -25,6 +25,7 @@ from typing import Final
 
 import structlog
 
+from dra_core.control import binding
 from dra_core.control.binding import AttachTarget, ConditionState, ExternalConditions
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse
@@ -50,7 +51,7 @@ STATES: Final = ("pending", "ready", "failed", "detaching")
 def _state(record: AttachmentRecord) -> str:
     if record.target is None:
         return "detaching"
-    if record.condition_state is ConditionState.PENDING:
+    if binding.is_awaited(record.target, record.statuses):
         return "pending" if record.failure is None else "failed"
     return "ready" if record.condition_state is ConditionState.READY else "failed"
 

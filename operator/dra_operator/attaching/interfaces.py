@@ -39,7 +39,7 @@ class ClaimApi(Protocol):
     def apply_conditions(
         self, device: DeviceId, current: CurrentClaim, entries: Sequence[DeviceStatus]
     ) -> CurrentClaim:
-        """Write the device's conditions with server-side apply, and return the updated claim.
+        """Write the device's conditions, and return the updated claim.
 
         Raises ApiConflict if the claim has changed since it was read, and ConditionConflict if
         another field manager owns a condition.

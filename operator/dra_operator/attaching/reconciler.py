@@ -23,6 +23,7 @@ from dra_operator.attaching.condition_writer import ClaimChanged, ConditionWrite
 from dra_operator.attaching.device_taints import DeviceTaints
 from dra_operator.attaching.interfaces import ConditionConflict, Dependencies, Limits
 from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, AttachmentRecords
+from dra_service.kube import claim_status
 
 _log = structlog.get_logger(__name__)
 
@@ -54,8 +55,8 @@ class Reconciler:
         self._clock = dependencies.clock
         self._limits = limits
         self._lock = lock
-        #: Drivers for which a missing RBAC permission was logged.
-        self._forbidden: set[str] = set()
+        #: Each is logged once.
+        self._missing_permissions: set[str] = set()
 
     def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
         """Make one attempt to attach the device, or to detach it if ``target`` is None.
@@ -71,11 +72,8 @@ class Reconciler:
                 else:
                     self._records.update(changed.claim, self._clock.now())
             return NOW
-        except ConditionConflict as error:
-            note = f"another field manager has set a condition: {error}"
-            self._warn_once(record, "DeviceConditionConflict", note)
         except ApiError as error:
-            self._log_api_error(record, error)
+            self._report_api_error(record, error)
         except Exception as error:  # noqa: BLE001 - an attacher can raise anything
             _log.warning("attacher call failed", **_fields(record), error=describe(error))
         return self._retry_delay(record, target)
@@ -114,6 +112,7 @@ class Reconciler:
             self._record_event(record, "Normal", "DeviceAttaching", note)
         attacher, request = self._attachers[record.device.driver], record.request(target)
         reason = "AttachDelayed"
+        record.unwritten = False
         try:
             _check_node(target)
             progress = attacher.attach(request, self._limits.call)
@@ -135,7 +134,11 @@ class Reconciler:
             self._report_progress(record, target, reason, message)
             return self._retry_delay(record, target)
         ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
-        self._report(record, target, ready)
+        try:
+            self._report(record, target, ready)
+        except ApiError:
+            record.unwritten = True
+            raise
         self._record_success(record, target)
         return NEVER
 
@@ -171,11 +174,12 @@ class Reconciler:
     def _reattach_if_lost(self, record: AttachmentRecord, target: AttachTarget) -> float:
         if not (record.misplaced and target.node):
             return NEVER
-        if record.lost:
+        if record.lost and record.is_first(LOST):
+            _log.warning("attachment lost", **_fields(record), node=target.node)
             note = (
                 f"{record.device} is no longer attached to node {target.node}; attaching it again"
             )
-            self._warn_once(record, LOST, note)
+            self._record_event(record, "Warning", LOST, note)
         attacher = self._attachers[record.device.driver]
         if not attacher.attach(record.request(target), self._limits.call).done:
             return self._limits.poll
@@ -186,16 +190,16 @@ class Reconciler:
     def _fail(self, record: AttachmentRecord, target: AttachTarget) -> float:
         """Give up attaching: taint the device, set the failure condition, and detach the device.
 
-        The taint comes first, so that the scheduler does not allocate the same device again.
+        The taint comes first, so that the scheduler does not allocate the same device again. A
+        device that was attached is sound, and gets none, although its condition was not written.
         """
         if record.failure is None:
-            message = f"not attached within {self._limits.deadline:g} s of the allocation"
-            report = StatusReport(ReportedState.FAILED, "AttachTimedOut", message)
-            self._set_failure(record, target, report)
+            self._set_failure(record, target, self._timeout(record))
         failure, api_error = record.failure, None
         if failure is None:
             return NOW
-        self._taint(record, target)
+        if not record.unwritten:
+            self._taint(record, target)
         if record.reported != failure:
             try:
                 self._report(record, target, failure)
@@ -206,6 +210,13 @@ class Reconciler:
         if api_error is not None:
             raise api_error
         return pause
+
+    def _timeout(self, record: AttachmentRecord) -> StatusReport:
+        within = f"within {self._limits.deadline:g} s of the allocation"
+        if record.unwritten:
+            message = f"attached, but its condition could not be written {within}"
+            return StatusReport(ReportedState.FAILED, "ConditionNotWritten", message)
+        return StatusReport(ReportedState.FAILED, "AttachTimedOut", f"not attached {within}")
 
     def _record_failure(self, record: AttachmentRecord, failure: StatusReport) -> None:
         driver, reason = record.device.driver, printable(failure.reason)
@@ -270,38 +281,36 @@ class Reconciler:
             return
         try:
             self._report(record, target, report)
-        except (ApiForbidden, ConditionConflict):
-            raise
-        except ApiError as error:
-            _log.info("failed to write progress to claim", **_fields(record), error=str(error))
+        except ApiError as error:  # attaching goes on at its own pace
+            record.reported_at = self._clock.monotonic()
+            self._report_api_error(record, error)
 
-    def _log_api_error(self, record: AttachmentRecord, error: ApiError) -> None:
-        driver = record.device.driver
-        if isinstance(error, ApiInvalid):
+    def _report_api_error(self, record: AttachmentRecord, error: ApiError) -> None:
+        if isinstance(error, ConditionConflict):
+            reason = "DeviceConditionConflict"
+            note = f"another field manager has set a condition: {error}"
+        elif isinstance(error, ApiForbidden | ApiInvalid):
+            reason = "DeviceConditionRefused"
             note = f"cannot write the conditions of {record.device}: {error}"
-            self._warn_once(record, "DeviceConditionRefused", note)
-        elif not isinstance(error, ApiForbidden):
+        else:
             _log.info("API request failed, will retry", **_fields(record), error=str(error))
-        elif driver not in self._forbidden:
-            self._forbidden.add(driver)
-            _log.error(
-                "missing RBAC permission",
-                driver=driver,
-                permission="verb patch on resourceclaims/status; verb arbitrary-node:patch on "
-                f"resourceclaims/driver (resourceNames: {driver})",
-                error=str(error),
-            )
-
-    def _warn_once(self, record: AttachmentRecord, reason: str, note: str) -> None:
-        if reason not in record.reported_reasons:
-            record.reported_reasons.add(reason)
+            return
+        if isinstance(error, ApiForbidden):
+            self._log_missing_permission(record.device.driver, error)
+        if record.is_first(reason):
             _log.warning(
-                "attachment lost, or binding condition not written",
-                **_fields(record),
-                reason=reason,
-                note=note,
+                "binding condition not written", **_fields(record), reason=reason, note=note
             )
             self._record_event(record, "Warning", reason, note)
+
+    def _log_missing_permission(self, driver: str, error: ApiForbidden) -> None:
+        verb = "update" if isinstance(error, claim_status.UpdateForbidden) else "patch"
+        permission = claim_status.OPERATOR.rights(verb, driver)
+        if permission not in self._missing_permissions:
+            self._missing_permissions.add(permission)
+            _log.error(
+                "missing RBAC permission", driver=driver, permission=permission, error=str(error)
+            )
 
     def _record_event(self, record: AttachmentRecord, kind: str, reason: str, note: str) -> None:
         self._events.record(record.claim, kind, reason, note)

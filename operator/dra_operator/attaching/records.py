@@ -53,6 +53,8 @@ class AttachmentRecord:
     #: The last report that was written to the claim.
     reported: StatusReport | None = None
     reported_at: float = NOW
+    #: The last attempt has attached and verified the device, but could not write that.
+    unwritten: bool = False
     tainted: bool = False
     #: Whether the fabric has an attachment of the device for this claim.
     listed: bool = False
@@ -85,8 +87,15 @@ class AttachmentRecord:
         self.target, self.seen, self.started_at = target, now, None
         self.failure = self.reported = None
         self.failures, self.reported_at, self.due = 0, NOW, NOW
-        self.tainted = self.misplaced = self.lost = False
+        self.unwritten = self.tainted = self.misplaced = self.lost = False
         self.reported_reasons.clear()
+
+    def is_first(self, reason: str) -> bool:
+        """Returns True once for each reason of an Event."""
+        if reason in self.reported_reasons:
+            return False
+        self.reported_reasons.add(reason)
+        return True
 
 
 class AttachmentRecords:

@@ -77,7 +77,7 @@ class ApiClient:
         method: str,
         path: str,
         query: Mapping[str, str] | None = None,
-        body: Mapping[str, Any] | None = None,
+        body: Mapping[str, Any] | bytes | None = None,
         *,
         content: str = _JSON,
         accept: str = _JSON,
@@ -108,9 +108,9 @@ class ApiClient:
                     raise
             return self.request("GET", path)
 
-    def text(self, path: str) -> bytes:
+    def text(self, path: str, accept: str = "text/plain") -> bytes:
         """Returns a document that is not JSON, such as ``/metrics``."""
-        with self.open("GET", path, accept="text/plain", silence=self.timeout) as response:
+        with self.open("GET", path, accept=accept, silence=self.timeout) as response:
             return _content(f"GET {path}", response, self.timeout)
 
     def minor_version(self) -> int:
@@ -140,7 +140,7 @@ class ApiClient:
         method: str,
         path: str,
         query: Mapping[str, str] | None = None,
-        body: Mapping[str, Any] | None = None,
+        body: Mapping[str, Any] | bytes | None = None,
         *,
         content: str = _JSON,
         accept: str = _JSON,
@@ -152,7 +152,7 @@ class ApiClient:
         """
         what = f"{method} {path}"
         url = self.url + path + ("?" + urlencode(query) if query else "")
-        data = _as_yaml(body) if body and content == APPLY else body
+        data = _as_yaml(body) if isinstance(body, Mapping) and content == APPLY else body
         fixed = {"Accept": accept, "User-Agent": self.user_agent}
         fixed |= {} if body is None else {"Content-Type": content}
         if method == "GET" and self.credentials.compresses and "watch" not in (query or {}):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
-from dra_core.cluster import rejections, revisions, volumes, workloads
+from dra_core.cluster import refused_writes, rejections, revisions, volumes, workloads
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.inventory import is_noted
@@ -49,8 +49,8 @@ _OF_CLUSTER: Final = {
     "PriorityClass": "/apis/scheduling.k8s.io/v1/priorityclasses",
     "Namespace": f"{CORE}/namespaces",
 }
-#: The Events of drivers that ``dra doctor`` reads.
-DRIVER_EVENTS: Final = (*rejections.REASONS, *rejections.DROPPED_FIELDS)
+#: The Events of drivers and of the operator that ``dra doctor`` reads.
+DRIVER_EVENTS: Final = (*rejections.REASONS, *rejections.DROPPED_FIELDS, *refused_writes.REASONS)
 #: The path and query of each of dragoman's own kinds.
 _OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "DeviceMaintenance": (maintenance.PATH, {}),
@@ -218,6 +218,20 @@ def read_driver_events(client: ApiClient, cluster: ClusterSnapshot, reasons: Seq
                 query = {"fieldSelector": f"reason={reason}"}
                 cluster.add(list_objects(client, f"{CORE}{scope}/events", "Event", query))
             return
+
+
+def read_refused_writes(client: ApiClient, cluster: ClusterSnapshot, items: Sequence[JSON]) -> None:
+    """Load the Events about refused writes of a status, if they can concern these objects."""
+    namespaces = set(map(namespace_of, items))
+    if not any(item["kind"] == "ResourceClaim" for item in items):
+        namespaces &= refused_writes.namespaces_with_conditions(cluster)
+    if not namespaces:
+        return
+    read_driver_events(client, cluster, [refused_writes.OF_DRIVER])
+    query = {"fieldSelector": f"reason={refused_writes.OF_OPERATOR}"}
+    for namespace in sorted(namespaces):
+        with contextlib.suppress(ApiForbidden):
+            cluster.add(list_objects(client, _path(CORE, "Event", namespace), "Event", query))
 
 
 def _read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:

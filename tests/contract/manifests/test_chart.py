@@ -193,12 +193,15 @@ def test_rights_follow_the_options():
         "pods delete",
         "nodes list",
         "resourceclaims/status patch",
+        "resourceclaims/status update",
         "pools publish",
     }
     assert default - granted(operator={"mode": "observe"}) == {"devicetaintrules/status patch"}
     assert granted(driver={"allowConditions": True}) - default == {
         "resourceclaims/status patch",
+        "resourceclaims/status update",
         f"resourceclaims/driver {HOST} associated-node:patch",
+        f"resourceclaims/driver {HOST} associated-node:update",
     }
     assert not objects(template(driver={"enabled": False}, operator={"enabled": False}))
 

@@ -202,14 +202,18 @@ def test_permissions_to_set_conditions_of_devices(control_plane: Cluster) -> Non
     assert rights_with_names(role) == {
         "core/namespaces:get of kube-system",
         "resource.k8s.io/resourceclaims/driver:arbitrary-node:patch of fabric.example.com",
+        "resource.k8s.io/resourceclaims/driver:arbitrary-node:update of fabric.example.com",
         "resource.k8s.io/resourceclaims/status:patch",
+        "resource.k8s.io/resourceclaims/status:update",
         "resource.k8s.io/resourceclaims:get",
     }
     text = (MANIFESTS / "components" / "driver-conditions" / "rbac.yaml").read_text()
     role = find(list(yaml.safe_load_all(text)), "ClusterRole", "dragoman-driver-conditions")
     assert rights_with_names(role) == {
         "resource.k8s.io/resourceclaims/driver:associated-node:patch of fabric.example.com",
+        "resource.k8s.io/resourceclaims/driver:associated-node:update of fabric.example.com",
         "resource.k8s.io/resourceclaims/status:patch",
+        "resource.k8s.io/resourceclaims/status:update",
     }
 
 

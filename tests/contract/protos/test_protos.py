@@ -113,7 +113,9 @@ def test_the_part_of_pod_resources_is_that_of_the_kubelet() -> None:
 
 
 def test_every_proto_file_is_compared() -> None:
-    assert {path.stem for path in STUBS.glob("*.proto")} == {*PACKAGES, "podresources_v1"}
+    """test_claims_of_any_client.py holds claim_status against the API server."""
+    others = {"podresources_v1", "claim_status"}
+    assert {path.stem for path in STUBS.glob("*.proto")} == {*PACKAGES, *others}
     golden = json.loads(GOLDEN.read_text(encoding="utf-8"))
     assert golden["files"].keys() == {*PACKAGES.values(), "podresources"}
     assert golden["kubelet"] == f"v{KUBELET}"
@@ -276,7 +278,7 @@ def test_a_tool_of_another_version_is_named_with_the_way_to_install() -> None:
 
 def test_all_stubs_live_in_one_process_without_a_warning() -> None:
     modules = sorted(path.stem for path in STUBS.glob("*_pb2*.py"))
-    assert len(modules) == 2 * len(list(STUBS.glob("*.proto")))
+    assert {f"{path.stem}_pb2" for path in STUBS.glob("*.proto")} < set(modules)
     program = "".join(f"import dra_protos.{module}\n" for module in modules)
     result = subprocess.run(
         [sys.executable, "-W", "error", "-c", program],

@@ -302,7 +302,7 @@ def test_fields_of_others_in_the_status_are_kept(
     assert (ours["operation"], ours["subresource"]) == ("Apply", "status")
 
 
-def test_a_condition_conflict_gives_the_pod_another_device(
+def test_a_condition_conflict_ends_with_a_new_allocation_and_no_taint(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
     harness.slice(2)
@@ -314,9 +314,10 @@ def test_a_condition_conflict_gives_the_pod_another_device(
     harness.apply("a", {"conditions": [other]}, manager="other", force=True)
     wait_for("an Event", lambda: "DeviceConditionConflict" in harness.events("a"), timeout=30)
     assert harness.conditions("a")[READY] == ("Unknown", "Other")
-    first = harness.devices("a")
+    first = allocated_at(harness, "a")
     wait_for("the pod is bound", lambda: harness.node("a"), timeout=60)
-    assert harness.devices("a") != first
+    assert allocated_at(harness, "a") != first
+    assert not harness.taints()
     assert fabric.attached() == {harness.devices("a")[0]: "a"}
 
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from unittest.mock import Mock, patch
 
 import pytest
 
-from dra_core.errors import ApiConflict, ApiNotFound, ClaimGone, InvalidValue
+from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound, ClaimGone, InvalidValue
 from dra_core.model.claims import (
     Allocation,
     AllocationResult,
@@ -24,6 +25,8 @@ from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
 from dra_driver.api import BindingConditionUpdate
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.conditions import BindingConditions
+from dra_driver.claims.status_refusals import StatusRefusals
+from dra_service.kube.claim_status import UpdateForbidden
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 DRIVER, POOL = DriverName("d.example.com"), PoolName("p")
@@ -65,8 +68,14 @@ def claims() -> Claims:
 
 
 @pytest.fixture
-def conditions(claims: Claims) -> BindingConditions:
-    return BindingConditions(DRIVER, claims, lambda: NOW)
+def events():
+    return []
+
+
+@pytest.fixture
+def conditions(claims: Claims, events) -> BindingConditions:
+    refusals = StatusRefusals(lambda *event: events.append(event))
+    return BindingConditions(DRIVER, claims, lambda: NOW, refusals)
 
 
 def test_a_condition_is_applied_with_its_own_field_manager_and_once(
@@ -94,6 +103,23 @@ def test_a_write_is_retried_after_a_conflict(claims: Claims, conditions: Binding
     claims.conflicts = 5
     with pytest.raises(ApiConflict):
         conditions.set(replace(SEEN, met=False))
+
+
+@pytest.mark.parametrize("error", [ApiForbidden("no"), UpdateForbidden("no")])
+def test_a_refusal_has_one_event_until_a_write_succeeds(claims, conditions, events, error):
+    def refuse(update):
+        with patch.object(claims, "apply", Mock(side_effect=error)), pytest.raises(ApiForbidden):
+            conditions.set(update)
+
+    refuse(SEEN)
+    refuse(SEEN)
+    ((reason, note),) = events
+    assert reason == "DeviceStatusFailed"
+    assert note.startswith("cannot write status.devices of claim ns/c (UID u)")
+    assert ("driver.allowConditions" in note) is not isinstance(error, UpdateForbidden)
+    assert conditions.set(SEEN)
+    refuse(replace(SEEN, met=False))
+    assert len(events) == 2
 
 
 def test_a_deleted_or_recreated_claim_is_not_written(

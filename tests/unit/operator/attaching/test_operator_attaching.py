@@ -13,7 +13,7 @@ import pytest
 import structlog.testing
 
 from dra_core import times
-from dra_core.errors import ApiInvalid
+from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.claims import DeviceStatus
 from dra_core.names import ClaimUID, DriverName
 from dra_operator.api import AttachmentOwner, AttachRequest, RetryLater
@@ -22,6 +22,7 @@ from dra_operator.attaching.time_limit import TimeLimitedAttacher
 from dra_service.process.backoff import Backoff
 from dra_testing.attaching_simulation import (
     CLUSTER,
+    DRIVER,
     EXTERNAL,
     FAILED,
     READY,
@@ -302,14 +303,36 @@ def test_a_condition_set_by_another_field_manager_is_not_overwritten() -> None:
     harness.run(20)
     assert harness.server.status(uid, GPU, READY) == "Unknown"
     assert harness.server.status(uid, GPU, FAILED) == "True", "the claim does not wait forever"
+    assert harness.server.reason(uid, GPU, FAILED) == "ConditionNotWritten"
+    assert not harness.server.rules
     assert harness.fabric.items == []
 
 
-def test_conditions_that_are_refused_have_one_event() -> None:
+@pytest.mark.parametrize("attaches", [True, False])
+@pytest.mark.parametrize(
+    ("error", "events"),
+    [(ApiInvalid("400: no"), 1), (ApiForbidden("403"), 1), (ApiUnavailable("500: webhook"), 0)],
+)
+def test_a_refused_write_has_one_event_and_taints_no_sound_device(error, events, attaches):
     harness, _ = with_claim(Limits(deadline=60.0))
-    harness.server.before_apply = Mock(side_effect=ApiInvalid("400: no"))
-    harness.run(50)
-    assert reasons(harness).count("DeviceConditionRefused") == 1
+    harness.fabric.unverified = not attaches
+    harness.server.before_apply = Mock(side_effect=error)
+    harness.run(70)
+    assert reasons(harness).count("DeviceConditionRefused") == events
+    assert bool(harness.server.rules) is not attaches
+    assert harness.fabric.items == []
+
+
+def test_a_condition_of_others_keeps_an_attachment_pending():
+    harness = SimulationHarness()
+    uid = harness.server.allocate("c", result("gpu-0", EXTERNAL))
+    oldest = f"oldest_pending_seconds/{DRIVER}"
+    harness.run(120)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.metrics[oldest] == pytest.approx(120, abs=2)
+    harness.server.set(uid, GPU, EXTERNAL, "True")
+    harness.run(2)
+    assert harness.metrics[oldest] == 0
 
 
 def test_a_failed_device_without_a_failure_condition_is_not_ready() -> None:
