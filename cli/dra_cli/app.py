@@ -43,8 +43,8 @@ _TASKS = {
     "Take devices out of service": {
         "cordon": ("drain", "Keep new pods away from devices"),
         "drain": ("drain", "Cordon devices, and evict their pods"),
-        "undrain": ("drain", "Put drained or cordoned devices back into service"),
-        "uncordon": ("drain", "The same as undrain"),
+        "undrain": ("undrain", "Put drained or cordoned devices back into service"),
+        "uncordon": ("undrain", "The same as undrain"),
         "repair": ("repair", "Start the repair of a card, and list past repairs"),
     },
     "Run a driver": {
@@ -67,7 +67,7 @@ _NOT_ON = {
 #: The flags without a value that can stand before a command.
 _SWITCHES = (
     "-A", "--all-namespaces", "-R", "--recursive", "-w", "--watch", "--no-headers",
-    "--insecure-skip-tls-verify",
+    "--insecure-skip-tls-verify", "--dry-run",
 )  # fmt: skip
 
 

@@ -9,9 +9,10 @@ from typing import IO, Final, NoReturn
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import changes, cluster, options
+from dra_cli.inputs import changes, cluster, completions, options
 from dra_cli.inputs.connection import connect, connection_error
-from dra_cli.inputs.device_filters import Filters, nearest, selectors_of
+from dra_cli.inputs.device_filters import Filters, selectors_of
+from dra_cli.inputs.suggestions import nearest
 from dra_cli.outputs import device_lists, device_map
 from dra_cli.outputs.device_changes import DeviceChanges
 from dra_core.cluster import totals
@@ -24,9 +25,10 @@ _STATES: Final = [state.value for state in State]
 
 
 @click.command()
-@click.option("--driver", help="Only devices of this driver.")
+@click.argument("names", nargs=-1, metavar="[DEVICE]...", shell_complete=completions.devices)
+@click.option("--driver", shell_complete=completions.drivers, help="Only devices of this driver.")
 @click.option("--pool", help="Only devices of this pool.")
-@click.option("--node", help="Only devices of this node.")
+@click.option("--node", shell_complete=completions.nodes, help="Only devices of this node.")
 @click.option("--class", "class_name", help="Only devices that this DeviceClass selects.")
 @click.option("-n", "--namespace", help="Only devices that claims in this namespace use.")
 @click.option(
@@ -55,7 +57,12 @@ _STATES: Final = [state.value for state in State]
     callback=options.with_commas,
     help="Add a column with this attribute or capacity. Can be repeated, or a list with commas.",
 )
-@options.output("wide", "csv", text="wide: also the nodes and claims of devices.")
+@options.output(
+    "wide",
+    "csv",
+    "name",
+    text="wide: also the nodes and claims of devices. name: DRIVER/POOL/NAME, as for dra drain.",
+)
 @options.no_headers
 @click.option(
     "-w",
@@ -74,6 +81,7 @@ _STATES: Final = [state.value for state in State]
 @cluster.source_options
 def devices(
     *,
+    names: Sequence[str],
     driver: str | None,
     pool: str | None,
     node: str | None,
@@ -93,6 +101,9 @@ def devices(
 ) -> int:
     """List the devices of the cluster: which are free, and which pods use the others.
 
+    DEVICE is NAME, POOL/NAME, DRIVER/POOL/NAME, a UUID or a PCI address. All devices that have it
+    are listed.
+
     \b
     free         can be allocated
     shared       in use, and other claims can use the rest
@@ -111,11 +122,14 @@ def devices(
     \b
     kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules,pods
 
-    Exit status: 0 on success, 1 if the objects cannot be read, 2 for invalid options.
+    Exit status: 0 on success, 1 if a DEVICE does not exist or the objects cannot be read, 2 for
+    invalid options.
     """
     _check(states, watch=watch, by=bool(by), files=bool(files), page=page is not None)
     if by and attributes:
         raise click.UsageError("--by cannot be combined with -L")
+    if output == "name" and (by or attributes):
+        raise click.UsageError("-o name cannot be combined with --by or -L")
     notices: list[str] = []
 
     def notice(text: str) -> None:
@@ -124,7 +138,8 @@ def devices(
 
     def filters() -> Filters:
         space = None if all_namespaces else namespace
-        return Filters(driver, pool, node, space, selectors_of(class_name, snapshot), states, free)
+        selectors = selectors_of(class_name, snapshot)
+        return Filters(driver, pool, node, space, selectors, states, free, names)
 
     snapshot = changes.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
     try:
@@ -137,7 +152,7 @@ def devices(
             snapshots.read_few_nodes(client, snapshot)
             snapshots.read_repairs(client, snapshot, notice)
             if isinstance(snapshot, changes.WatchedSnapshot):
-                changed = changes.follow(client, snapshot, namespace or default)
+                changed = changes.follow(client, snapshot, namespace or default, terminal.notice)
                 printed = DeviceChanges(attributes, output, headers=not no_headers)
                 _watch(snapshot, changed, printed, filters())
         wanted = filters()
@@ -147,14 +162,14 @@ def devices(
     except DraError as error:
         notice(connection_error(error))
         return 1
-    _remark(found, every, wanted, attributes)
+    are_known = _remark(found, every, wanted, attributes)
     if page is not None:
         page.write(device_map.page(found, notices, datetime.now(UTC)))
     elif by:
         _print_totals(totals.totals(every, by, wanted), by, notices, output, headers=not no_headers)
     else:
         _print(found, attributes, notices, output, headers=not no_headers)
-    return 0
+    return 0 if are_known else 1
 
 
 def _check(states: Sequence[str], *, watch: bool, by: bool, files: bool, page: bool) -> None:
@@ -193,15 +208,17 @@ def _remark(
     every: Sequence[ListedDevice],
     wanted: Filters,
     attributes: Sequence[str],
-) -> None:
-    """Says why the list or a column is empty."""
-    for text in () if found else wanted.why_none(every):
+) -> bool:
+    """Says why the list or a column is empty. Returns whether all named devices exist."""
+    unknown = list(wanted.unknown_names(every))
+    for text in unknown or (() if found else wanted.why_none(every)):
         terminal.notice(text)
     for name in attributes if found else ():
         if all(device_lists.value(item, name) is None for item in found):
             described = (item.published.device for item in found)
             known = {key for item in described for key in (*item.attributes, *item.capacity)}
             terminal.notice(f"no listed device has {name!r}{nearest(name, known)}")
+    return not unknown
 
 
 def _print(

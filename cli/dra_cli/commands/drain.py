@@ -1,13 +1,8 @@
-"""``dra drain`` and ``cordon`` create a DeviceMaintenance; ``undrain`` and ``uncordon`` end it."""
+"""``dra drain`` and ``cordon`` create a DeviceMaintenance, and follow it."""
 
 from __future__ import annotations
 
-import contextlib
-import hashlib
-import math
-import re
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import astuple
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
@@ -20,17 +15,19 @@ from dra_cli.commands.drain_progress import follow, question
 from dra_cli.commands.drain_setup import (
     api_errors,
     connect_and_tell,
+    default_name,
+    device_options,
+    dry_run_option,
     is_interactive,
     parse_duration,
     read_devices,
+    read_maintenances,
     refuse_empty_flags,
     require_rules,
 )
-from dra_cli.inputs import drained_pods
-from dra_cli.inputs.connection import server_options
-from dra_cli.inputs.named_devices import NamedDevices, is_card_of, tainted
+from dra_cli.inputs import completions, drained_pods
+from dra_cli.inputs.named_devices import NamedDevices, is_card_of, stored_cards
 from dra_core import times
-from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import (
     GROUP,
     KIND,
@@ -40,28 +37,15 @@ from dra_core.control.maintenance import (
     Phase,
     Selector,
 )
-from dra_core.control.repair_progress import repair_name
-from dra_core.errors import ApiConflict, ApiNotFound, InvalidValue, listed
+from dra_core.errors import ApiConflict, ApiForbidden, counted, listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
-from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: Seconds between requests, and seconds without progress after which the command gives up.
-_POLL, _NO_PROGRESS = 0.5, 90.0
 #: Annotation with the seconds of ``--deadline``, which tells a repeated command from a changed one.
 _DURATION: Final = f"{GROUP}/deadline-seconds"
-_ANOTHER: Final = "another DeviceMaintenance still drains devices"
-
-
-def _device_options(command: Callable[..., int]) -> Callable[..., int]:
-    devices = click.argument("devices", nargs=-1, metavar="[DEVICE]...")
-    node = click.option("--node", default="", help="Only devices of this node.")
-    driver = click.option("--driver", default="", help="Only devices of this driver.")
-    name = click.option("--name", help="Name of the DeviceMaintenance.")
-    return devices(node(driver(name(server_options(command)))))
 
 
 def _reason(_context: click.Context, _option: click.Parameter, text: str | None) -> JSON:
@@ -79,7 +63,7 @@ _REASON: Final = click.option(
 
 
 @click.command()
-@_device_options
+@device_options(completions.devices)
 @_REASON
 @click.option(
     "--wait",
@@ -101,10 +85,9 @@ _REASON: Final = click.option(
     metavar="N",
     help="How many pods may be terminating at a time. Default: 5.",
 )
-@click.option(
-    "--dry-run",
-    is_flag=True,
-    help="Only show what would happen, and which pods would find no device.",
+@dry_run_option(
+    "Only show what would happen, and which pods would find no device. server, as for the flag "
+    "alone, lets the operator check the evictions; client writes nothing."
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
@@ -123,7 +106,7 @@ def drain(
     wait: bool,
     deadline: int | None,
     max_terminating: int | None,
-    dry_run: bool,
+    dry_run: str,
     yes: bool,
     timeout: int | None,
     **connection: object,
@@ -146,14 +129,18 @@ def drain(
     client = _begin(devices, node, driver, connection)
     with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
-        spec = _spec(selectors) | reason | {"dryRun": dry_run} | ({"evict": False} if wait else {})
+        spec = _spec(selectors) | reason | ({"evict": False} if wait else {})
         if max_terminating:
             spec["maxTerminating"] = max_terminating
+        name = name or default_name(selectors)
+        if dry_run == "client":
+            _describe(client, name, existing, selected, evicts=not wait)
+            terminal.lines(() if wait else forecast(client, selected, _warn))
+            return 0
         if dry_run:
             status = _preview(client, spec | _deadline(deadline, None), timeout)
             terminal.lines(() if status or wait else forecast(client, selected, _warn))
             return status
-        name = name or _default_name(selectors)
         begun = any(item.name == name and item.evict and not item.dry_run for item in existing)
         harmless = wait and deadline is None
         if not (yes or begun or harmless or _is_confirmed(client, selected)):
@@ -164,8 +151,12 @@ def drain(
 
 
 @click.command()
-@_device_options
+@device_options(completions.devices)
 @_REASON
+@dry_run_option(
+    "Only show what would happen. server, as for the flag alone, asks the operator; client writes "
+    "nothing."
+)
 def cordon(
     *,
     devices: Sequence[str],
@@ -173,6 +164,7 @@ def cordon(
     driver: str,
     name: str | None,
     reason: JSON,
+    dry_run: str,
     **connection: object,
 ) -> int:
     """Keep new pods away from devices, and leave the pods that use them alone.
@@ -183,8 +175,13 @@ def cordon(
     """
     client = _begin(devices, node, driver, connection)
     with api_errors():
-        existing, selectors, _ = _select(client, devices, node, driver)
-        name = name or _default_name(selectors)
+        existing, selectors, selected = _select(client, devices, node, driver)
+        name = name or default_name(selectors)
+        if dry_run == "client":
+            _describe(client, name, existing, selected, evicts=False)
+            return 0
+        if dry_run:
+            return _preview(client, _spec(selectors) | reason | {"evict": False}, None)
         drains = any(item.name == name and item.evict and not item.dry_run for item in existing)
         if drains:
             _warn(f"DeviceMaintenance {name} drains these devices already, and goes on")
@@ -206,18 +203,18 @@ def _select(
 ) -> tuple[list[Maintenance], list[Selector], set[DeviceId]]:
     """Returns the existing maintenances, and the selectors and devices of the new one."""
     require_rules(client)
-    existing = _maintenances(client)  # fails if the operator is not installed
+    existing = read_maintenances(client)  # fails if the operator is not installed
     known = NamedDevices(read_devices(client), node, driver)
     # A card that is drained already may be in another slot now, or not be published.
     stored = [s for m in existing if not m.policy for s in m.selectors if driver in ("", s.driver)]
     by_uuid = [name for name in names for s in stored if is_card_of(Selector(uuid=s.uuid), name)]
-    held, others = _stored_cards(by_uuid, node, stored)
+    held, others = stored_cards(by_uuid, node, stored)
     others += [name for name in names if name not in by_uuid]
     selectors = sorted(
         held.union(known.selectors(others) if others or not held else ()), key=astuple
     )
     if not (known.all or held):
-        raise InvalidValue("no device matches --node and --driver; see dra devices")
+        raise known.unknown_flags()
     return existing, selectors, known.selected(selectors)
 
 
@@ -242,93 +239,6 @@ def _tell_of_cards(client: ApiClient, selectors: Sequence[Selector]) -> int:
     return 0
 
 
-@click.command()
-@_device_options
-def undrain(
-    *,
-    devices: Sequence[str],
-    node: str,
-    driver: str,
-    name: str | None,
-    **connection: object,
-) -> int:
-    """Put drained or cordoned devices back into service.
-
-    Name the devices as for dra drain, or the DeviceMaintenance with --name. Only --name ends a
-    repair.
-
-    Exit status: 0 on success, 1 if a device is still under maintenance, 2 for invalid options.
-    """
-    refuse_empty_flags()
-    if bool(devices or node or driver) == bool(name):
-        raise click.UsageError("specify either devices (DEVICE, --node, --driver) or --name")
-    client = connect_and_tell(connection)
-    with api_errors():
-        existing, snapshot = _maintenances(client), read_devices(client)
-        taints, known = tainted(snapshot), NamedDevices(snapshot, node, driver)
-        stored = [s for m in existing for s in m.selectors if driver in ("", s.driver)]
-        selectors = set() if name else _named(known, devices, node, stored)
-        ended = {
-            m.name
-            for m in existing
-            if m.name == name or (not m.policy and selectors.issuperset(m.selectors))
-        }
-        ended |= {m.name for m in existing if m.policy and repair_name(m.name) == name}
-        wanted = {device for device, owner in taints if owner in ended}
-        wanted |= known.selected(selectors)
-        holders = {owner for device, owner in taints if device in wanted}
-        holders |= {m.name for m in existing if m.policy and selectors & set(m.selectors)}
-        others = sorted(holders - ended)
-        if not ended and not others:
-            names = ", ".join(item.name for item in existing) or "none"
-            raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
-        for one in sorted(ended):
-            with contextlib.suppress(ApiNotFound):  # that of a repair can own another
-                client.request("DELETE", f"{PATH}/{one}")
-            terminal.line(f"devicemaintenance/{one} deleted")
-        for one in others:
-            found = next((m for m in existing if m.name == one and m.policy), None)
-            what = f"a repair keeps the card out ({found.reason})" if found else _ANOTHER
-            _warn(f"{what}; run: dra undrain --name {one}")
-        _name_finalizers(client, ended)
-        return int(not _wait_untainted(client, ended) or bool(others))
-
-
-def _stored_cards(
-    names: Sequence[str], node: str, stored: Sequence[Selector]
-) -> tuple[set[Selector], list[str]]:
-    """Returns the stored selectors with one of these UUIDs or addresses, and the other names."""
-    on_node = [item for item in stored if node in ("", item.node or item.pool)]
-    held = {name: {item for item in on_node if is_card_of(item, name)} for name in names}
-    for name, items in held.items():
-        if len(places := {item.node or item.pool for item in items}) > 1:
-            raise InvalidValue(f"{len(places)} nodes have a card {name!r}; add --node")
-    return set().union(*held.values()), [name for name in held if not held[name]]
-
-
-def _named(
-    known: NamedDevices, names: Sequence[str], node: str, stored: Sequence[Selector]
-) -> set[Selector]:
-    """Returns the selectors that the names stand for, also those of an earlier drain.
-
-    That drain may have a card that is not published now, or name its devices in another way.
-    """
-    held, others = _stored_cards(names, node, stored)
-    found = held.union(known.selectors(others) if others or not names else ())
-    devices = known.selected(found) if names else set()
-    found |= {Selector(*device) for device in devices}
-    cards = (item for item in stored if item.is_card and item.pool in {d.pool for d in devices})
-    return found | {item for item in cards if set() < known.selected([item]) <= devices}
-
-
-uncordon = click.Command(
-    "uncordon",
-    params=undrain.params,
-    callback=undrain.callback,
-    help="Put cordoned or drained devices back into service. The same as dra undrain.",
-)
-
-
 def _is_confirmed(client: ApiClient, devices: set[DeviceId]) -> bool:
     """Asks the user if the drain is risky."""
     risks = drained_pods.risks(client, devices) if is_interactive() else []
@@ -339,26 +249,6 @@ def _is_confirmed(client: ApiClient, devices: set[DeviceId]) -> bool:
 
 def _warn(text: str) -> None:
     terminal.notice(text)
-
-
-def _maintenances(client: ApiClient) -> list[Maintenance]:
-    try:
-        return [Maintenance.read(item) for page in client.pages(PATH) for item in page["items"]]
-    except ApiNotFound as error:
-        raise ApiNotFound(
-            "the DeviceMaintenance CRD is not installed; install the operator: with Helm, set "
-            "operator.enabled=true; with kustomize, add components/operator"
-        ) from error
-
-
-def _default_name(selectors: Sequence[Selector]) -> str:
-    """Derives a stable DeviceMaintenance name from the selectors, so that drain is idempotent."""
-    first = selectors[0]
-    own = first.device or first.uuid[:12] or first.address
-    words = f"{first.node or first.pool or first.driver}-{own}".lower()
-    cards = "".join(item.uuid or item.address for item in selectors)
-    digest = hashlib.sha256(f"{selectors!r}{cards}".encode()).hexdigest()[:6]
-    return f"{re.sub('[^a-z0-9]+', '-', words)[:56].strip('-')}-{digest}"
 
 
 def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> None:
@@ -397,7 +287,7 @@ def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
 
 
 def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:
-    body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec}
+    body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec | {"dryRun": True}}
     name = client.request("POST", PATH, None, body)["metadata"]["name"]
     try:
         return follow(client, name, timeout, dry_run=True)
@@ -405,32 +295,29 @@ def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:
         client.request("DELETE", f"{PATH}/{name}")
 
 
-def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
-    """Waits until the taints of the named DeviceMaintenances are gone. Returns False on timeout."""
-    fewest, end = math.inf, math.inf
-    while time.monotonic() < end:
-        rules = ClusterSnapshot(whole=True)
-        rules.add(snapshots.taint_rules(client, _warn))
-        left = sum(owner in names for _, owner in tainted(rules))
-        if not left:
-            return True
-        if left < fewest:
-            fewest, end = left, time.monotonic() + _NO_PROGRESS
-        time.sleep(_POLL)
-    if not _name_finalizers(client, names):
-        _warn(
-            "the DeviceTaintRules were not deleted; check that kube-controller-manager is running"
-        )
-    return False
-
-
-def _name_finalizers(client: ApiClient, names: set[str]) -> bool:
-    """Warns of the finalizers that keep deleted DeviceMaintenances. Returns whether any does."""
-    every = (item["metadata"] for page in client.pages(PATH) for item in page["items"] or ())
-    kept = [item for item in every if item["name"] in names and item.get("finalizers")]
-    for metadata in kept:
-        _warn(
-            f"devicemaintenance/{metadata['name']} keeps its devices out until the finalizer "
-            f"{', '.join(metadata['finalizers'])} is removed; check that its controller is running"
-        )
-    return bool(kept)
+def _describe(
+    client: ApiClient,
+    name: str,
+    existing: Sequence[Maintenance],
+    devices: set[DeviceId],
+    *,
+    evicts: bool,
+) -> None:
+    """Prints a dry run that only reads, and so knows nothing of PodDisruptionBudgets."""
+    verb = "configured" if any(item.name == name for item in existing) else "created"
+    terminal.line(f"devicemaintenance/{name} {verb} (dry run)")
+    what = f"would {'drain' if evicts else 'cordon'} {counted(len(devices), 'device')}"
+    try:
+        pods = drained_pods.users(client, devices)
+    except ApiForbidden as error:
+        terminal.line(f"{Phase.DRY_RUN.value}: {what}")
+        _warn(f"cannot tell which pods use them: {error}")
+        return
+    terminal.line(f"{Phase.DRY_RUN.value}: {what} with {counted(len(pods), 'pod')}")
+    for pod in pods:
+        fate = "would be evicted" if evicts else "could finish"
+        if evicts and not pod.controller:
+            fate += "; no controller recreates it"
+        terminal.line(f"  pod {pod}: {fate}")
+    if evicts and pods:
+        _warn("budgets and tolerations are not checked; for that, use --dry-run=server")

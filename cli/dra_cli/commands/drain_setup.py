@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import math
+import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs.connection import connect, connection_error
+from dra_cli.inputs import completions
+from dra_cli.inputs.connection import connect, connection_error, server_options
+from dra_cli.inputs.flag_syntax import OptionalValue
+from dra_cli.inputs.named_devices import tainted
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control.maintenance import (
-    how_to_enable_rules,
-)
+from dra_core.control.maintenance import PATH, Maintenance, Selector, how_to_enable_rules
 from dra_core.errors import ApiError, ApiNotFound
+from dra_core.model.devices import DeviceId
 from dra_core.wire.versions import VERSIONS
 from dra_service.kube import snapshots
 
@@ -26,6 +30,47 @@ if TYPE_CHECKING:
 
 #: Without one of these flags a command does more, or does it in another cluster or as another user.
 _NOT_EMPTY: Final = ("node", "driver", "name", "policy")
+_DRY_RUNS: Final = ("client", "server", "none")
+
+_Decorator = Callable[[Callable[..., int]], Callable[..., int]]
+_Completion = Callable[[click.Context, click.Parameter, str], list[str]]
+
+
+def device_options(complete: _Completion) -> _Decorator:
+    devices = click.argument("devices", nargs=-1, metavar="[DEVICE]...", shell_complete=complete)
+    node = click.option(
+        "--node", default="", shell_complete=completions.nodes, help="Only devices of this node."
+    )
+    driver = click.option(
+        "--driver",
+        default="",
+        shell_complete=completions.drivers,
+        help="Only devices of this driver.",
+    )
+    name = click.option("--name", help="Name of the DeviceMaintenance.")
+    return lambda command: devices(node(driver(name(server_options(command)))))
+
+
+def dry_run_option(text: str) -> _Decorator:
+    """Adds ``--dry-run`` with this help. The command gets "client", "server" or ""."""
+    return click.option(
+        "--dry-run",
+        cls=OptionalValue,
+        implied="server",
+        type=click.Choice(_DRY_RUNS),
+        default="none",
+        callback=lambda _context, _option, value: "" if value == "none" else value,
+        shell_complete=_after_dry_run,
+        help=text,
+    )
+
+
+def _after_dry_run(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """click asks the flag about the next word, too, which is a device."""
+    if not context.params.get("dry_run"):
+        return [value for value in _DRY_RUNS if value.startswith(incomplete)]
+    devices = next(item for item in context.command.params if item.name == "devices")
+    return [item.value for item in devices.shell_complete(context, incomplete)]
 
 
 def parse_duration(
@@ -61,13 +106,13 @@ def api_errors() -> Iterator[None]:
         raise click.exceptions.Exit(1) from error
 
 
-def require_rules(client: ApiClient) -> None:
-    """Without DeviceTaintRules the operator would refuse, and the object would stay."""
+def require_rules(client: ApiClient) -> str:
+    """Returns their API version. Without them the operator would refuse, and the object stay."""
     for version in VERSIONS["DeviceTaintRule"]:
         with contextlib.suppress(ApiNotFound):
             served = client.request("GET", f"/apis/resource.k8s.io/{version}")
             if any(item["name"] == "devicetaintrules" for item in served.get("resources") or ()):
-                return
+                return f"resource.k8s.io/{version}"
     minor = client.minor_version()
     raise ApiNotFound(
         f"nothing was changed: this cluster has no DeviceTaintRules, so new pods would get the "
@@ -82,6 +127,33 @@ def read_devices(client: ApiClient) -> ClusterSnapshot:
     return snapshot
 
 
+def read_taints(client: ApiClient) -> list[tuple[DeviceId, str]]:
+    """Returns each device that is tainted for a DeviceMaintenance, with the name of that."""
+    rules = ClusterSnapshot(whole=True)
+    rules.add(snapshots.taint_rules(client, terminal.notice))
+    return tainted(rules)
+
+
 def is_interactive() -> bool:
     """Scripts have no terminal, and are not asked."""
     return sys.stdin is not None and sys.stdin.isatty()
+
+
+def read_maintenances(client: ApiClient) -> list[Maintenance]:
+    try:
+        return [Maintenance.read(item) for page in client.pages(PATH) for item in page["items"]]
+    except ApiNotFound as error:
+        raise ApiNotFound(
+            "the DeviceMaintenance CRD is not installed; install the operator: with Helm, set "
+            "operator.enabled=true; with kustomize, add components/operator"
+        ) from error
+
+
+def default_name(selectors: Sequence[Selector]) -> str:
+    """Derives a stable DeviceMaintenance name from the selectors, so that drain is idempotent."""
+    first = selectors[0]
+    own = first.device or first.uuid[:12] or first.address
+    words = f"{first.node or first.pool or first.driver}-{own}".lower()
+    cards = "".join(item.uuid or item.address for item in selectors)
+    digest = hashlib.sha256(f"{selectors!r}{cards}".encode()).hexdigest()[:6]
+    return f"{re.sub('[^a-z0-9]+', '-', words)[:56].strip('-')}-{digest}"

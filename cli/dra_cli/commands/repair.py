@@ -14,7 +14,7 @@ import click
 from dra_cli import terminal
 from dra_cli.commands import drain_setup
 from dra_cli.commands.drain_progress import Liveness
-from dra_cli.inputs import drained_pods, repair_targets
+from dra_cli.inputs import completions, drained_pods, repair_targets
 from dra_cli.inputs.connection import connect, server_options
 from dra_cli.inputs.repair_targets import Target
 from dra_cli.outputs import repair_history
@@ -45,9 +45,19 @@ def repair() -> None:
 
 
 @repair.command()
-@click.argument("card")
-@click.option("--node", default="", help="The node of the card, if its name is not unique.")
-@click.option("--driver", default="", help="The driver of the card, if its name is not unique.")
+@click.argument("card", shell_complete=completions.devices)
+@click.option(
+    "--node",
+    default="",
+    shell_complete=completions.nodes,
+    help="The node of the card, if its name is not unique.",
+)
+@click.option(
+    "--driver",
+    default="",
+    shell_complete=completions.drivers,
+    help="The driver of the card, if its name is not unique.",
+)
 @click.option("--policy", default="", help="The DeviceRepairPolicy, if several select the card.")
 @click.option("--test-only", is_flag=True, help="Do not reset the card: test and return it.")
 @click.option(
@@ -222,8 +232,10 @@ def _read(client: ApiClient, name: str) -> DeviceRepair | None:
 
 
 @repair.command("list")
-@click.argument("card", required=False)
-@click.option("--node", default="", help="Only repairs on this node.")
+@click.argument("card", required=False, shell_complete=completions.devices)
+@click.option(
+    "--node", default="", shell_complete=completions.nodes, help="Only repairs on this node."
+)
 @click.option("--policy", default="", help="Only repairs of this DeviceRepairPolicy.")
 @click.option(
     "--by",

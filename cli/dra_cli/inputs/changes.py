@@ -6,6 +6,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +16,7 @@ from dra_core.control import repair
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
 from dra_core.wire import JSON
 from dra_core.wire.versions import GROUP, VERSIONS
-from dra_service.kube.snapshots import CORE, RESOURCES
+from dra_service.kube.snapshots import CORE, RESOURCES, Notice
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -42,7 +43,30 @@ class WatchedSnapshot(ClusterSnapshot):
             super().add([item])
 
 
-def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Iterator[None]:
+class _Contact:
+    """Tells once that the server is lost, and once that all readers have it again."""
+
+    def __init__(self, notice: Notice) -> None:
+        self._notice = notice
+        self._lock = threading.Lock()
+        self._failing: set[str] = set()
+
+    def report(self, reader: str, error: ApiError | None) -> None:
+        with self._lock:
+            was_lost = bool(self._failing)
+            if error:
+                self._failing.add(reader)
+            else:
+                self._failing.discard(reader)
+            if self._failing and not was_lost:
+                self._notice(f"lost the API server, so the list may be outdated; retrying: {error}")
+            elif was_lost and not self._failing:
+                self._notice("the API server is back")
+
+
+def follow(
+    client: ApiClient, cluster: WatchedSnapshot, namespace: str, notice: Notice
+) -> Iterator[None]:
     """Watches the API server and yields after each update of ``cluster``. Raises ApiError.
 
     If the user may not watch claims in all namespaces, only ``namespace`` is watched.
@@ -50,6 +74,7 @@ def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Itera
     rules = [f"/apis/{GROUP}/{version}/devicetaintrules" for version in VERSIONS["DeviceTaintRule"]]
     claims = [f"{RESOURCES}/resourceclaims", f"{RESOURCES}/namespaces/{namespace}/resourceclaims"]
     events: SimpleQueue[WatchEvent | ApiError] = SimpleQueue()
+    contact = _Contact(notice)
     for kind, paths in (
         ("ResourceSlice", [f"{RESOURCES}/resourceslices"]),
         ("DeviceTaintRule", rules),
@@ -57,8 +82,9 @@ def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Itera
         ("Pod", [f"{CORE}/pods", f"{CORE}/namespaces/{namespace}/pods"]),
         ("DeviceRepairPolicy", [repair.PATH]),
     ):
-        arguments = client, kind, paths, cluster.seen.pop(kind, []), events
-        threading.Thread(target=_follow, args=arguments, name=kind, daemon=True).start()
+        seen = cluster.seen.pop(kind, [])
+        reader = partial(_follow, client, kind, paths, seen, events, contact=contact)
+        threading.Thread(target=reader, name=kind, daemon=True).start()
     while True:
         found = [events.get()]
         time.sleep(_PAUSE)
@@ -78,14 +104,17 @@ def _follow(
     paths: Sequence[str],
     seen: Sequence[JSON],
     events: SimpleQueue[WatchEvent | ApiError],
+    *,
+    contact: _Contact,
 ) -> None:
     """Watches the first API path in ``paths`` that the user may watch, and queues the events."""
     from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
 
+    report = partial(contact.report, kind)
     for path in paths:
         listed = False
         try:
-            for event in watch.follow(client, path, kind, seen=seen):
+            for event in watch.follow(client, path, kind, seen=seen, report=report):
                 listed = True
                 events.put(event)
         except ApiError as error:
@@ -94,3 +123,4 @@ def _follow(
             if (listed and is_needed) or not isinstance(error, ApiForbidden | ApiNotFound):
                 events.put(error)
                 return
+            report(None)  # a refusal is an answer

@@ -1,15 +1,16 @@
-"""The flags that choose which devices ``dra devices`` lists."""
+"""The names and flags that choose which devices ``dra devices`` lists."""
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
+from dra_cli.inputs.named_devices import is_named
+from dra_cli.inputs.suggestions import nearest
 from dra_core.cel import CelError
 from dra_core.cluster.inventory import ListedDevice
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import InvalidValue, listed
+from dra_core.errors import InvalidValue
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,14 +22,27 @@ class Filters:
     selectors: Sequence[str]
     states: Collection[str]
     free: bool
+    names: Sequence[str] = ()
 
     def __call__(self, found: ListedDevice) -> bool:
         return (
             all(name in _names(found, flag) for flag, name in self._given())
+            and (not self.names or any(is_named(found.published, name) for name in self.names))
             and (not self.free or found.has_room)
             and (not self.states or any(state.value in self.states for state in found.states))
             and all(_selects(expression, found) for expression in self.selectors)
         )
+
+    def unknown_names(self, found: Sequence[ListedDevice]) -> Iterator[str]:
+        """Yields a message for each name that none of these devices has."""
+        for name in self.names:
+            if any(is_named(item.published, name) for item in found):
+                continue
+            parts = name.count("/") + 1
+            hint = nearest(name, {"/".join(item.published.id[-parts:]) for item in found})
+            if any(name in _names(item, "node") for item in found):
+                hint = f"; for the devices of that node, use --node {name}"
+            yield f"there is no device {name!r}{hint}"
 
     def why_none(self, found: Sequence[ListedDevice]) -> Iterator[str]:
         """Yields why none of these devices passes."""
@@ -59,15 +73,6 @@ def selectors_of(class_name: str | None, snapshot: ClusterSnapshot) -> list[str]
         hint = nearest(class_name, snapshot.classes)
         raise InvalidValue(f"DeviceClass {class_name!r} {where}{hint}")
     return [item.expression for item in found.spec.selectors if item.expression is not None]
-
-
-def nearest(name: str, known: Collection[str]) -> str:
-    """Returns the end of a message: the name that was probably meant, or some that exist."""
-    by_lower = {item.lower(): item for item in sorted(known)}
-    containing = sorted((item for item in by_lower if name and name.lower() in item), key=len)
-    if close := containing or difflib.get_close_matches(name.lower(), by_lower, 1):
-        return f"; did you mean {by_lower[close[0]]!r}?"
-    return f"; there are: {listed(by_lower.values(), 10)}" if known else ""
 
 
 def _names(found: ListedDevice, flag: str) -> list[str]:

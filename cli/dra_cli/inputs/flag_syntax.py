@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from itertools import islice
+from typing import Any, Final
 
 import click
 
@@ -16,31 +17,41 @@ _SWITCH_WITH_VALUE: Final = re.compile(
 _SHORT_WITH_VALUE: Final = re.compile(r"(-[flLnos])=(.*)", re.DOTALL)
 
 
+class OptionalValue(click.Option):
+    """A flag that takes its value only after ``=``. Alone, it has the value ``implied``.
+
+    With click's own ``flag_value``, it would take the next word.
+    """
+
+    def __init__(self, *arguments: Any, implied: str, **named: Any) -> None:
+        super().__init__(*arguments, **named)
+        self.implied = implied
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        record = super().get_help_record(ctx)
+        return record and (record[0].replace(" [", "[=", 1), record[1])
+
+
 def for_click(command: click.Command, arguments: Sequence[str]) -> list[str]:
     """What follows the flags stays as it is: it can be the command line of another program."""
-    end = _end_of_flags(command, arguments)
+    flags_come_first = command.context_settings.get("allow_interspersed_args") is False
+    options = [item for item in command.params if isinstance(item, click.Option)]
+    implied = {o.opts[0]: o.implied for o in options if isinstance(o, OptionalValue)}
+    with_value = {name for option in options if not option.is_flag for name in option.opts}
     converted: list[str] = []
-    for argument in arguments[:end]:
-        if switch := _SWITCH_WITH_VALUE.fullmatch(argument):
+    remaining = iter(arguments)
+    for argument in remaining:
+        if argument == "--" or (flags_come_first and not argument.startswith("-")):
+            return [*converted, argument, *remaining]
+        if argument in implied:
+            converted.append(f"{argument}={implied[argument]}")
+        elif argument in with_value:
+            converted += [argument, *islice(remaining, 1)]
+        elif switch := _SWITCH_WITH_VALUE.fullmatch(argument):
             if switch[2] == "true":
                 converted.append(switch[1])
         elif short := _SHORT_WITH_VALUE.fullmatch(argument):
             converted.extend(short.groups())
         else:
             converted.append(argument)
-    return [*converted, *arguments[end:]]
-
-
-def _end_of_flags(command: click.Command, arguments: Sequence[str]) -> int:
-    flags_come_first = command.context_settings.get("allow_interspersed_args") is False
-    options = [item for item in command.params if isinstance(item, click.Option)]
-    with_value = {name for option in options if not option.is_flag for name in option.opts}
-    remaining = enumerate(arguments)
-    for index, argument in remaining:
-        if argument == "--":
-            return index
-        if flags_come_first and not argument.startswith("-"):
-            return index
-        if argument in with_value:
-            next(remaining, None)
-    return len(arguments)
+    return converted

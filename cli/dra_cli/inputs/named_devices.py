@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
+import difflib
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import astuple
-from typing import Final
+from typing import Final, Self
 
+from dra_cli.inputs.suggestions import nearest
 from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.cel import CelError
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY, Selector
 from dra_core.errors import InvalidValue, listed
@@ -36,11 +42,25 @@ class NamedDevices:
         self._noun = noun
         self._pools = snapshot.devices.pools()
         self._node, self._driver = node, driver
+        self._published = {device.id: device for pool in self._pools for device in pool.devices}
         # The pool of a device that is no longer published is assumed to be named after its node.
         others = [*snapshot.devices.allocated(), *(device for device, _ in tainted(snapshot))]
         nodes = {device: str(device.pool) for device in others}
-        nodes |= {d.id: d.node_selection[0] or "" for pool in self._pools for d in pool.devices}
+        nodes |= {d.id: d.node_selection[0] or "" for d in self._published.values()}
+        self._node_of = nodes
+        self._by_pool: defaultdict[str, list[DeviceId]] = defaultdict(list)
+        for device in nodes:
+            self._by_pool[device.pool].append(device)
         self.all = {d for d, on in nodes.items() if node in ("", on) and driver in ("", d.driver)}
+
+    def among(self, devices: Collection[DeviceId]) -> Self:
+        """Returns a copy in which a name stands only for one of these devices."""
+        narrowed = copy.copy(self)
+        narrowed.all = self.all.intersection(devices)
+        return narrowed
+
+    def is_published(self, device: DeviceId) -> bool:
+        return device in self._published
 
     def cards(self, devices: Collection[DeviceId]) -> dict[DeviceId, cards.Card]:
         """Returns the card of each published device in the pools of these devices."""
@@ -50,37 +70,88 @@ class NamedDevices:
             found |= cards.cards({device.id: device.traits for device in pool.devices})
         return found
 
+    def candidates(self, selector: Selector) -> set[DeviceId]:
+        """Returns the devices that have the names and the node of the selector."""
+        devices = self._by_pool.get(selector.pool, ()) if selector.pool else self.all
+        return {
+            device
+            for device in devices
+            if device in self.all
+            and selector.has_names_of(device)
+            and selector.node in ("", self._node_of[device])
+        }
+
     def selected(self, selectors: Collection[Selector]) -> set[DeviceId]:
+        """A card or an expression selects only published devices."""
         found: set[DeviceId] = set()
         for item in selectors:
-            named = {device for device in self.all if item.has_names_of(device)}
-            found |= item.among(self.cards(named)) if item.is_card else named
+            named = self.candidates(item)
+            if item.is_card:
+                found |= item.among(self.cards(named))
+            elif item.expression:
+                found.update(device for device in named if self._matches(item, device))
+            else:
+                found |= named
         return found
+
+    def _matches(self, selector: Selector, device: DeviceId) -> bool:
+        with contextlib.suppress(CelError):
+            return device in self._published and selector.selects(self._published[device])
+        return False
 
     def selectors(self, names: Sequence[str]) -> list[Selector]:
         """A UUID or address selects a card. Raises InvalidValue for an unknown or ambiguous one."""
-        found = {item for name in names for item in self._find(name)}
+        found: set[Selector] = set()
+        for name in names:
+            own = self.find(name)
+            if not own:
+                raise self.unknown_name(name)
+            found.update(own)
         return sorted(found, key=astuple) or [Selector(self._driver, node=self._node)]
 
-    def _find(self, name: str) -> Collection[Selector]:
-        # The table of dra devices shows a device and its copies under one name.
-        forms = {
-            device: shown
-            for device in self.all
-            for shown in (device, device._replace(device=original_name(device.device)))
-            if f"/{shown}".endswith(f"/{name}")
-        }
+    def has(self, name: str) -> bool:
+        """Returns whether the name stands for any device, or for several."""
+        return any(
+            is_named(self._published[d], name) if d in self._published else _shown_as(d, name)
+            for d in self.all
+        )
+
+    def find(self, name: str) -> Collection[Selector]:
+        """Returns nothing for an unknown name. Raises InvalidValue for an ambiguous one."""
+        forms = {device: shown for device in self.all if (shown := _shown_as(device, name))}
         matches = sorted(set(forms.values()))
         if len(matches) > 1:
             names = listed(map(str, matches), 8)
             raise InvalidValue(
                 f"{len(matches)} devices are named {name!r}; use a full name: {names}"
             )
-        if found := [Selector(*device) for device in forms] or self._find_hardware(name):
-            return found
+        return [Selector(*device) for device in forms] or self._find_hardware(name)
+
+    def unknown_name(self, name: str) -> InvalidValue:
+        if not self.all and (self._node or self._driver):
+            return InvalidValue(f"there is no {self._noun} {name!r}: {self.unknown_flags()}")
         where = f" on node {self._node}" if self._node else ""
         where += f" of driver {self._driver}" if self._driver else ""
-        raise InvalidValue(f"there is no {self._noun} {name!r}{where}; see dra devices")
+        return InvalidValue(f"there is no {self._noun} {name!r}{where}; {self._hint(name)}")
+
+    def _hint(self, name: str) -> str:
+        node = re.sub("^nodes?/", "", name)
+        if self._noun == "device" and node and node in self._node_of.values():
+            return f"for all devices of that node, use --node {node}"
+        parts = name.count("/") + 1
+        known = {"/".join(device[-parts:]) for device in self.all}
+        close = difflib.get_close_matches(name, known, 1, cutoff=0.85)
+        return f"did you mean {close[0]!r}?" if close else "see dra devices"
+
+    def unknown_flags(self) -> InvalidValue:
+        """The error for a node and a driver that have no device."""
+        for flag, name, known in (
+            ("--node", self._node, set(filter(None, self._node_of.values()))),
+            ("--driver", self._driver, {device.driver for device in self._node_of}),
+        ):
+            if name and name not in known:
+                return InvalidValue(f"no device matches {flag} {name!r}{nearest(name, known)}")
+        return InvalidValue("no device matches both --node and --driver; see dra devices")
 
     def _find_hardware(self, text: str) -> set[Selector]:
         """Selects the cards with this UUID or PCI address. The UUID of a partition is its own."""
@@ -103,6 +174,31 @@ class NamedDevices:
             return [Selector(*device.id)]
         whole = Selector.of_card(card)
         return [whole] if whole else [Selector(*part) for part in card.devices]
+
+
+def is_named(device: PublishedDevice, name: str) -> bool:
+    """Returns whether a user's text is a name, the UUID or the PCI address of the device."""
+    return bool(_shown_as(device.id, name)) or _normal(name) in _identities(device)
+
+
+def _shown_as(device: DeviceId, name: str) -> DeviceId | None:
+    """The table of dra devices shows a device and its copies under one name."""
+    for shown in (device._replace(device=original_name(device.device)), device):
+        if f"/{shown}".endswith(f"/{name}"):
+            return shown
+    return None
+
+
+def stored_cards(
+    names: Sequence[str], node: str, stored: Sequence[Selector]
+) -> tuple[set[Selector], list[str]]:
+    """Returns the stored selectors with one of these UUIDs or addresses, and the other names."""
+    on_node = [item for item in stored if node in ("", item.node or item.pool)]
+    held = {name: {item for item in on_node if is_card_of(item, name)} for name in names}
+    for name, items in held.items():
+        if len(places := {item.node or item.pool for item in items}) > 1:
+            raise InvalidValue(f"{len(places)} nodes have a card {name!r}; add --node")
+    return set().union(*held.values()), [name for name in held if not held[name]]
 
 
 def is_card_of(selector: Selector, text: str) -> bool:

@@ -61,6 +61,9 @@ class DeviceChanges:
                     yield "---"
                 yield from text.splitlines()
             return
+        if self._output == "name":
+            yield from ("/".join(row[:3]) for row in rows)
+            return
         if not self._widths:
             header = device_lists.header(self._attributes, self._output)
             self._widths = terminal.widths([header, *rows])

@@ -24,6 +24,9 @@ def lines(
     found: Sequence[ListedDevice], attributes: Sequence[str], output: str, *, headers: bool
 ) -> Iterator[Line]:
     found = found if output == "csv" else without_copies(found)
+    if output == "name":
+        yield from (str(device.published.id) for device in found)
+        return
     rows = [header(attributes, output)] if headers else []
     fold = output == "text" and not attributes and terminal.is_terminal(sys.stdout)
     shown = found if output == "csv" else partition_rows.arranged(found, fold=fold)

@@ -19,6 +19,8 @@ from dra_service.process.backoff import Backoff
 #: Seconds after which the server ends a watch. Since it sends a bookmark about every minute, a
 #: connection without any data for this time is dead.
 _WATCH: Final = 240
+#: The same for a person who looks on, and should soon learn of a server that hangs.
+_BRIEF: Final = 10
 #: A watch has failed if it ends within the first number of seconds without an event. A watch has
 #: worked if it lasts for the second number of seconds.
 _SHORT, _WORKING = 1.0, 10.0
@@ -91,23 +93,30 @@ def follow(
     kind: str,
     pause: Callable[[float], None] = time.sleep,
     seen: Iterable[JSON] = (),
+    *,
+    report: Callable[[ApiError | None], None] = lambda _: None,
 ) -> Iterator[WatchEvent]:
     """Yields all objects of a kind, then their changes. Raises ApiError if a retry cannot help.
 
     In ``seen``, pass the metadata of objects that you have read before. A DELETED event is yielded
-    for each of them that no longer exists.
+    for each of them that no longer exists. ``report`` gets each error that leaves the objects
+    outdated, and None after each list.
     """
 
     def failed(error: Exception, failures: int) -> None:
         if not isinstance(error, ApiError) or not error.retryable:
             raise error
+        if not isinstance(error, ApiExpired):
+            report(error)
         pause(Backoff(maximum=8.0).delay(failures))
 
     known = {metadata["uid"]: metadata for metadata in seen}
     types = {"kind": kind, "apiVersion": "/".join(path.split("/")[2:4])}
-    read, changes = partial(list_all, api, path, {}), partial(watch, api, path, {})
+    read = partial(list_all, api, path, {})
+    changes = partial(watch, api, path, {}, seconds=_BRIEF)
     for found in list_and_watch(read, changes, failed):
         if isinstance(found, ListResult):
+            report(None)
             before, known = known, {i["metadata"]["uid"]: i["metadata"] for i in found.items}
             for uid in before.keys() - known.keys():
                 yield WatchEvent("DELETED", {**types, "metadata": before[uid]})
@@ -121,16 +130,20 @@ def follow(
 
 
 def watch(
-    api: ApiClient, path: str, query: Mapping[str, str], resource_version: str
+    api: ApiClient,
+    path: str,
+    query: Mapping[str, str],
+    resource_version: str,
+    seconds: int = _WATCH,
 ) -> Iterator[WatchEvent]:
-    """Returns events until the API server ends the watch, after about four minutes."""
+    """Returns events until the API server ends the watch, after ``seconds``."""
     full = dict(query) | {
         "watch": "1",
         "allowWatchBookmarks": "true",
         "resourceVersion": resource_version,
-        "timeoutSeconds": str(_WATCH),
+        "timeoutSeconds": str(seconds),
     }
-    with api.open("GET", path, full, silence=_WATCH + 10.0) as response:
+    with api.open("GET", path, full, silence=seconds + 10.0) as response:
         try:
             for line in _lines(response):
                 yield _event(path, json_object(f"watch of {path}", line))

@@ -188,6 +188,30 @@ def test_a_slice_deleted_before_the_watch_starts_is_removed(
 
 
 @pytest.mark.variation
+def test_a_watch_tells_when_it_has_lost_the_server(control_plane: Cluster, tmp_path: Path) -> None:
+    harness = Harness(control_plane.api)
+    node = harness.node()
+    harness.slice(node, "gpu-0")
+    with contextlib.closing(FaultProxy(administrator(control_plane), tmp_path)) as proxy:
+        command = [sys.executable, "-m", "dra_cli", "devices", "--watch", "-o=name"]
+        command += [f"--driver={harness.driver}", f"--kubeconfig={proxy.kubeconfig}"]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        with subprocess.Popen(command, text=True, **pipes) as process:
+            try:
+                assert next(process.stdout) == f"{harness.driver}/{node}/gpu-0\n"
+                wait_for("it watches", proxy.watches)
+                proxy.add(lambda _: True, status=503)
+                proxy.cut_watches()
+                assert next(process.stderr).startswith("dra: lost the API server, so the list may")
+                proxy.clear()
+                assert next(process.stderr) == "dra: the API server is back\n"
+                harness.api("DELETE", f"{RESOURCES}/resourceslices/{node}-slice")
+                assert next(process.stdout) == f"{harness.driver}/{node}/gpu-0\n"
+            finally:
+                process.kill()
+
+
+@pytest.mark.variation
 def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path: Path) -> None:
     harness = Harness(control_plane.api)
     driver, namespace = harness.driver, harness.name

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dra_cli import app
-from dra_cli.commands import drain, drain_setup
+from dra_cli.commands import drain_setup, undrain
 from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
@@ -71,7 +71,7 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
 ) -> None:
     collector = SlowCollector(stuck)
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
-    monkeypatch.setattr(drain, "time", collector)
+    monkeypatch.setattr(undrain, "time", collector)
     assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)
 
 
@@ -79,7 +79,7 @@ def test_a_finalizer_is_named_at_once_and_at_the_end(monkeypatch, capsys):
     collector = SlowCollector(RULES)
     monkeypatch.setitem(MAINTENANCE["metadata"], "finalizers", ["example.com/audit"])
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
-    monkeypatch.setattr(drain, "time", collector)
+    monkeypatch.setattr(undrain, "time", collector)
     assert app.main(["undrain", "--name=all"]) == 1
     printed = capsys.readouterr().err
     assert printed.count("until the finalizer example.com/audit is removed") == 2

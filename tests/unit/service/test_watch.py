@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 from collections.abc import Iterator
 from typing import Any
@@ -24,7 +25,7 @@ def test_objects_deleted_between_two_watches_are_reported(monkeypatch: pytest.Mo
     errors = iter([ApiExpired("too old"), ApiForbidden("not allowed")])
     added = {"kind": "ResourceSlice", **item("later")}
 
-    def watched(*_: object) -> Iterator[WatchEvent]:
+    def watched(*_: object, **__: object) -> Iterator[WatchEvent]:
         yield WatchEvent("ADDED", added)
         raise next(errors)
 
@@ -41,6 +42,24 @@ def test_objects_deleted_between_two_watches_are_reported(monkeypatch: pytest.Mo
     with pytest.raises(ApiForbidden):
         next(events)
     assert len(pauses) == 1
+
+
+def test_a_silent_server_is_reported_within_seconds_and_an_expired_version_is_not() -> None:
+    errors = [ApiExpired("too old"), ApiUnavailable("timed out"), ApiForbidden("not allowed")]
+    reports, silences = [], []
+
+    class Api:
+        def pages(self, *_):
+            return [{"metadata": {"resourceVersion": "1"}}]
+
+        def open(self, *_, silence):
+            silences.append(silence)
+            raise errors[len(silences) - 1]
+
+    with contextlib.suppress(ApiForbidden):
+        next(watch.follow(Api(), PATH, "ResourceSlice", lambda _: None, report=reports.append))
+    assert reports == [None, None, errors[1], None]
+    assert silences == [20, 20, 20]
 
 
 def event(version: int, kind: str = "MODIFIED") -> WatchEvent:

@@ -227,6 +227,9 @@ def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) ->
     assert all(f"{name}: would be evicted" in printed for name in pods)
     assert "All 4 evicted pods would find other devices." in printed
     assert "without a controller" not in printed
+    printed = admin.dra("drain", "--node=node-1", "--dry-run=client")
+    assert f"would drain {GPUS} devices with 4 pods" in printed
+    assert all(f"{name}: would be evicted" in printed for name in pods)
     assert (admin.tainted(), admin.api("GET", PATH)["items"]) == ([], [])
     assert admin.running_on("node-1") == pods
 
@@ -568,6 +571,66 @@ def test_only_its_name_ends_a_repair(admin: Admin, selector: JSON, name: str) ->
     assert "a repair keeps the card out (Xid); run: dra undrain --name repair-a" in said
     assert [item["metadata"]["name"] for item in admin.api("GET", PATH)["items"]] == ["repair-a"]
     admin.dra("uncordon", "--name=repair-a")
+
+
+def maintenances(admin: Admin) -> dict[str, JSON]:
+    return {item["metadata"]["name"]: item for item in admin.api("GET", PATH)["items"]}
+
+
+@contextlib.contextmanager
+def never_free(admin: Admin, *devices: str) -> Iterator[None]:
+    """Asserts that each of the devices has a rule after each change of a rule in the block."""
+    path = f"{RESOURCES}/devicetaintrules"
+    before = admin.api("GET", path)
+    yield
+    rules = {rule["metadata"]["name"]: rule for rule in before["items"]}
+    version = before["metadata"]["resourceVersion"]
+    events = admin.cluster.client.ok(
+        "GET", path, watch="1", resourceVersion=version, timeoutSeconds="1"
+    )
+    assert "DELETED" in {event["type"] for event in events}
+    for event in events:
+        rules[event["object"]["metadata"]["name"]] = event["object"]
+        if event["type"] == "DELETED":
+            del rules[event["object"]["metadata"]["name"]]
+        assert set(devices) <= {rule["spec"]["deviceSelector"]["device"] for rule in rules.values()}
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_one_of_several_devices_returns_alone(admin: Admin) -> None:
+    settings = "--reason=new fans", "--wait", "--deadline=8h", "--max-terminating=2"
+    admin.dra("drain", "node-1/gpu-0", "node-1/gpu-1", "node-1/gpu-2", "--name=fans", *settings)
+    old = maintenances(admin)["fans"]
+    assert "would return node-1/gpu-1\n" in admin.dra("undrain", "--dry-run", "gpu-1")
+    assert list(maintenances(admin)) == ["fans"]
+
+    with never_free(admin, "gpu-0", "gpu-2"):
+        admin.dra("undrain", "gpu-1")  # node-2 has a gpu-1, too
+    assert admin.tainted() == ["gpu-0", "gpu-2"]
+    ((name, new),) = maintenances(admin).items()
+    assert new["spec"] == old["spec"] | {"devices": old["spec"]["devices"][::2]}
+    admin.dra("drain", "node-1/gpu-0", "node-1/gpu-2", f"--name={name}", *settings)
+    assert maintenances(admin)[name]["spec"] == new["spec"], "the deadline stays"
+
+    assert "gpu-1 is not under maintenance" in admin.dra("undrain", "gpu-1", "gpu-2")
+    assert admin.tainted() == ["gpu-0"]
+    assert [len(item) for item in maintenances(admin)] == [len("fans-123456")]
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+@pytest.mark.parametrize("names", [("a", "b"), ("GPU-A", "GPU-B")])
+def test_a_device_that_is_not_published_stays_out_when_another_returns(admin: Admin, names) -> None:
+    publish_cards(admin, a="GPU-A", b="GPU-B")
+    admin.dra("cordon", *names)
+    publish_cards(admin, b="GPU-B")
+    with never_free(admin, "a"):
+        admin.dra("undrain", names[1])
+    assert admin.tainted() == ["a"]
+    assert "configured" in admin.dra("cordon", names[0]), "it has the name that cordon gives"
+    admin.dra("undrain", names[0])
+    assert (admin.tainted(), maintenances(admin)) == ([], {})
 
 
 def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:
