@@ -1,49 +1,63 @@
-"""Profile ``cpu``: the CPUs of each NUMA node as one device that many claims share.
+"""Profile ``cpu``: an example of devices that stand for a part of the node's own resources.
 
-A claim requests a capacity ``cpus`` of one device, so all CPUs of the claim are on one NUMA node.
-Kubernetes subtracts these CPUs from the node's allocatable ``cpu`` (``nodeAllocatableResources``),
-so the pod must not request ``cpu`` for them. The topology is read from sysfs, or simulated:
-``topology=2x8`` means two NUMA nodes with eight CPUs each.
+A node must not give the same CPU to a claim and to a container's ``resources.requests``. So each
+device has a *mapping* (``nodeAllocatableResources``), by which the scheduler subtracts what a claim
+gets from the node's allocatable ``cpu``. The pod must not request ``cpu`` for it again. There are
+two kinds of mapping: see ``_numa_device`` and ``_cpu_devices``.
 
-It is an example: containers get a variable with their number of CPUs, but no CPU is pinned.
+The topology is read from sysfs, or simulated: ``topology=2x8`` means two NUMA nodes with eight CPUs
+each.
+
+Containers get a variable with their number of CPUs, but no CPU is pinned.
 """
 
 from __future__ import annotations
 
 import contextlib
-import re
+import functools
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar, Final
 
 from dra_driver import api
-from dra_driver.profiles import simulation
+from dra_driver.profiles import cpu_settings, simulation
+from dra_driver.profiles.cpu_settings import CpuSettings
 
-CPUS: Final = "cpus"
-_TOPOLOGY: Final = re.compile(r"([1-9]\d{0,2})x([1-9]\d{0,3})")
 _ONE: Final = api.Quantity.parse("1")
 
 
-def _topology(text: str) -> list[api.NumaNode]:
-    if not text:
-        return []
-    match = _TOPOLOGY.fullmatch(text)
-    if not match:
-        raise ValueError("expected NODESxCPUS such as 2x8, or an empty value to read sysfs")
-    nodes, cpus = int(match[1]), int(match[2])
-    return [api.NumaNode(n, tuple(range(n * cpus, (n + 1) * cpus)), n) for n in range(nodes)]
+def _numa_device(node: api.NumaNode, settings: CpuSettings) -> api.Device:
+    """Mapping by capacity: claims share one device, and each takes what it consumes of ``cpus``.
+
+    So all CPUs of a request are on one NUMA node.
+    """
+    # A claim for 3 cpus takes 3 times the multiplier.
+    mapping = api.AllocatableMapping(
+        capacity_key=settings.capacity, capacity_multiplier=settings.multiplier
+    )
+    count = len(node.cpus)
+    return api.Device(
+        name=f"numa-{node.number}",
+        attributes=_attributes(node, settings),
+        capacity={settings.capacity: api.Capacity(api.Quantity(count), _whole_cpus(count))},
+        allow_multiple_allocations=True,
+        node_allocatable={"cpu": api.NodeAllocatable(mapping)},
+    )
 
 
-def _folder(text: str) -> Path:
-    path = Path(text)
-    if not path.is_absolute():
-        raise ValueError("expected an absolute path")
-    return path
-
-
-def _devices(text: str) -> None:
-    if text not in ("numa", "cpu"):
-        raise ValueError("expected numa or cpu")
+def _cpu_devices(node: api.NumaNode, settings: CpuSettings) -> list[api.Device]:
+    """Mapping by count: each CPU is a device, and a claim takes a fixed amount for each device."""
+    # A claim for 3 devices takes 3 times the multiplier.
+    mapping = api.AllocatableMapping(device_multiplier=settings.multiplier)
+    attributes = _attributes(node, settings)
+    return [
+        api.Device(
+            name=f"cpu-{number}",
+            attributes=attributes,
+            node_allocatable={"cpu": api.NodeAllocatable(mapping)},
+        )
+        for number in node.cpus
+    ]
 
 
 class CpuProfile:
@@ -51,82 +65,40 @@ class CpuProfile:
 
     SUMMARY: ClassVar[str] = "CPUs of each NUMA node, shared by claims; it pins none"
     DRIVER_NAME: ClassVar[str] = "cpu.example.com"
-    OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option(
-            "topology", "", "simulated NUMA nodes and CPUs of each node, e.g. 2x8", _topology
-        ),
-        api.Option("sysfs", "/sys", "where sysfs is mounted", _folder),
-        api.Option(
-            "devices", "numa", "cpu: each CPU is a device cpu-N, which claims count", _devices
-        ),
-        api.Option("capacity", CPUS, "name of the capacity of a NUMA node"),
-        api.Option("multiplier", "1", "allocatable cpu that each CPU takes", api.Quantity.parse),
-        api.Option(
-            "pcie",
-            "no",
-            "yes: attribute pcieRoot; a list if a NUMA node has several",
-            simulation.yes,
-        ),
-        simulation.VARIABLES,
-    )
+    OPTIONS: ClassVar[Sequence[api.Option]] = cpu_settings.OPTIONS
 
     def __init__(self, context: api.Context) -> None:
         self._context = context
         self._node = context.node_name
+        self._settings = CpuSettings.parse(context.options())
 
     def pools(self) -> Sequence[api.Pool]:
-        nodes, options = self._nodes(), self._context.options()
-        if not nodes:
+        # The framework calls this after the options have changed, so only this reads them again.
+        self._settings = settings = CpuSettings.parse(self._context.options())
+        nodes = _numa_nodes(settings)
+        if not nodes:  # an empty pool would say that the CPUs are gone
             raise api.PreparationFailed(
-                f"no CPUs found in {options['sysfs']}; check that sysfs is mounted there"
+                f"no CPUs found in {settings.sysfs}; check that sysfs is mounted there"
             )
         devices: list[api.Device] = []
         for node in nodes:
-            attributes = _attributes(node, options)
-            if options["devices"] == "numa":
-                devices.append(_shared(node, attributes, options))
-                continue
-            mapping = api.AllocatableMapping(device_multiplier=api.Quantity(options["multiplier"]))
-            takes = {"cpu": api.NodeAllocatable(mapping)}
-            devices += [
-                api.Device(f"cpu-{n}", attributes, node_allocatable=takes) for n in node.cpus
-            ]
+            if settings.devices == "numa":
+                devices.append(_numa_device(node, settings))
+            else:
+                devices += _cpu_devices(node, settings)
         return [api.Pool(self._node, tuple(devices))]
-
-    def _nodes(self) -> list[api.NumaNode]:
-        options = self._context.options()
-        simulated = _topology(options["topology"])
-        return simulated or api.Sysfs(Path(options["sysfs"])).numa_nodes()
 
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
         """Set an environment variable to the number of allocated CPUs."""
-        nodes, options = self._nodes(), self._context.options()
-        sizes = {f"numa-{node.number}": len(node.cpus) for node in nodes}
-        single = {f"cpu-{number}": 1 for node in nodes for number in node.cpus}
-
-        def variables(result: api.AllocationResult) -> dict[str, str]:
-            size = sizes.get(result.device) or single.get(result.device)
-            if size is None:
-                known = sizes if options["devices"] == "numa" else single
-                raise api.UnknownDevice(
-                    f"pool {result.pool!r} has no device {result.device!r} (devices: "
-                    f"{', '.join(known)}); delete the pod to get another device allocated"
-                )
-            kind, _, number = result.device.partition("-")
-            count = str(simulation.consumed(result, options["capacity"]) or size)
-            if simulation.like_example_driver(options):
-                name = f"CPU_DEVICE_{number}"
-                return {name: result.device, f"{name}_CONSUMED_CPU": count}
-            return (
-                {f"DRA_CPUS_NUMA_{number}": count} if kind == "numa" else {f"DRA_CPU_{number}": "1"}
-            )
-
+        settings = self._settings
+        describe = functools.partial(_variables, _numa_nodes(settings), settings)
+        style = settings.variables
         return [
             api.ContainerEdits(
-                env=simulation.share_variables(result, results, options, variables)
-                | simulation.claim_variables("CPU", self._context, claim, result)
+                env=simulation.share_variables(result, results, style, describe)
+                | simulation.claim_variables("CPU", self._context, claim, result, style)
             )
             for result in results
         ]
@@ -135,13 +107,48 @@ class CpuProfile:
         """Does nothing, because ``prepare`` changes no device."""
 
 
-def _attributes(node: api.NumaNode, options: Mapping[str, str]) -> dict[str, api.AttributeValue]:
+def _numa_nodes(settings: CpuSettings) -> Sequence[api.NumaNode]:
+    return settings.topology or api.Sysfs(settings.sysfs).numa_nodes()
+
+
+def _whole_cpus(count: int) -> api.RequestPolicy:
+    """A request is rounded up to whole CPUs, and gets one if it names no amount."""
+    if count <= 1:  # the API requires a step within the capacity
+        return api.RequestPolicy(default=_ONE, valid_values=(_ONE,))
+    steps = api.RequestRange(minimum=_ONE, maximum=api.Quantity(count), step=_ONE)
+    return api.RequestPolicy(default=_ONE, valid_range=steps)
+
+
+def _variables(
+    nodes: Sequence[api.NumaNode], settings: CpuSettings, result: api.AllocationResult
+) -> Mapping[str, str]:
+    # Both kinds are known: a claim may have been allocated before the option `devices` changed.
+    sizes = {f"numa-{node.number}": len(node.cpus) for node in nodes}
+    single = {f"cpu-{number}": 1 for node in nodes for number in node.cpus}
+    size = sizes.get(result.device) or single.get(result.device)
+    if size is None:
+        known = sizes if settings.devices == "numa" else single
+        raise api.UnknownDevice(
+            f"pool {result.pool!r} has no device {result.device!r} (devices: "
+            f"{', '.join(known)}); delete the pod to get another device allocated"
+        )
+    kind, _, number = result.device.partition("-")
+    count = str(simulation.consumed(result, settings.capacity) or size)
+    if settings.variables == "example-driver":
+        name = f"CPU_DEVICE_{number}"
+        return {name: result.device, f"{name}_CONSUMED_CPU": count}
+    if kind == "numa":
+        return {f"DRA_CPUS_NUMA_{number}": count}
+    return {f"DRA_CPU_{number}": "1"}
+
+
+def _attributes(node: api.NumaNode, settings: CpuSettings) -> dict[str, api.AttributeValue]:
     attributes: dict[str, api.AttributeValue] = {simulation.NUMA_NODE: node.number}
     if node.socket is not None:
         attributes["socket"] = node.socket
-    if simulation.yes(options["pcie"]):
-        simulated = [simulation.pcie_root(node.number)] if options["topology"] else []
-        if roots := simulated or _pcie_roots(Path(options["sysfs"]), node.number):
+    if settings.pcie:
+        simulated = [simulation.pcie_root(node.number)] if settings.topology else []
+        if roots := simulated or _pcie_roots(settings.sysfs, node.number):
             attributes[simulation.PCIE_ROOT] = tuple(roots) if len(roots) > 1 else roots[0]
     return attributes
 
@@ -155,22 +162,3 @@ def _pcie_roots(sysfs: Path, node: int) -> list[str]:
             if found.get(simulation.NUMA_NODE, node) == node:
                 roots.add(str(found[simulation.PCIE_ROOT]))
     return sorted(roots)
-
-
-def _shared(
-    node: api.NumaNode, attributes: Mapping[str, api.AttributeValue], options: Mapping[str, str]
-) -> api.Device:
-    count, capacity = api.Quantity(len(node.cpus)), options["capacity"]
-    if len(node.cpus) > 1:
-        whole_cpus = api.RequestRange(minimum=_ONE, maximum=count, step=_ONE)
-        policy = api.RequestPolicy(default=_ONE, valid_range=whole_cpus)
-    else:  # the API requires a step within the capacity
-        policy = api.RequestPolicy(default=_ONE, valid_values=(_ONE,))
-    mapping = api.AllocatableMapping(capacity, api.Quantity(options["multiplier"]))
-    return api.Device(
-        name=f"numa-{node.number}",
-        attributes=attributes,
-        capacity={capacity: api.Capacity(count, policy)},
-        allow_multiple_allocations=True,
-        node_allocatable={"cpu": api.NodeAllocatable(mapping)},
-    )

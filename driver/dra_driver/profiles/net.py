@@ -82,7 +82,7 @@ class NetProfile:
         return [api.Pool(self._node, devices)]
 
     def _attributes(self, index: int, options: Mapping[str, str]) -> dict[str, api.AttributeValue]:
-        place = simulation.place(index, options)
+        place = simulation.place(index, int(options["count"]), int(options["numa"]))
         if place:  # as vendors who know no standard attribute would say it
             place["slot"] = f"numa{place[simulation.NUMA_NODE]}/slot{index}"
         return {
@@ -115,13 +115,13 @@ class NetProfile:
                 f"{options['count']} cards in pool {self._node!r}); delete the pod to get another "
                 "device allocated"
             )
-        index = int(match[1])
+        index, style = int(match[1]), options["variables"]
         env = simulation.share_variables(
-            result, results, options, lambda share: _limits(index, claim, share)
+            result, results, style, lambda share: _limits(index, claim, share)
         )
-        if not simulation.like_example_driver(options):
+        if style != "example-driver":
             env[f"NET_DEVICE_{index}"] = result.device
-        env |= simulation.claim_variables("NET", self._context, claim, result)
+        env |= simulation.claim_variables("NET", self._context, claim, result, style)
         network = None
         if simulation.yes(options["status"]) and not result.admin_access:
             shares = [r for r in results if r.device == result.device and not r.admin_access]

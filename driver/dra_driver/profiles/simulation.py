@@ -5,12 +5,20 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final, Literal
 
 from dra_driver import api
 
 NUMA_NODE: Final = "resource.kubernetes.io/numaNode"
 PCIE_ROOT: Final = "resource.kubernetes.io/pcieRoot"
+
+#: The option ``variables``.
+Variables = Literal["default", "example-driver"]
+
+
+def values(declared: Sequence[api.Option], options: Mapping[str, str]) -> dict[str, Any]:
+    """Returns what the check of each option makes of its text, by the name of a Python field."""
+    return {one.name.replace("-", "_"): one.check(options[one.name]) for one in declared}
 
 
 def number(maximum: int) -> Callable[[str], int]:
@@ -29,9 +37,10 @@ def yes(text: str) -> bool:
     return text.lower() in ("yes", "true")
 
 
-def _variables(text: str) -> None:
+def _variables(text: str) -> str:
     if text not in ("default", "example-driver"):
         raise ValueError("expected default or example-driver")
+    return text
 
 
 NUMA: Final = api.Option(
@@ -53,23 +62,22 @@ def pcie_root(node: int) -> str:
     return f"pci{node // 16:04x}:{node % 16 * 16:02x}"
 
 
-def place(index: int, options: Mapping[str, str]) -> dict[str, api.AttributeValue]:
+def place(index: int, count: int, numa: int) -> dict[str, api.AttributeValue]:
     """Returns the standard attributes of one of ``count`` devices, spread over ``numa`` nodes."""
-    if not (nodes := int(options["numa"])):
+    if not numa:
         return {}
-    node = index * nodes // int(options["count"])
+    node = index * numa // count
     return {NUMA_NODE: node, PCIE_ROOT: pcie_root(node)}
 
 
-def like_example_driver(options: Mapping[str, str]) -> bool:
-    return options["variables"] == "example-driver"
-
-
 def claim_variables(
-    prefix: str, context: api.Context, claim: api.Claim, result: api.AllocationResult
+    prefix: str, context: api.Context, claim: api.Claim, result: api.AllocationResult, style: str
 ) -> dict[str, str]:
-    """Returns the variables that do not depend on the kind of device."""
-    if not like_example_driver(context.options()):
+    """Returns the variables that do not depend on the kind of device.
+
+    ``style`` is the option ``variables``.
+    """
+    if style != "example-driver":
         return {"DRA_ADMIN_ACCESS": "true"} if result.admin_access else {}
     device = result.device.upper().replace("-", "_")
     return {
@@ -83,7 +91,7 @@ def claim_variables(
 def share_variables(
     result: api.AllocationResult,
     results: Sequence[api.AllocationResult],
-    options: Mapping[str, str],
+    style: str,
     describe: Callable[[api.AllocationResult], Mapping[str, str]],
 ) -> dict[str, str]:
     """Returns the variables that ``describe`` makes of a share, also if the claim has several.
@@ -92,7 +100,7 @@ def share_variables(
     and comes again as ``NAME_FOR_REQUEST`` with the value of the request.
     """
     shares = [other for other in results if other.device_id == result.device_id]
-    if len(shares) == 1 or like_example_driver(options):
+    if len(shares) == 1 or style == "example-driver":
         return dict(describe(result))
     taking = [share for share in shares if not share.admin_access] or shares[:1]
     amounts = {

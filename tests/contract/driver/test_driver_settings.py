@@ -1,6 +1,7 @@
 """Settings: their sources, and messages about invalid ones.
 
-The messages are in ``tests/data/driver/refusals.json``, with ``<tmp>`` for folders.
+The messages are in ``tests/data/driver/refusals.json``, with ``<tmp>`` for folders and
+``<options>`` for the options of profile gpu.
 """
 
 from __future__ import annotations
@@ -293,6 +294,7 @@ def refusal(wrong: Wrong) -> str:
     assert len(done.stderr) < 1000
     words = done.stderr.removeprefix("dra-driver: ").split()
     text = " ".join(words).replace(folder, "<tmp>")
+    text = text.replace(", ".join(option.name for option in GpuProfile.OPTIONS), "<options>")
     return re.sub(r"has \d+ bytes", "has N bytes", text)
 
 

@@ -43,6 +43,19 @@ def prepared(made: CpuProfile, *results: AllocationResult) -> list[Any]:
     return [edits.env for edits in made.prepare(claim, results)]
 
 
+@pytest.mark.parametrize(
+    ("devices", "mapping"),
+    [
+        ("numa", {"capacityKey": "cpus", "capacityMultiplier": "100m"}),
+        ("cpu", {"deviceMultiplier": "100m"}),
+    ],
+)
+def test_the_multiplier_is_in_the_published_mapping(devices, mapping) -> None:
+    (pool,) = profile(topology="1x2", multiplier="100m", devices=devices).pools()
+    published = wire.device_to_json(pool.devices[0])
+    assert published["nodeAllocatableResources"] == {"cpu": {"mapping": mapping}}
+
+
 def test_a_device_for_each_node() -> None:
     (pool,) = profile(topology="2x8").pools()
     assert pool.name == "n1"

@@ -1,5 +1,7 @@
 """The options of the profiles with simulated devices."""
 
+import uuid
+
 import pytest
 
 from dra_core import wire
@@ -21,6 +23,20 @@ def test_all_layouts_of_gpus_are_valid(tmp_path, memory, partitions):
     options = {"shared": "yes", "numa": "3", "ring": "yes", "pod-overhead": "cpu=1m", "count": "2"}
     (pool,) = make(GpuProfile, tmp_path, memory=memory, partitions=partitions, **options).pools()
     assert not PoolValidator("gpu.example.com", "n1").validate(pool).rejected
+
+
+def test_changed_options_hold_from_the_next_pools_on(tmp_path):
+    options = {option.name: option.default for option in GpuProfile.OPTIONS}
+    gpus = GpuProfile(api.Context(GpuProfile.DRIVER_NAME, "n1", tmp_path, lambda: options))
+    options |= {"count": "1", "failed": "0"}
+    (device,) = gpus.pools()[0].devices
+    assert device.attributes["uuid"] == f"GPU-{uuid.uuid5(uuid.NAMESPACE_DNS, 'gpu-0.n1')}"
+    assert {name: health.state for name, health in gpus.health().items()} == {"gpu-0": "Unhealthy"}
+
+
+def test_a_misspelt_effect_of_faults_is_refused(tmp_path):
+    with pytest.raises(ValueError, match="expected NoSchedule, NoExecute, None, or nothing"):
+        make(GpuProfile, tmp_path, **{"fault-effect": "noexecute"})
 
 
 def test_a_gpu_fails_with_its_partitions(tmp_path):

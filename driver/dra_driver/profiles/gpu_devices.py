@@ -1,0 +1,124 @@
+"""The simulated hardware of profile ``gpu``: what a real driver learns from a library."""
+
+from __future__ import annotations
+
+import re
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from dra_driver import api
+from dra_driver.profiles import gpu_partitions, simulation
+from dra_driver.profiles.gpu_partitions import Part
+from dra_driver.profiles.gpu_settings import COUNT_MAX, GpuSettings
+
+_NAME: Final = re.compile(r"gpu-(?P<index>[0-9]+)(?P<suffix>-full|-partition-[0-9]{1,2})?")
+
+
+@dataclass(frozen=True)
+class Gpu:
+    """A device: a whole GPU, or one of its partitions."""
+
+    index: int
+    suffix: str
+    uuid: str
+    part: Part
+
+    @property
+    def name(self) -> str:
+        return f"gpu-{self.index}{self.suffix}"
+
+    @property
+    def partition(self) -> int | None:
+        _, found, number = self.suffix.partition("-partition-")
+        return int(number) if found else None
+
+    @property
+    def device_file(self) -> str:
+        if self.partition is None:
+            return f"/dev/sim-gpu{self.index}"
+        return f"/dev/sim-gpu{self.index}p{self.partition}"
+
+    @property
+    def minor(self) -> int:
+        if self.partition is None:
+            return self.index
+        return self.index + COUNT_MAX * (self.partition + 1)
+
+
+class Gpus:
+    """The GPUs of a node. They never change, so threads can share them."""
+
+    def __init__(self, node: str, settings: GpuSettings) -> None:
+        self.node = node
+        self.settings = settings
+        self.parts = gpu_partitions.parts(settings)
+        pod, container = settings.pod_overhead, settings.container_overhead
+        self.overhead = {
+            name: api.NodeAllocatable(
+                overhead=api.AllocatableOverhead(pod.get(name), container.get(name))
+            )
+            for name in {**pod, **container}
+        }
+
+    def all(self) -> Iterator[Gpu]:
+        for index in range(self.settings.count):
+            for suffix in self.parts:
+                yield self._gpu(index, suffix)
+
+    def counter_sets(self) -> tuple[api.CounterSet, ...]:
+        return gpu_partitions.counter_sets(self.settings)
+
+    def find(self, result: api.AllocationResult) -> Gpu:
+        gpu = self._named(result.device)
+        if gpu is None or result.pool != self.node:
+            raise api.UnknownDevice(
+                f"pool {result.pool!r} has no device {result.device!r} (this driver has "
+                f"{self.settings.count} GPUs in pool {self.node!r}); delete the pod to get another "
+                "device allocated"
+            )
+        return gpu
+
+    def current_name(self, name: str) -> str | None:
+        """After the option ``partitions`` has changed, a device in use takes its whole GPU."""
+        gpu = self._named(name)
+        if gpu is None:
+            return None
+        return f"gpu-{gpu.index}-full" if self.settings.partitions else f"gpu-{gpu.index}"
+
+    def attributes(self, gpu: Gpu) -> dict[str, api.AttributeValue]:
+        settings = self.settings
+        found: dict[str, api.AttributeValue] = {
+            "uuid": gpu.uuid,
+            "model": settings.model,
+            "driverVersion": api.Version(settings.driver_version),
+            "index": gpu.index,
+            **gpu.part.attributes,
+        }
+        if settings.ring:  # link N is between the GPUs N and N + 1
+            found["links"] = tuple(sorted({gpu.index, (gpu.index - 1) % settings.count}))
+        return found | simulation.place(gpu.index, settings.count, settings.numa)
+
+    def status(self, gpu: Gpu) -> dict[str, Any]:
+        """Returns the data for the status of a claim."""
+        return {
+            "uuid": {"string": gpu.uuid},
+            "model": {"string": self.settings.model},
+            "driverVersion": {"version": self.settings.driver_version},
+        }
+
+    def _named(self, name: str) -> Gpu | None:
+        """Also knows the names of other partitions than today's, which claims may still have."""
+        match = _NAME.fullmatch(name)
+        if not match or int(match["index"]) >= self.settings.count:
+            return None
+        return self._gpu(int(match["index"]), match["suffix"] or "")
+
+    def _gpu(self, index: int, suffix: str) -> Gpu:
+        # As with real hardware, a UUID stays the same when the driver restarts.
+        name = f"gpu-{index}.{self.node}"
+        if self.settings.uuid_seed:
+            name += f"/{self.settings.uuid_seed}"
+        identity = f"GPU-{uuid.uuid5(uuid.NAMESPACE_DNS, name)}"
+        return Gpu(index, suffix, identity, self.parts.get(suffix) or Part())

@@ -1,0 +1,141 @@
+"""The options of profile ``gpu``. A new one needs an entry in ``OPTIONS``, and a field.
+
+The framework checks the text of each option before the driver starts, and at each reload. The
+function that checks it also returns its value.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from dra_driver import api
+from dra_driver.profiles import simulation
+
+COUNT_MAX: Final = 10_000
+FAULTS_DIR: Final = "gpu-faults"
+
+
+@dataclass(frozen=True)
+class GpuSettings:
+    """Each field has the value of the option of the same name."""
+
+    count: int
+    model: str
+    driver_version: str
+    uuid_seed: str
+    memory: api.Quantity
+    failed: frozenset[int]
+    fault_effect: Literal["NoSchedule", "NoExecute", "None"] | None
+    partitions: int
+    shared: bool
+    pod_overhead: Mapping[str, api.Quantity]
+    container_overhead: Mapping[str, api.Quantity]
+    binding_condition: str
+    numa: int
+    ring: bool
+    status: bool
+    metadata: bool
+    variables: simulation.Variables
+
+    @classmethod
+    def parse(cls, options: Mapping[str, str]) -> GpuSettings:
+        return cls(**simulation.values(OPTIONS, options))
+
+    @property
+    def binding_conditions(self) -> tuple[str, ...]:
+        return (self.binding_condition,) if self.binding_condition else ()
+
+    @property
+    def binding_failure_conditions(self) -> tuple[str, ...]:
+        return tuple(f"{condition}Failed" for condition in self.binding_conditions)
+
+
+def _short(text: str) -> str:
+    if not 0 < len(text.encode()) <= 64:
+        raise ValueError("expected 1 to 64 bytes of text")
+    return text
+
+
+def _version(text: str) -> str:
+    if not api.is_semantic_version(_short(text)):
+        raise ValueError("expected a semantic version such as 1.2.3")
+    return text
+
+
+def _indices(text: str) -> frozenset[int]:
+    parts = text.split(",") if text else []
+    if not all(part.isascii() and part.isdigit() and len(part) <= 5 for part in parts):
+        raise ValueError("expected indices separated by commas, such as 0,3")
+    return frozenset(map(int, parts))
+
+
+def _effect(text: str) -> str | None:
+    if text not in ("NoSchedule", "NoExecute", "None", ""):
+        raise ValueError("expected NoSchedule, NoExecute, None, or nothing")
+    return text or None
+
+
+def _amounts(text: str) -> dict[str, api.Quantity]:
+    pairs = [part.partition("=") for part in text.split(",") if part]
+    if not all(re.fullmatch(r"cpu|memory|hugepages-\w+", name) and sign for name, sign, _ in pairs):
+        raise ValueError("expected amounts such as cpu=100m,memory=64Mi")
+    return {name: api.Quantity(amount) for name, _, amount in pairs}
+
+
+OPTIONS: Final = (
+    api.Option("count", "8", f"number of GPUs, 0 to {COUNT_MAX}", simulation.number(COUNT_MAX)),
+    api.Option("model", "SIM-100", "attribute 'model'", _short),
+    api.Option(
+        "driver-version", "1.0.0", "attribute 'driverVersion', a semantic version", _version
+    ),
+    api.Option(
+        "uuid-seed", "", "any text; gives a second driver of this profile on a node other UUIDs"
+    ),
+    api.Option("memory", "80Gi", "capacity 'memory', a quantity", api.Quantity.parse),
+    api.Option(
+        "failed",
+        "",
+        "indices of GPUs with the taint gpu.example.com/failed:NoExecute",
+        _indices,
+    ),
+    api.Option(
+        "fault-effect",
+        "NoSchedule",
+        f"effect of the taint of a GPU with a file in {FAULTS_DIR}; empty for no taint",
+        _effect,
+    ),
+    api.Option(
+        "partitions",
+        "0",
+        "number of partitions of each GPU, which share its counters with the device gpu-N-full",
+        simulation.number(16),
+    ),
+    api.Option(
+        "shared",
+        "no",
+        "yes: claims share the capacities 'memory' and 'compute'",
+        simulation.yes,
+    ),
+    api.Option(
+        "pod-overhead",
+        "",
+        "what each pod with a GPU takes of the node, e.g. cpu=100m,memory=64Mi",
+        _amounts,
+    ),
+    api.Option("container-overhead", "", "the same for each container with a GPU", _amounts),
+    api.Option(
+        "binding-condition",
+        "",
+        "condition that pods wait for, e.g. Ready; the attacher 'delay' sets it",
+    ),
+    simulation.NUMA,
+    api.Option("ring", "no", "yes: list attribute 'links', to the two neighbours", simulation.yes),
+    api.Option(
+        "status", "no", "yes: claims get data about the GPU in their status", simulation.yes
+    ),
+    simulation.METADATA,
+    simulation.VARIABLES,
+)
