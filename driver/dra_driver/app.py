@@ -4,10 +4,11 @@ The kubelet plugin starts in this order: lock the sockets and remove stale ones,
 start publishing, create the registration socket. That socket is the last step because the kubelet
 connects to it immediately. No step waits for the API server.
 
-SIGTERM or SIGINT stops the plugin: it removes the registration socket, so that the kubelet sends no
-new calls, and stops DRAPlugin once running calls have ended. Slices and CDI files stay, so that a
-restart or a rolling update affects no pod. With ``--on-stop=withdraw`` the plugin first deletes the
-slices, so that the scheduler places no pod on a node without the driver.
+SIGTERM or SIGINT stops the plugin: it rejects new calls, and waits for the running ones. Only then
+it removes the registration socket, because the kubelet hangs up at that moment, and would miss
+their answers. Slices and CDI files stay, so that a restart or a rolling update affects no pod. With
+``--on-stop=withdraw`` the plugin first deletes the slices, so that the scheduler places no pod on a
+node without the driver.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import Final, cast
 from urllib.parse import quote
 
@@ -33,6 +34,7 @@ from dra_driver.claims.conditions import BindingConditions
 from dra_driver.claims.controller import ClaimController
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.claims.status_refusals import StatusRefusals
+from dra_driver.claims.storage_check import StorageCheck
 from dra_driver.cluster_publisher import ClusterPublisher
 from dra_driver.health.faults import Faults
 from dra_driver.health.monitor import HealthMonitor
@@ -56,9 +58,10 @@ from dra_service.process.probes import CheckResult
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds that running calls have to end when the driver stops: those of the registration socket,
-#: those of DRAPlugin, and then the vendor's ``prepare`` and ``unprepare``.
-_REGISTRATION_GRACE, _SERVICE_GRACE, _CLAIM_GRACE = 1.0, 25.0, 3.0
+#: Seconds that ``prepare`` and ``unprepare`` have to end when the driver stops. Its pod has 40.
+_CLAIM_GRACE: Final = 25.0
+#: Seconds that the calls of a socket have to end when it is stopped or replaced.
+_REGISTRATION_GRACE, _SERVICE_GRACE = 1.0, 3.0
 #: Seconds that the driver keeps running after deleting its slices, for pods already scheduled.
 _AFTER_WITHDRAWING: Final = 3.0
 
@@ -226,7 +229,9 @@ class _KubeletPlugin:
         report: Callable[[str, str], None],
     ) -> None:
         s, node, own = self._settings, self._node, lock.sockets
-        stack.callback(self._end_claims, claims)
+        # It runs once: as the first step of a stop, or as the last after a failed start.
+        end_claims = cache(partial(self._end_claims, claims))
+        stack.callback(end_claims)
         loop = EventLoop()
         stack.callback(loop.stop)
         monitor = self._health
@@ -280,7 +285,12 @@ class _KubeletPlugin:
             registration.once_registered,
             node.registry_dir.parent,
             node.registration_timeout,
-            withhold=controller.withhold,
+            withhold=partial(controller.withhold, "a kubelet registers the driver"),
+            report=report,
+        )
+        storage = StorageCheck(
+            claims.folders,
+            withhold=partial(controller.withhold, "the files of claims can be written"),
             report=report,
         )
 
@@ -290,8 +300,9 @@ class _KubeletPlugin:
             service.repair()
             registry.repair()
             waiting.check()
+            storage.check()
 
-        checks = _Checks(node, service, registry, controller, registration, claims)
+        checks = _Checks(node, service, registry, controller, registration, claims, storage)
         self._lifetime.serve_probes(stack, self._metrics, alive=checks.alive, ready=checks.ready)
         _log.info(
             "serving",
@@ -307,6 +318,7 @@ class _KubeletPlugin:
             controller.withdraw()
         elif s.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
             time.sleep(_AFTER_WITHDRAWING)
+        end_claims()
 
     def _end_claims(self, claims: ClaimController) -> None:
         if not claims.stop(_CLAIM_GRACE):
@@ -327,6 +339,7 @@ class _Checks:
     controller: SliceController
     registration: services.Registration
     claims: ClaimController
+    storage: StorageCheck
 
     def alive(self) -> list[CheckResult]:
         """Run the liveness checks, which cover only problems that a container restart can fix."""
@@ -348,4 +361,9 @@ class _Checks:
             "the driver's --kubelet-root is the same folder as the kubelet's --root-dir (the "
             f"registration socket is in {self.node.registry_dir})"
         )
-        return [CheckResult("Registered", registered, message), *self.controller.checks()]
+        storage = self.storage.error
+        return [
+            CheckResult("Registered", registered, message),
+            CheckResult("Storage", not storage, storage or "the files of claims can be written"),
+            *self.controller.checks(),
+        ]

@@ -113,7 +113,8 @@ class Context:
     #: Runs a function in a thread with this name, e.g. to watch the devices. It should return when
     #: ``stopping`` is set. If it raises an exception, the driver exits with status 1.
     start_thread: Callable[[str, Callable[[], object]], None] = _start_thread
-    #: Set when the driver stops, after the last call of ``prepare`` and ``unprepare``.
+    #: Set when the driver stops, after the last call of ``prepare`` and ``unprepare``. The driver
+    #: waits 25 seconds for those that run.
     stopping: threading.Event = field(default_factory=threading.Event)
     #: Registers a function to call when the driver stops, after its threads have ended; the last
     #: one first. Together they have 5 seconds. Pods keep their devices, so release none.
@@ -209,7 +210,8 @@ class HealthSource(PoolSource, Protocol):
         """Return the health of each device: by its name, or by the names of pool and device.
 
         A device that is left out is Unknown, and so are all while this method fails or hangs. A
-        device that a claim still uses may be named even if ``pools`` no longer has it.
+        device that a claim still uses may be named even if ``pools`` no longer has it. It is not
+        called before the first ``pools`` has returned or raised.
         """
 
 

@@ -42,6 +42,8 @@ __all__ = ["Cluster", "Container", "NodeFolders", "PathWarning", "Sandbox", "San
 COMPONENTS: Final = ("controllers", "kubelet", "scheduler")
 #: The name of the process that runs these components.
 _MAIN: Final = "sandbox"
+#: Seconds from SIGTERM to SIGKILL, as for the pod of a driver in the chart.
+_DRIVER_GRACE: Final = 40.0
 #: Seconds for which a starting sandbox may be idle, and between checks.
 _READY_TIMEOUT: Final = 20.0
 _POLL: Final = 0.02
@@ -254,7 +256,7 @@ class Sandbox(Cluster):
                 if kill:
                     with contextlib.suppress(ProcessLookupError):
                         os.killpg(driver.process.pid, signal.SIGKILL)
-                processes.stop(self.folder, [name])
+                processes.stop(self.folder, [name], _DRIVER_GRACE)
                 driver.process.wait()
                 driver.process = None
 

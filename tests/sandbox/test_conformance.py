@@ -273,6 +273,13 @@ def test_our_profiles_pass(profile, flags):
     assert (done.status, found["reboot"]) == (0, "passed"), found
 
 
+@pytest.mark.variation
+def test_a_gate_that_is_off_is_named_with_the_ways_to_turn_it_on():
+    _, found = conformance("--only=slices", "--", *DRIVER, "--profile", "cpu")
+    assert found["slices"].startswith("failed")
+    assert "feature_gates of the marker dra_sandbox" in found["slices"]
+
+
 @pytest.mark.go
 def test_a_driver_in_go_is_judged_by_the_same_checks():
     """The driver of the benchmarks leaves out what they do not measure."""

@@ -66,6 +66,10 @@ dra-driver:
     object: Node
     meaning: >-
       [Removed devices](publishing-rules.md#removed-devices-that-are-in-use) stay published, because claims use them.
+  StorageFailed:
+    type: Warning
+    object: Node
+    meaning: The driver [cannot write the files of claims](../operate/troubleshooting-driver.md#the-driver-cannot-write-its-files), and has withdrawn its unused devices.
 dra-operator:
   DeviceAttachFailed:
     type: Warning

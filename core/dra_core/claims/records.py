@@ -21,6 +21,7 @@ from dra_core.model.claims import Claim
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import EMPTY, empty_map
 from dra_core.model.slices import Nodes
+from dra_core.names import DriverName
 from dra_core.wire import JSON, tables
 
 #: New fields do not change the version. A release that writes the next version must come after a
@@ -51,6 +52,14 @@ class ClaimRecord:
     converted: dict[str, tuple[object, str]] = field(
         default_factory=dict, compare=False, repr=False
     )
+
+
+def skips_unprepare(record: ClaimRecord, driver: DriverName) -> bool:
+    """Whether no kubelet will unprepare the claim: all devices of the driver have to say so."""
+    for result in record.claim.results_of(driver):
+        if {"*", "NodeUnprepareResources"}.isdisjoint(result.skip_node_operations):
+            return False
+    return True
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:

@@ -11,7 +11,13 @@ from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.wire import JSON
 
-_ERRORS: Final = ("DevicesRejected", "InvalidPool", "DiscoveryFailed", "PoolNameConflict")
+_ERRORS: Final = (
+    "DevicesRejected",
+    "InvalidPool",
+    "DiscoveryFailed",
+    "PoolNameConflict",
+    "StorageFailed",
+)
 NOT_REGISTERED: Final = "NotRegistered"
 #: The Events with which a driver says why it offers nothing.
 REASONS: Final = (*_ERRORS, NOT_REGISTERED)

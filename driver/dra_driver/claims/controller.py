@@ -117,6 +117,11 @@ class ClaimController:
         thread("claim-recovery", self._recovery.run)
         thread("claim-orphans", self.orphans.run)
 
+    @property
+    def folders(self) -> tuple[Path, Path]:
+        """Those in which each claim gets a file."""
+        return self._records.folder, self._cdi_folder.folder
+
     def last_error(self) -> str:
         return self._cdi_folder.last_error()
 

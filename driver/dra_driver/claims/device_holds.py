@@ -25,6 +25,12 @@ FindHardware = Callable[[DeviceId], Hardware | None]
 _RETRY: Final = "the kubelet will retry"
 
 
+class HeldByOthers(DeviceInUse):
+    def __init__(self, message: str, holders: Sequence[ClaimUID]) -> None:
+        super().__init__(message)
+        self.holders = holders
+
+
 @dataclass(frozen=True, slots=True)
 class Hold:
     """The devices reserved for a claim. ``results`` is None if the devices are unknown.
@@ -155,9 +161,10 @@ class DeviceHolds:
             if found := found or exclusivity.possible_conflict(own, held, discovered=discovered):
                 self._blocking.update(found.holders)
                 until = "that claim is" if len(found.holders) == 1 else "those claims are"
-                raise DeviceInUse(
+                raise HeldByOthers(
                     f"device {found.device} {found.problem} on this node by claim "
-                    f"{listed(found.holders)}, until {until} unprepared; {_RETRY}"
+                    f"{listed(found.holders)}, until {until} unprepared; {_RETRY}",
+                    [other for other, hold in self._holds.items() if hold.claim in found.holders],
                 )
 
     def _rivals(self, uid: ClaimUID, wanted: Sequence[Use], pool: PoolName) -> list[Hold]:

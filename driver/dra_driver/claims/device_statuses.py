@@ -13,7 +13,7 @@ from typing import Final
 import structlog
 
 from dra_core.claims import device_details
-from dra_core.errors import ClaimGone, DraError, ThreadLimitReached
+from dra_core.errors import ApiUnavailable, ClaimGone, DraError, ThreadLimitReached
 from dra_core.model.claims import ClaimReference
 from dra_core.names import DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
@@ -110,5 +110,8 @@ class DeviceStatuses:
         temporary = isinstance(error, DraError) and error.retryable
         if failures == _PATIENCE or not temporary:
             self._refusals.report(claim, error)
+        pause = _RETRIES.delay(failures)
+        if isinstance(error, ApiUnavailable):
+            pause = max(pause, error.retry_after)
         with self._changed:
-            self._due.setdefault(claim, (time.monotonic() + _RETRIES.delay(failures), failures))
+            self._due.setdefault(claim, (time.monotonic() + pause, failures))

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -98,8 +99,8 @@ class ClaimOperations:
     ) -> _Operation[T]:
         return self._queue.join(claim.uid, name, is_active, self._starter(name, work, claim))
 
-    def wait_for(self, event: threading.Event, what: str) -> None:
-        """Let the operation of this thread wait. ``what`` names the event in messages.
+    def wait_for(self, event: threading.Event, what: str, seconds: float = math.inf) -> None:
+        """Let the operation of this thread wait at most ``seconds``. Messages name it ``what``.
 
         Raises CallEnded once the kubelet has given up, the driver stops, or another operation is
         queued for the claim. So an unprepare never waits for the event.
@@ -109,12 +110,27 @@ class ClaimOperations:
         operation: _Operation[Any] = self._thread.operation
         operation.waits_for = what
         _log.info("claim operation waits", waits_for=what)
-        while not event.is_set():
+        end = time.monotonic() + seconds
+        while not event.is_set() and time.monotonic() < end:
             if self._closed or operation.has_successor:
                 raise CallEnded(f"stopped waiting for {what}")
             event.wait(_POLL)
             self._queue.check(operation)
         operation.waits_for = ""
+
+    def run_first(self, name: str, work: Work[T], claim: ClaimReference) -> None:
+        """Let the operation of this thread wait for one on another claim, whatever its result."""
+        waiting: _Operation[Any] = self._thread.operation
+        done = threading.Event()
+        other = self._join(name, work, claim, waiting.is_wanted)
+        other.future.add_done_callback(lambda _: done.set())
+        self.wait_for(done, f"claim {claim}")
+
+    def check(self) -> None:
+        """Raises CallEnded if the driver stops, or nobody waits for this thread's operation."""
+        if self._closed:
+            raise CallEnded("operation skipped: the driver is stopping; the kubelet will retry")
+        self._queue.check(self._thread.operation)
 
     def is_busy(self, claim: ClaimUID) -> bool:
         return self._queue.has(claim)
@@ -232,6 +248,9 @@ class _Operation(Generic[T]):
         #: Whether a call has got the result.
         self.answered = False
 
+    def is_wanted(self) -> bool:
+        return any(is_active() for is_active in self.calls)
+
     def has_unseen_error(self) -> bool:
         """Errors that have nothing to do with the driver's work are not worth the next call."""
         if self.answered or not self.future.done() or self.future.cancelled():
@@ -311,7 +330,7 @@ class _Queue:
 
     def check(self, operation: _Operation[Any]) -> None:
         with self._lock:
-            if not any(is_active() for is_active in operation.calls):
+            if not operation.is_wanted():
                 operation.abandoned = True
                 raise CallEnded("operation skipped: the kubelet's call was cancelled or timed out")
 

@@ -15,6 +15,7 @@ from typing import Final
 
 import structlog
 
+from dra_core.claims.records import ClaimRecord
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims.prepared_claims import PreparedClaims
@@ -93,11 +94,19 @@ class Orphans:
         self._turns = sorted(turns, key=due.__contains__)
         return due
 
+    def _skips_unprepare(self, record: ClaimRecord | None) -> bool:
+        """Such a claim is no orphan: it is for the driver to unprepare it."""
+        return record is not None and self._repairs.preparer.skips_unprepare(record)
+
     def _check(self) -> None:
         records = filter(None, map(self._prepared.read, self._prepared.claims()))
         claims = dict.fromkeys(self._prepared.unrecorded())
         claims |= {record.claim.reference: record for record in records}
         found = {c for c in self._due(claims) if self._repairs.is_orphan(c, claims[c])}
+        ended = {claim for claim in found if self._skips_unprepare(claims[claim])}
+        for claim in ended:
+            self._repairs.unprepare_orphan(claim)
+        found -= ended
         confirmed, self._suspected = found & self._suspected, found
         self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:

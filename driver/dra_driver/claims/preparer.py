@@ -11,6 +11,7 @@ again only after a reboot, or after it reports that container edits have changed
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -27,6 +28,7 @@ from dra_core.claims.records import ClaimRecord
 from dra_core.errors import (
     ApiUnauthorized,
     ApiUnavailable,
+    ClaimGone,
     ClaimNotAllocated,
     DeviceAbsent,
 )
@@ -34,16 +36,17 @@ from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.device_holds import HeldByOthers
 from dra_driver.claims.device_statuses import DeviceStatuses
 from dra_driver.claims.node_hardware import NodeHardware
-from dra_driver.claims.operations import Check, ClaimOperations, ClaimResult, IsActive
+from dra_driver.claims.operations import CallEnded, Check, ClaimOperations, ClaimResult, IsActive
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.vendor_calls import VendorCalls
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds for which the driver retries to read a claim. The kubelet would retry only after a minute
-#: or more.
+#: Seconds for which the driver retries to read a claim, unless the server says how long to wait.
+#: The kubelet would retry only after a minute or more.
 _READ_TIMEOUT: Final = 1.5
 #: Unprepared claims that are remembered; several times the pods of a node.
 _REMEMBERED: Final = 1024
@@ -134,7 +137,35 @@ class Preparer:
                     "the pod to have it scheduled again"
                 )
             check()
-            return self.set_up(claim, again=self._repeat_calls)
+            while True:
+                try:
+                    return self.set_up(claim, again=self._repeat_calls)
+                except HeldByOthers as conflict:
+                    if not self._release_ended(conflict.holders):
+                        raise
+
+    def _release_ended(self, holders: Sequence[ClaimUID]) -> bool:
+        """Unprepare ended claims that no kubelet will unprepare. Returns whether there was one."""
+        released = False
+        for record in filter(None, map(self._prepared.read, holders)):
+            if self.skips_unprepare(record):
+                holder = record.claim.reference
+                self._operations.run_first("unprepare orphan", self._undo_if_ended, holder)
+                released |= not self._prepared.is_known(holder.uid)
+        return released
+
+    def skips_unprepare(self, record: ClaimRecord) -> bool:
+        return records.skips_unprepare(record, self._name)
+
+    def _undo_if_ended(self, reference: ClaimReference, check: Check) -> None:
+        with self._locks.hold(reference.uid, check):
+            record = self._prepared.read(reference.uid)
+            if record is None:
+                return
+            with contextlib.suppress(ClaimGone):
+                if self.has_allocation(record, self._read(reference)):
+                    return
+            self.undo(reference)
 
     def _read(self, reference: ClaimReference) -> Claim:
         deadline = time.monotonic() + _READ_TIMEOUT
@@ -142,11 +173,16 @@ class Preparer:
         while True:
             try:
                 return self._claims.read(reference)
-            except (ApiUnavailable, ApiUnauthorized):
-                if time.monotonic() + pause > deadline:
+            except (ApiUnavailable, ApiUnauthorized) as error:
+                if isinstance(error, ApiUnavailable) and error.retry_after:
+                    what = f"the API server, which is busy ({error})"
+                    self._operations.wait_for(threading.Event(), what, error.retry_after)
+                    deadline = time.monotonic() + _READ_TIMEOUT
+                elif time.monotonic() + pause <= deadline:
+                    time.sleep(pause)
+                    pause *= 2
+                else:
                     raise
-                time.sleep(pause)
-                pause *= 2
 
     def is_on_node(self, claim: Claim) -> bool | None:
         """Returns whether a claim is allocated on this node; None if its node is not named."""
@@ -185,7 +221,9 @@ class Preparer:
         try:
             return self._call_driver(record, old.details if old else NO_DETAILS)
         except BaseException as error:
-            if is_new:
+            if is_new and isinstance(error, CallEnded):  # the driver was not called
+                self._prepared.remove(reference.uid)
+            elif is_new:
                 self._undo_failed(reference)
             else:  # a running pod may have the devices
                 self._outdated.add(reference.uid)
@@ -233,7 +271,7 @@ class Preparer:
         )
 
     def _call_driver(self, record: ClaimRecord, before: Details) -> Prepared:
-        finished = self._driver.prepare(record, before)
+        finished = self._driver.prepare(record, before, self._operations.check)
         self._prepared.complete(finished)
         self._update_status(finished)
         return self._answer(finished)

@@ -23,6 +23,7 @@ from dra_core.validation.claim_status import device_data
 from dra_core.validation.problems import Path
 from dra_core.wire import JSON
 from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.claims.operations import Check
 from dra_driver.interfaces import Driver
 from dra_service.process import vendor_code
 
@@ -65,12 +66,17 @@ class VendorCalls:
         finally:
             os.close(descriptor)
 
-    def prepare(self, record: ClaimRecord, before: Details) -> ClaimRecord:
-        """Returns the record with its CDI document and details. It had the details ``before``."""
+    def prepare(self, record: ClaimRecord, before: Details, check: Check) -> ClaimRecord:
+        """Returns the record with its CDI document and details. It had the details ``before``.
+
+        ``check`` can end a call that has waited for its turn.
+        """
         results = record.claim.results_of(self._name)
         for result in results if self._config is not None else ():
             configuration(record.claim, result, self._config)
         with self._serialized():
+            if self._is_serialized:
+                check()
             returned: object = self._driver.prepare(record.claim, results)
         devices = self._devices(returned, len(results))
         try:

@@ -29,7 +29,7 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between messages to the kubelet at most. It forgets a state after 30 seconds.
 _REPEAT: Final = 10.0
-#: Seconds that the first calls of ``pools()`` and ``health()`` wait for each other.
+#: Seconds that the first pools wait for ``health()``.
 _START: Final = 3.0
 #: Seconds between two calls at least.
 _MIN_INTERVAL: Final = 0.1
@@ -110,11 +110,12 @@ class HealthMonitor:
 
     def stop(self) -> None:
         self._stopping.set()
+        self._has_pools.set()
         self._wake.set()
         self._notify()
 
     def run(self) -> None:
-        self._has_pools.wait(_START)
+        self._has_pools.wait()  # a driver's health() may rely on what its pools() has set up
         while not self._stopping.is_set():
             self._wake.clear()
             discovered = self._discovered

@@ -32,6 +32,9 @@ def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
     writes more than 16 MiB. In the last two cases it is killed with its child processes. The error
     message does not contain the arguments, because they may be secret. It has the last line of
     standard error; of over 200 characters, ``[...]`` replaces the middle.
+
+    It waits until the output is closed, also by child processes. So start a daemon with its own:
+    ``["sh", "-c", "acmed >/dev/null 2>&1 &"]``.
     """
     if isinstance(argv, str):
         raise PreparationFailed("a command must be a tuple of its words, not one string")
@@ -50,7 +53,14 @@ def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
         try:
             output, errors = _communicate(process, program, stdin, timeout)
         except subprocess.TimeoutExpired as error:
+            status = process.poll()
             _kill_group(process)
+            if status is not None:
+                raise PreparationFailed(
+                    f"{program!r} has ended with status {status}, but a process that it started "
+                    f"still had its output open after {timeout:g} s; start a daemon with "
+                    "'>/dev/null 2>&1'"
+                ) from error
             raise PreparationFailed(
                 f"{program!r} did not end within {timeout:g} s and was killed"
             ) from error

@@ -104,7 +104,8 @@ class SliceController:
             watch_shared=self._watch_shared,
             scopes=tuple(Scope) if shared else (Scope.NODE,),
         )
-        self._withheld = False
+        #: What has to happen before unused devices are offered again.
+        self._withheld_until: frozenset[str] = frozenset()
         self._discovery: Discovery = Discovery(
             source.pools, self._discovered, rescan=settings.rescan_interval, on_pools=on_pools
         )
@@ -126,15 +127,23 @@ class SliceController:
             self._thread(f"slice-watch-{scope.value}", partial(watch.run, self._publisher.enqueue))
         self._thread("discovery", self._discovery.run)
 
-    def withhold(self, withheld: bool) -> None:
-        """While withheld, only the devices that claims use stay published. No pod is evicted."""
-        self._withheld = withheld
+    def withhold(self, until: str, withheld: bool) -> None:
+        """While withheld, only the devices that claims use stay published. No pod is evicted.
+
+        ``until`` tells the causes apart, and completes the sentence "withdrawn until …".
+        """
+        if withheld:
+            self._withheld_until |= {until}
+        else:
+            self._withheld_until -= {until}
         self.refresh()
 
     def _discovered(self, found: DiscoveryResult) -> None:
         if found.error:
             self._on_failure()
-        self._publisher.enqueue(DiscoveryResult(is_unregistered=True) if self._withheld else found)
+        if self._withheld_until:
+            found = DiscoveryResult(is_unregistered=True)
+        self._publisher.enqueue(found)
 
     def _publish(self) -> None:
         self._lock.wait_until_known()
@@ -151,8 +160,8 @@ class SliceController:
         published = (
             "another instance is the publisher" if publisher.standby else "all pools are published"
         )
-        if self._withheld:
-            error = error or "unused devices are withdrawn until a kubelet registers the driver"
+        if until := " and ".join(sorted(self._withheld_until)):
+            error = error or f"unused devices are withdrawn until {until}"
         unavailable = publisher.features.reasons()
         reasons = "; ".join(f"{gate}: {reason}" for gate, reason in sorted(unavailable.items()))
         version, accounting = "not known yet", "not known yet"

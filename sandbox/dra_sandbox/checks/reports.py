@@ -25,7 +25,13 @@ _EXCEPTION: Final = "health check failed: "
 
 def valid_slices(trial: Trial) -> None:
     for problem in slices.problems(trial.sandbox):
-        raise Failed(f"the driver does not publish all that it has found: {problem}")
+        advice = ""
+        if problem.startswith("feature gate"):
+            advice = (
+                "; turn the gate on with feature_gates of the marker dra_sandbox, FEATURE_GATES of "
+                "the class, or --feature-gates of dra conformance"
+            )
+        raise Failed(f"the driver does not publish all that it has found: {problem}{advice}")
     for pool in slices.pools(trial.sandbox, trial.plugin.name):
         for problem in pool.problems:
             raise Failed(f"the driver publishes the unusable pool {pool.name}: {problem}")

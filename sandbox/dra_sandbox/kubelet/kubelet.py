@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between heartbeats. After 50 s without any, Kubernetes marks the node as not ready.
 _HEARTBEAT: Final = 10.0
-#: Seconds until the ResourceSlices of an unregistered driver are deleted, as by a real kubelet.
+#: Seconds until the ResourceSlices of a stopped or crashed driver are deleted, as by a kubelet.
 _SLICE_DELETION_DELAY: Final = 30.0
 #: CDI specs of this machine, e.g. for its GPU.
 CDI_FOLDERS: Final = (Path("/etc/cdi"), Path("/var/run/cdi"))
@@ -53,7 +53,7 @@ class Kubelet:
         self._api = api
         self._name = name
         health = HealthCache()
-        self._plugins = Plugins(folders.registry, self._registration_changed, health)
+        self._plugins = Plugins(folders.registry, self._driver_changed, health)
         self._pods = Pods(
             api,
             name,
@@ -92,11 +92,11 @@ class Kubelet:
                     self._ready_since = now()
                     self._heartbeat.set()
 
-    def _registration_changed(self, driver: str, registered: bool) -> None:
+    def _driver_changed(self, driver: str, usable: bool) -> None:
         deletion = self._deletions.pop(driver, None)
         if deletion is not None:
             deletion.cancel()
-        if not registered:
+        if not usable:
             self._deletions[driver] = asyncio.create_task(self._delete_slices(driver))
 
     async def _delete_slices(self, driver: str) -> None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import grpc
 import grpc.aio
 import structlog
 
@@ -54,11 +55,15 @@ class _Plugin:
     #: Reads the health of its devices.
     watching: asyncio.Task[None]
 
+    def is_connected(self) -> bool:
+        return self.channel.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
+
 
 class Plugins:
     """Registers the drivers that have a socket in the folder ``registry``, and calls them.
 
-    The callback ``changed`` gets a driver's name and True on registration, False on unregistration.
+    The callback ``changed`` gets a driver's name and whether it is usable now: an instance of it is
+    registered and connected. A driver that has crashed stays registered, since its socket remains.
     """
 
     def __init__(
@@ -69,6 +74,8 @@ class Plugins:
         self._changed = changed
         self._plugins: dict[Path, _Plugin] = {}
         self._unsupported: dict[Path, tuple[int, int]] = {}
+        #: Whether each driver was usable at the last scan.
+        self._usable: dict[str, bool] = {}
 
     async def run(self) -> None:
         try:
@@ -87,12 +94,19 @@ class Plugins:
                 del self._plugins[path]
                 plugin.watching.cancel()
                 _log.info("driver unregistered", driver=plugin.name, socket=str(path))
-                if self._find(plugin.name) is None:
-                    self._changed(plugin.name, False)
-                await plugin.channel.close()
+                await plugin.channel.close()  # as a kubelet does; it ends the running calls
         for path, identity in found.items():
             if path not in self._plugins and self._unsupported.get(path) != identity:
                 await self._register(path, identity)
+        self._report_changes()
+
+    def _report_changes(self) -> None:
+        for driver in {*self._usable, *(plugin.name for plugin in self._plugins.values())}:
+            plugin = self._find(driver)
+            usable = plugin is not None and plugin.is_connected()
+            if usable is not self._usable.get(driver):
+                self._usable[driver] = usable
+                self._changed(driver, usable)
 
     async def _register(self, path: Path, identity: tuple[int, int]) -> None:
         messages = pluginregistration_v1_pb2
@@ -126,11 +140,14 @@ class Plugins:
             info.name, generated, stub_type(service), service, identity, watching
         )
         _log.info("driver registered", driver=info.name, service=version)
-        self._changed(info.name, True)
 
     def _find(self, driver: str) -> _Plugin | None:
-        """Returns the newest instance of the driver. During a rolling update two are registered."""
+        """Returns the newest instance that is connected, or else the newest one.
+
+        During a rolling update two are registered.
+        """
         found = [plugin for plugin in self._plugins.values() if plugin.name == driver]
+        found = [plugin for plugin in found if plugin.is_connected()] or found
         return found[-1] if found else None
 
     async def prepare(self, driver: str, claim: JSON) -> tuple[PreparedDevice, ...]:

@@ -64,6 +64,8 @@ def running(options: Options) -> Iterator[Cluster]:
     version = versions.find(options.version).number.rpartition(".")[0]
     without = [_PARTS[part] for part in options.without if part in _PARTS]
     gates = {"DRADeviceTaintRules": True}  # as on the real control planes of the tests
+    if version != "1.36":
+        gates["DRAOptionalNodeOperations"] = True
     with Sandbox.start(
         options.name, nodes=(), version=version, without=without, feature_gates=gates
     ) as sandbox:

@@ -6,6 +6,7 @@ import ast
 import concurrent.futures
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -127,6 +128,14 @@ def test_a_failed_command_is_named_with_its_error(
     error = harness.kubelet().prepare(claim)[claim[2]].error
     assert error.endswith(": 'sh' failed with status 3: the disk is full")
     assert_untold(driver, error)
+
+
+@pytest.mark.variation
+def test_a_daemon_needs_its_own_output():
+    with pytest.raises(api.PreparationFailed, match=r"has ended with status 0.*>/dev/null 2>&1"):
+        api.run_command(["sh", "-c", "sleep 60 & echo started"], timeout=2)
+    script = "sleep 60 >/dev/null 2>&1 & echo $!"
+    os.kill(int(api.run_command(["sh", "-c", script], timeout=30)), signal.SIGKILL)
 
 
 def test_a_long_error_keeps_both_ends_and_shows_the_cut() -> None:

@@ -173,6 +173,7 @@ class Result:
     share: str | None = None
     admin: bool = False
     pool: str = ""
+    skip: tuple[str, ...] = ()
 
 
 @dataclass
@@ -207,13 +208,18 @@ class Claims:
         node: str = "",
     ) -> None:
         """Replace the allocation of a claim. With ``node`` it gets a selector for that node."""
-        path = f"{_PATH}/{claim[1]}"
         devices = {"results": self._results(results), "config": [*config]}
         term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
         selector = {"nodeSelector": {"nodeSelectorTerms": [term]}} if node else {}
-        for status in ({}, {"allocation": {"devices": devices, **selector}}):
-            body = self.server.api("GET", path) | {"status": status}
-            self.server.api("PUT", f"{path}/status", body)
+        self.deallocate(claim)
+        self._set_status(claim, {"allocation": {"devices": devices, **selector}})
+
+    def deallocate(self, claim: tuple[str, str, str]) -> None:
+        self._set_status(claim, {})
+
+    def _set_status(self, claim: tuple[str, str, str], status: dict[str, Any]) -> None:
+        path = f"{_PATH}/{claim[1]}"
+        self.server.api("PUT", f"{path}/status", self.server.api("GET", path) | {"status": status})
 
     def delete(self, name: str) -> None:
         self.server.api("DELETE", f"{_PATH}/{name}")
@@ -234,6 +240,8 @@ class Claims:
             }
             if one.admin:
                 entry["adminAccess"] = True
+            if one.skip:
+                entry["skipNodeOperations"] = one.skip
             if one.share:
                 entry["shareID"] = one.share
                 entry["consumedCapacity"] = {"memory": "1Gi"}

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import contextlib
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -51,6 +52,17 @@ class Kubelet:
     def prepare(self, *claims: tuple[str, str, str], **options: Any) -> dict[str, Any]:
         """Answers by UID; ``options`` are ``timeout`` and ``version``."""
         return self._call("NodePrepareResources", claims, **options)
+
+    @contextlib.contextmanager
+    def preparing(self, claim: tuple[str, str, str]) -> Iterator[Any]:
+        """The future of a call. At the end of the block the kubelet hangs up."""
+        listed = [dra_v1_pb2.Claim(namespace=claim[0], name=claim[1], uid=claim[2])]
+        request = dra_v1_pb2.NodePrepareResourcesRequest(claims=listed)
+        with channel(self.service) as opened:
+            call = dra_v1_pb2_grpc.DRAPluginStub(opened).NodePrepareResources
+            future = call.future(request, timeout=45.0, wait_for_ready=True)
+            yield future
+            future.cancel()
 
     def unprepare(self, *claims: tuple[str, str, str], **options: Any) -> dict[str, Any]:
         """Like :meth:`prepare`."""

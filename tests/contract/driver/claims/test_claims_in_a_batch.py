@@ -33,6 +33,8 @@ from testcluster.polling import slowdown, wait_for
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
+pytestmark = [pytest.mark.sandbox, pytest.mark.reference]
+
 Start = Callable[..., DriverProcess]
 Claim = tuple[str, str, str]
 OTHER = "other.example.com"
@@ -259,6 +261,7 @@ def test_values_of_variables_are_not_logged(
 
 
 @pytest.mark.variation
+@pytest.mark.variation
 def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -281,6 +284,7 @@ def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     assert not harness.cdi_file(claims[0][2]).exists()
 
 
+@pytest.mark.variation
 def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -332,6 +336,7 @@ def test_an_invalid_uid_fails_only_that_claim(
             assert "UID" in answers[uid].error
 
 
+@pytest.mark.variation
 def test_a_repeated_prepare_joins_the_running_one(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -361,6 +366,7 @@ def test_a_repeated_prepare_joins_the_running_one(
 
 
 @pytest.mark.sandbox
+@pytest.mark.variation
 def test_a_driver_that_hangs_keeps_no_call_waiting(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -387,6 +393,7 @@ def test_a_driver_that_hangs_keeps_no_call_waiting(
     assert calls == [f"prepare {slow[2]}", f"unprepare {slow[2]}"]
 
 
+@pytest.mark.variation
 def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:

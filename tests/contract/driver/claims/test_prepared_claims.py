@@ -253,6 +253,25 @@ def test_claims_are_prepared_again_if_the_driver_would_do_it_otherwise(node: Nod
     assert len(node.harness.calls()) == 4
 
 
+def test_a_failed_repeated_prepare_keeps_the_devices_of_a_running_pod(node):
+    driver = node.start()
+    claim, gate = node.claim("slow-a"), node.harness.gate("a")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        running = pool.submit(node.prepare, claim)
+        open_gate(gate)
+        assert running.result() == ""
+    before = node.files()
+
+    (node.harness.folder / "suffix").write_text(" of today")
+    driver.signal(signal.SIGHUP)
+    gate.write_text("the card does not answer")
+    driver.wait_for("claim operation failed")
+
+    assert node.harness.calls() == [f"prepare {claim[2]}"] * 2
+    assert node.files() == before
+    assert claim[2] in node.prepare(node.claim("slow-a"))
+
+
 def test_claims_of_a_driver_without_records_are_kept(node: Node) -> None:
     """Drivers wrote only CDI files at first."""
     claims = [node.claim(f"plain-{n}") for n in range(2)]

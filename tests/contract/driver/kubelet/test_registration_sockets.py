@@ -9,6 +9,7 @@ import os
 import signal
 import socket
 import struct
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,8 +29,6 @@ from dra_testing.driver_harness import (
 )
 from dra_testing.driver_process import DriverProcess
 from testcluster.polling import wait_for
-
-pytestmark = pytest.mark.slow
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
@@ -111,6 +110,7 @@ def test_a_second_process_fails_and_the_first_continues(
     assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pod_uid", ["", POD_2], ids=["refused", "side-by-side"])
 def test_a_second_process_keeps_unfinished_files_of_the_first(
     short_path: Path, control_plane: Cluster, start_driver: Start, pod_uid: str
@@ -146,6 +146,7 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
     claims.delete_all()
 
 
+@pytest.mark.slow
 def test_an_unfinished_file_of_a_killed_process_is_removed(
     short_path: Path, control_plane: Cluster, start_driver: Start
 ) -> None:
@@ -166,6 +167,7 @@ def test_an_unfinished_file_of_a_killed_process_is_removed(
     claims.delete_all()
 
 
+@pytest.mark.variation
 def test_of_two_processes_that_start_at_the_same_time_one_serves(
     harness: DriverHarness, start_driver: Start, tmp_path: Path
 ) -> None:
@@ -192,6 +194,8 @@ def test_of_two_processes_that_start_at_the_same_time_one_serves(
         assert winner.stop() == 0
 
 
+@pytest.mark.sandbox
+@pytest.mark.reference
 def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:
@@ -201,8 +205,12 @@ def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
         running = pool.submit(vendor.kubelet().prepare, slow_claim)
         wait_for("the driver prepares", vendor.calls)
         driver.signal(signal.SIGTERM)
-        wait_for("the registration socket is removed", lambda: not vendor.registration().exists())
-        assert driver.process.poll() is None
+        other = ("default", "claim", "some-uid")
+        wait_for(
+            "new calls are rejected",
+            lambda: "the driver is stopping" in vendor.kubelet().unprepare(other)[other[2]].error,
+        )
+        assert vendor.registration().exists(), "a kubelet would hang up"
         assert not running.done()
         open_gate(gate)
         answer = running.result(20)[slow_claim[2]]
@@ -211,10 +219,29 @@ def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     assert len(answer.devices) == 1
     assert vendor.cdi_file(slow_claim[2]).exists()
     assert driver.process.wait(20) == 0
-    assert [path.name for path in vendor.plugin_dir.iterdir()] == ["claims"]
+    assert {path.name for path in vendor.plugin_dir.iterdir()} <= {"claims", "published.json"}
     assert list(vendor.registry.iterdir()) == []
 
 
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_sigterm_lets_a_prepare_finish_for_which_the_kubelet_no_longer_waits(
+    vendor, start_driver, slow_claim
+):
+    gate = vendor.gate("a")
+    driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    with vendor.kubelet().preparing(slow_claim):
+        wait_for("the driver prepares", vendor.calls)
+        driver.signal(signal.SIGTERM)
+    with pytest.raises(subprocess.TimeoutExpired):
+        driver.process.wait(8)
+    open_gate(gate)
+    assert driver.process.wait(20) == 0
+    assert vendor.cdi_file(slow_claim[2]).exists()
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
 def test_repeated_sigterm_does_not_interrupt_the_stop(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:
@@ -229,7 +256,7 @@ def test_repeated_sigterm_does_not_interrupt_the_stop(
         assert running.result(20)[slow_claim[2]].error == ""
 
     assert driver.process.wait(20) == 0
-    assert [path.name for path in vendor.plugin_dir.iterdir()] == ["claims"]
+    assert {path.name for path in vendor.plugin_dir.iterdir()} <= {"claims", "published.json"}
 
 
 def test_the_registration_socket_is_removed_first(

@@ -40,15 +40,19 @@ def running(driver, folder, report=None):
 
 
 @pytest.mark.parametrize("start", ["slow", "failing"])
-def test_a_broken_device_is_not_offered_after_a_bad_start(start, tmp_path):
+def test_a_broken_device_is_not_offered_after_a_bad_start(start, tmp_path, monkeypatch):
     asked = threading.Event()
+    monkeypatch.setattr(monitor, "_START", 0)
     driver = Mock(health=lambda: asked.set() or {"gpu-0": BAD})
     with running(driver, tmp_path) as health:
         if start == "failing":
             driver.pools.side_effect = OSError("no library")
             with pytest.raises(OSError, match="no library"):
                 health.pools()
-        assert asked.wait(30)
+            assert asked.wait(30)
+        else:
+            assert not asked.wait(0.2), "health() waits for the first pools()"
+        monkeypatch.setattr(monitor, "_START", 30)
         driver.pools = lambda: POOLS
         assert health.pools()[0].devices[0].taints
 

@@ -1,0 +1,74 @@
+"""Notices that the files of claims cannot be written, so that no claim can be prepared."""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+_log = structlog.get_logger(__name__)
+
+#: Bytes of the trial file; about those of a record.
+_SIZE: Final = 4096
+#: Seconds between Events. The API server keeps one for an hour.
+_REPORT_INTERVAL: Final = 1800.0
+
+
+class StorageCheck:
+    """Writes a file without a name into each folder. Two failures in a row count as a fault.
+
+    It calls ``withhold(True)`` when a fault begins, and ``withhold(False)`` when it ends.
+    """
+
+    def __init__(
+        self,
+        folders: Sequence[Path],
+        *,
+        withhold: Callable[[bool], None],
+        report: Callable[[str, str], None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._folders = folders
+        self._withhold = withhold
+        self._report = report
+        self._clock = clock
+        self._has_failed = False
+        self._next_report = 0.0
+        #: Empty unless there is a fault.
+        self.error = ""
+
+    def check(self) -> None:
+        """Call it every few seconds."""
+        failure = self._try_to_write()
+        error = failure if self._has_failed else ""
+        self._has_failed = bool(failure)
+        if error and not self.error:
+            self._next_report = self._clock()
+            self._withhold(True)
+        elif self.error and not error:
+            _log.info("files of claims can be written again")
+            self._withhold(False)
+        self.error = error
+        if error and self._clock() >= self._next_report:
+            self._next_report = self._clock() + _REPORT_INTERVAL
+            _log.error("failed to write files of claims", error=error)
+            self._report(
+                "StorageFailed",
+                f"{error}; no claim can be prepared, so unused devices are withdrawn. Free some "
+                "space or make the folder writable, and the driver recovers by itself",
+            )
+
+    def _try_to_write(self) -> str:
+        for folder in self._folders:
+            try:
+                with tempfile.TemporaryFile(dir=folder, prefix=".") as file:
+                    file.write(bytes(_SIZE))
+            except FileNotFoundError:
+                continue  # the next claim creates the folder again
+            except OSError as error:
+                return f"cannot write a file in {folder}: {error.strerror}"
+        return ""

@@ -1,0 +1,113 @@
+"""Calls that wait for a busy API server, for their turn, or for a claim that has ended."""
+
+import concurrent.futures
+import sys
+import time
+
+import grpc
+import pytest
+
+from dra_testing.driver_harness import VENDOR, Result, open_gate
+from dra_testing.prepared_claims import Node
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.sandbox
+
+SERIALIZED = """
+from dra_driver import api
+from dra_testing.vendor_driver import VendorDriver
+
+VendorDriver.SERIALIZE_CALLS = True
+raise SystemExit(api.main(profiles={"vendor": VendorDriver}))
+"""
+
+
+@pytest.fixture
+def node(short_path, control_plane, start_driver):
+    made = Node(short_path, control_plane, start_driver)
+    yield made
+    made.claims.delete_all()
+
+
+def skipping(device):
+    return Result(device, VENDOR, skip=("NodeUnprepareResources",))
+
+
+def reads_a_claim(call):
+    return call.method == "GET" and "/resourceclaims/" in call.path
+
+
+def test_claims_that_skip_unprepare_are_released_once_they_have_ended(node):
+    node.start()
+    deleted, deallocated, running = (node.claim(skipping(f"plain-{n}")) for n in range(3))
+    mixed = node.claim(skipping("plain-3"), "plain-4")
+    assert not any(map(node.prepare, (deleted, deallocated, running, mixed)))
+    node.claims.delete(deleted[1])
+    node.claims.delete(mixed[1])
+    node.claims.deallocate(deallocated)
+
+    assert node.prepare(node.claim("plain-0", "plain-1")) == ""
+
+    assert running[2] in node.prepare(node.claim("plain-2"))
+    assert mixed[2] in node.prepare(node.claim("plain-3")), "the kubelet unprepares it"
+    unprepared = {call for call in node.harness.calls() if call.startswith("unprepare")}
+    assert unprepared == {f"unprepare {deleted[2]}", f"unprepare {deallocated[2]}"}
+
+
+@pytest.mark.variation
+def test_a_claim_that_skips_unprepare_stays_while_the_server_does_not_answer_for_it(node):
+    with node.outage() as proxy:
+        proxy.clear()
+        driver = node.start("--orphan-interval=0.2")
+        holder = node.claim(skipping("plain-0"))
+        assert node.prepare(holder) == ""
+        proxy.add(lambda call: call.path.endswith(holder[1]), status=403)
+        node.claims.delete(holder[1])
+        assert holder[2] in node.prepare(node.claim("plain-0"))
+        proxy.clear()
+        wait_for("it is released without a conflict", lambda: node.files() == set())
+        assert not driver.events("claim orphaned")
+
+
+@pytest.mark.variation(keep=1)
+@pytest.mark.parametrize(("status", "seconds"), [(429, 1), (429, 3), (503, 3)])
+def test_a_read_waits_as_long_as_the_server_says(node, status, seconds):
+    with node.outage() as proxy:
+        proxy.clear()
+        node.start()
+        proxy.add(reads_a_claim, times=1, status=status, headers={"Retry-After": str(seconds)})
+        assert node.prepare(node.claim("plain-0")) == ""
+        first, second = filter(reads_a_claim, proxy.calls)
+        assert second.at - first.at >= seconds
+
+
+@pytest.mark.variation
+def test_the_kubelet_learns_in_time_that_the_server_is_busy(node):
+    with node.outage() as proxy:
+        proxy.clear()
+        node.start("--claim-timeout=2")
+        proxy.add(reads_a_claim, status=429, headers={"Retry-After": "600"})
+        claim = node.claim("plain-0")
+        wait_for("the reason", lambda: "the API server, which is busy" in node.prepare(claim))
+        began = time.monotonic()
+        assert node.unprepare(claim) == ""
+        assert time.monotonic() - began < 30
+
+
+def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped(node):
+    driver = node.launch(program=(sys.executable, "-c", SERIALIZED))
+    driver.wait_for("serving")
+    gate = node.harness.gate("a")
+    slow, given_up, later = node.claim("slow-a"), node.claim("plain-0"), node.claim("plain-0")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        running = pool.submit(node.prepare, slow)
+        wait_for("the vendor is called", node.harness.calls)
+        with node.harness.kubelet().preparing(given_up) as call:
+            wait_for("it waits for its turn", node.harness.record(given_up[2]).exists)
+            call.cancel()
+        assert call.code() is grpc.StatusCode.CANCELLED
+        assert "is in use" in node.prepare(later)
+        open_gate(gate)
+        assert running.result() == ""
+    wait_for("its device is free", lambda: node.prepare(later) == "")
+    assert node.harness.calls() == [f"prepare {slow[2]}", f"prepare {later[2]}"]

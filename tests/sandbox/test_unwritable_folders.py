@@ -1,0 +1,51 @@
+"""A driver that cannot write the files of claims."""
+
+import pytest
+
+from dra_testing.command_line import dra
+from dra_testing.pods import ONE_DEVICE
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.variation
+
+
+@pytest.mark.parametrize("broken", ["claims", "cdi"])
+def test_it_is_not_ready_offers_nothing_new_and_recovers(dra_sandbox, start_driver, broken):
+    node = dra_sandbox.node("node-1")
+    driver = start_driver(
+        *("--node-name=node-1", f"--kubeconfig={dra_sandbox.kubeconfig}", "--option=count=2"),
+        *(f"--kubelet-root={node.plugins.parent}", f"--cdi-dir={node.cdi}"),
+        *("--http-address=127.0.0.1:0", "--log-level=debug"),
+    )
+
+    def effects():
+        devices = [d for s in dra_sandbox.objects("ResourceSlice") for d in s["spec"]["devices"]]
+        return {d["name"]: [taint["effect"] for taint in d.get("taints", ())] for d in devices}
+
+    def events():
+        return [
+            e["message"] for e in dra_sandbox.objects("Event") if e["reason"] == "StorageFailed"
+        ]
+
+    dra_sandbox.apply(ONE_DEVICE)
+    dra_sandbox.wait_for_pod("user")
+    folder = node.cdi if broken == "cdi" else node.plugins / "gpu.example.com" / "claims"
+    aside = folder.rename(folder.with_name("aside"))
+    folder.touch()  # root may write into any folder
+
+    (note,) = wait_for("an Event", events)
+    assert note.startswith(f"cannot write a file in {folder}: Not a directory")
+    assert driver.get("/readyz")[0] == 503
+    assert not driver.conditions()["Storage"][0]
+    assert driver.get("/healthz")[0] == 200
+    wait_for("only the used device is left", lambda: effects() == {"gpu-0": ["NoSchedule"]})
+    dra_sandbox.apply(ONE_DEVICE.replace("user", "next"))
+    explained = dra("explain", "next", f"--kubeconfig={dra_sandbox.kubeconfig}").out
+    assert "Event StorageFailed: cannot write" in " ".join(explained.split())
+
+    folder.unlink()
+    aside.rename(folder)
+    wait_for("it is ready", lambda: driver.get("/readyz")[0] == 200)
+    dra_sandbox.wait_for_pod("next")
+    assert effects() == {"gpu-0": [], "gpu-1": []}
+    dra_sandbox.wait_for_pod("user")
