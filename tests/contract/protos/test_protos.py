@@ -113,7 +113,7 @@ def test_the_part_of_pod_resources_is_that_of_the_kubelet() -> None:
 
 
 def test_every_proto_file_is_compared() -> None:
-    """test_claims_of_any_client.py holds claim_status against the API server."""
+    """test_claim_status.py holds claim_status against the API server."""
     others = {"podresources_v1", "claim_status"}
     assert {path.stem for path in STUBS.glob("*.proto")} == {*PACKAGES, *others}
     golden = json.loads(GOLDEN.read_text(encoding="utf-8"))
