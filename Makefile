@@ -74,27 +74,24 @@ types: venv  ## mypy, strict, on the source
 layers: venv  ## import-linter: who may import whom
 	@$(VENV)/bin/lint-imports --no-logo 2>/dev/null || $(VENV)/bin/lint-imports
 
+TIMES_FLAG := $(if $(TIMES),--seconds-by-file)
+
 .PHONY: unit
 unit: venv  ## Unit tests without the long variations
-	@$(PY) -m pytest -q --suite=quick --cluster=sandbox tests/unit
+	@$(PY) -m pytest -q $(TIMES_FLAG) --suite=quick --cluster=sandbox tests/unit
 
 .PHONY: check
 check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minutes
 
-PYTEST := $(PY) -m pytest --no-loadscope-reorder
+PYTEST := $(PY) -m pytest --no-loadscope-reorder $(TIMES_FLAG)
 
 .PHONY: test test-variations
-test: lint layers  ## Lint, types and each feature's tests, on sandboxes; needs Python alone
-	@$(MAKE) --no-print-directory -j 3 types unit-aside test-edges
+# The unit tests keep a core busy while the others mostly wait.
+test: venv  ## Lint, types and each feature's tests, on sandboxes; needs Python alone (TIMES=1: seconds by file)
+	@$(PY) tools/run_tests.py $(if $(TIMES),--verbose) lint layers types unit test-edges
 
 test-variations: venv  ## The long variations that `make test` leaves out
 	@$(PYTEST) -n $(or $(WORKERS),4) --suite=variations --cluster=sandbox tests
-
-# The unit tests keep a core busy while the others mostly wait. Their output comes in one piece.
-.PHONY: unit-aside
-unit-aside: venv
-	@status=0; output=$$($(MAKE) --no-print-directory unit 2>&1) || status=$$?; \
-	  printf '\n%s\n' "$$output"; exit $$status
 
 # Python and pytest compile modules when they first import them. Each worker would do that by itself.
 # The run itself reports a module that cannot be imported.
@@ -105,7 +102,7 @@ $(VENV)/.compiled: $(VENV)/.installed
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
 .PHONY: test-edges test-sandbox
 test-edges: $(VENV)/.compiled
-	@$(PYTEST) -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox --ignore=tests/unit tests
+	@$(PYTEST) -q -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox --ignore=tests/unit tests
 
 test-sandbox: venv
 	@$(PYTEST) -n $(or $(WORKERS),4) --suite=sandbox --cluster=sandbox tests

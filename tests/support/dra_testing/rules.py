@@ -65,6 +65,7 @@ def full_machine() -> bool:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=_SUITES, help="run a whole suite: see rules.py")
+    parser.addoption("--seconds-by-file", action="store_true", help="print where the time went")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -206,12 +207,11 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section(f"not run: {len(run.not_run)}")
         for name, why in sorted(run.not_run.items()):
             terminalreporter.line(f"{name}: {why}")
-    if not config.getoption("--suite"):
-        return
-    terminalreporter.section("seconds by file (of one worker)")
-    for name, seconds in sorted(run.seconds.items(), key=lambda entry: -entry[1]):
-        if seconds >= 0.5:
-            terminalreporter.line(f"{seconds:7.1f}  {name}")
+    if config.getoption("--seconds-by-file"):
+        terminalreporter.section("seconds by file (of one worker)")
+        for name, seconds in sorted(run.seconds.items(), key=lambda entry: -entry[1]):
+            if seconds >= 0.5:
+                terminalreporter.line(f"{seconds:7.1f}  {name}")
     if run.problems:
         terminalreporter.section(f"rules broken: {len(run.problems)}", red=True)
         for problem in run.problems:
