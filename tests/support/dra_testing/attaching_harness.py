@@ -19,6 +19,7 @@ from dra_testing.operator_harness import GROUP, NamespaceHarness, Operator
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.sandbox import SandboxCluster
 
 DRIVER, OTHER = "fabric.example.com", "other.example.com"
 READY, FAILED = "fabric.example.com/Attached", "fabric.example.com/AttachFailed"
@@ -36,7 +37,8 @@ def install(cluster: Cluster) -> None:
         _create_node(cluster, name)
     for driver in (DRIVER, OTHER):
         cluster.api("POST", f"{GROUP}/deviceclasses", pods.device_class(driver, driver))
-    _configure_scheduler(cluster)
+    if not isinstance(cluster, SandboxCluster):
+        _configure_scheduler(cluster)
 
 
 def _create_node(cluster: Cluster, name: str) -> None:

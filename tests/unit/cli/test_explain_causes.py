@@ -287,6 +287,39 @@ def test_the_cause_comes_first(name: str, tmp_path: Path) -> None:
     assert [part for part in never if part in text] == [], text
 
 
+@pytest.mark.parametrize(
+    ("subject", "waits", "reason", "about", "has_data", "quoted"),
+    [
+        ("pod/p", True, "DeviceConditionRefused", "uid-1", False, True),
+        ("pod/p", True, "DeviceStatusFailed", "uid-1", False, True),
+        ("pod/p", True, "DeviceConditionRefused", "uid-0", False, False),
+        ("claim/p", False, "DeviceStatusFailed", "uid-1", False, True),
+        ("claim/p", False, "DeviceStatusFailed", "uid-1", True, False),
+        ("claim/p", False, "DeviceConditionRefused", "uid-1", False, False),
+    ],
+)
+def test_a_refused_write_is_quoted_while_the_status_lacks_something(
+    subject, *, waits, reason, about, has_data, quoted, tmp_path
+):
+    claim, user = running("p", "n1/gpu-0")
+    claim["metadata"]["uid"] = "uid-1"
+    (result,) = claim["status"]["allocation"]["devices"]["results"]
+    if waits:
+        result |= {"bindingConditions": ["Ready"], "bindingFailureConditions": ["Failed"]}
+        user["status"]["phase"] = "Pending"
+        del user["spec"]["nodeName"]
+    if has_data:
+        key = {name: result[name] for name in ("driver", "pool", "device")}
+        claim["status"]["devices"] = [key | {"data": {"a": 1}}]
+    refusal = event("Node", "n1", reason, f"add a verb (UID {about})") | {"reportingComponent": GPU}
+    if reason == "DeviceConditionRefused":
+        refusal = event("ResourceClaim", "p", reason, "add a verb")
+        refusal["involvedObject"]["uid"] = about
+    file = write(tmp_path / "a.yaml", *ONE, claim, user, refusal)
+    text = dra("explain", subject, "-n", "ml", "-f", file).out
+    assert (f"Event {reason}: add a verb" in text) is quoted, text
+
+
 def test_anti_affinity_takes_one_line(tmp_path: Path) -> None:
     nodes = [*partitioned("n1", big=5, half=4), *partitioned("n2", big=5, half=4), *node("n3")]
     asked = template(sized("half")), workload(pod_spec(affinity=APART), replicas=3)

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from testcluster.installation import REPOSITORY
+
 TESTS = """
 import pytest
 
@@ -42,3 +44,17 @@ def test_the_tests_of_a_suite(suite, expected, tmp_path):
         text=True,
     )
     assert re.findall(r"::test_(\S+)", printed) == expected.split()
+
+
+@pytest.mark.variation
+def test_each_main_feature_names_a_file_of_the_quick_suite():
+    """These are the rows of the architecture's table down to binding conditions."""
+    page = (REPOSITORY / "docs" / "architecture.md").read_text()
+    rows = page[: page.index("\n| drains |")].splitlines()
+    files = [found[1] for row in rows if (found := re.search(r"\(\.\./(tests/\S+?)\)", row))]
+    assert len(files) >= 10
+    options = ["--suite=quick", "--cluster=sandbox", "--collect-only", "-q"]
+    printed = subprocess.check_output(
+        [sys.executable, "-m", "pytest", *options, *files], cwd=REPOSITORY, text=True
+    )
+    assert [file for file in files if f"{file}::" not in printed] == []

@@ -102,10 +102,13 @@ def test_a_pod_is_bound_once_its_device_is_attached(
     )
 
 
+@pytest.mark.sandbox
+@pytest.mark.reference
 def test_a_pod_gets_another_device_after_a_failure(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
     harness.slice(2)
+    fabric.client.update_settings(latency=0)
     fabric.client.add_fault(operation="attach", kind="refuse", device="fab-0", count=100)
     harness.pod("a")
     wait_for("the first device failed", harness.taints, timeout=30)
@@ -117,6 +120,16 @@ def test_a_pod_gets_another_device_after_a_failure(
     assert fabric.attached() == {"fab-1": "a"}
     failures = operator.events("failed to attach device")
     assert [record["reason"] for record in failures] == ["PortDown"]
+    assert harness.conditions("a") == {READY: ("True", "Attached")}
+    (item,) = fabric.attachments()
+    assert (item.node, item.tag["uid"]) == (
+        harness.node("a"),
+        harness.claim("a")["metadata"]["uid"],
+    )
+    harness.delete_pod("a")
+    wait_for("the device is detached", lambda: is_empty(fabric), timeout=30)
+    wait_for("an Event", lambda: harness.events("a")[-2:] == ["DeviceAttached", "DeviceDetached"])
+    assert {"DeviceTainted", "DeviceAttachFailed"} < set(harness.events("a"))
 
 
 def test_a_device_that_is_not_attached_in_time_is_replaced(
@@ -343,6 +356,8 @@ def test_a_missing_permission_is_logged_once(
         assert len(errors) == 1
 
 
+@pytest.mark.sandbox
+@pytest.mark.reference
 def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarness) -> None:
     harness.slice(2)
     harness.pod("a")
@@ -360,7 +375,7 @@ def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarn
     with pytest.raises(ApiConflict, match="has been modified"):
         claims.apply_conditions(target.device, current, entries)
     other = [replace(entry, device="fab-9") for entry in entries]
-    with pytest.raises(ApiInvalid, match="must be an allocated device"):
+    with pytest.raises(ApiInvalid, match=r"status\.devices\[\d\]: .*allocated"):
         claims.apply_conditions(target.device, claims.read(reference), other)
     with pytest.raises(ApiNotFound, match="a new claim with the same name exists"):
         claims.read(ClaimReference(harness.name, "a", ClaimUID("another")))

@@ -31,8 +31,10 @@ class Api:
     def __init__(self, error: ApiError | None) -> None:
         self.error = error
         self.requests: list[tuple[str, str]] = []
+        self.sent: list[tuple[Any, Any]] = []
 
-    def request(self, method: str, path: str, *_: Any, **__: Any) -> dict[str, Any]:
+    def request(self, method, path, query=None, body=None, **_: Any) -> dict[str, Any]:
+        self.sent.append((query, body))
         self.requests.append((method, path))
         if self.error:
             raise self.error
@@ -62,6 +64,27 @@ def test_eviction_errors_are_distinguished(error: ApiError, raised: type[ApiErro
         PodClient(api).evict(Pod("ns", "p", PodUID("u")))  # type: ignore[arg-type]
     assert type(found.value) is raised
     assert api.requests == [("POST", "/api/v1/namespaces/ns/pods/p/eviction")]
+
+
+def test_no_request_can_reach_a_new_pod_of_the_same_name():
+    api, pod = Api(None), Pod("ns", "p", PodUID("u"))
+    pods = PodClient(api)
+    pods.evict(pod)
+    pods.evict(pod, dry_run=True)
+    pods.set_disruption_target(pod, "why")
+    pods.delete(pod)
+
+    path = "/api/v1/namespaces/ns/pods/p"
+    assert api.requests[2:] == [("PATCH", f"{path}/status"), ("DELETE", path)]
+    queries, (eviction, dry_run, status, deletion) = zip(*api.sent, strict=True)
+    assert queries == (None, {"dryRun": "All"}, None, None)
+    assert eviction == dry_run
+    assert eviction["metadata"] == {"namespace": "ns", "name": "p"}
+    assert eviction["deleteOptions"]["preconditions"] == deletion["preconditions"] == {"uid": "u"}
+    assert status["metadata"] == {"uid": "u"}
+    (condition,) = status["status"]["conditions"]
+    expected = {"type": "DisruptionTarget", "status": "True", "message": "why"}
+    assert condition.items() >= expected.items()
 
 
 class Server:
