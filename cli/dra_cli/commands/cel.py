@@ -20,7 +20,7 @@ from dra_cli.outputs.cel_results import (
     evaluate,
     expression_info,
 )
-from dra_core.cel import MAX_COST, CompileError, Environment, ExpressionKind
+from dra_core.cel import MAX_COST, SHOWN_ERRORS, CompileError, Environment, ExpressionKind, excerpt
 from dra_core.errors import InvalidValue, counted
 
 _COST_WIDTH: Final = len(str(MAX_COST))
@@ -207,10 +207,12 @@ def _value(result: Mapping[str, Any]) -> str:
 def _errors(
     expression: str, failed: Mapping[tuple[str, int | None], Sequence[str]]
 ) -> Iterator[str]:
-    for (text, offset), names in failed.items():
+    for (text, offset), names in list(failed.items())[:SHOWN_ERRORS]:
         more = f" and {len(names) - 1} more" if len(names) > 1 else ""
         yield f"{names[0]}{more}: {text}"
         if offset is not None:
-            start = expression.rfind("\n", 0, offset) + 1
-            line = expression[start:].partition("\n")[0]
-            yield from (f" | {line}", f" | {'.' * len(terminal.plain(expression[start:offset]))}^")
+            before, after = excerpt(expression, offset)
+            yield f" | {before}{after}"
+            yield f" | {'.' * len(terminal.plain(before))}^"
+    if len(failed) > SHOWN_ERRORS:
+        yield f"and {len(failed) - SHOWN_ERRORS} more"

@@ -22,6 +22,8 @@ JSON = dict[str, Any]
 
 #: Larger numbers are written as strings, since some JSON parsers would round them.
 _EXACT: Final = 2**53
+#: How many errors of an expression are listed.
+_ISSUES: Final = 100
 
 
 def compile_expression(kind: ExpressionKind, expression: str, environment: Environment) -> Program:
@@ -41,7 +43,7 @@ def expression_info(program: Program) -> JSON:
 
 def compile_error(error: CompileError) -> JSON:
     """Converts a compile error to JSON. Offsets count Unicode code points."""
-    issues = [{"offset": issue.offset, "message": issue.text} for issue in error.issues]
+    issues = [{"offset": issue.offset, "message": issue.text} for issue in error.issues[:_ISSUES]]
     return with_old_keys({"compileError": str(error), "issues": issues})
 
 

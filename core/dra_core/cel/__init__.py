@@ -20,11 +20,13 @@ from dra_core.cel.check.environment import Environment, ExpressionKind
 from dra_core.cel.derived import Candidate, DerivedAttributes
 from dra_core.cel.devices import DeviceField, DeviceInput, device_input, is_readable, similar_field
 from dra_core.cel.errors import (
+    SHOWN_ERRORS,
     CelError,
     CompileError,
     DeadlineExceeded,
     EvaluationFailed,
     InvalidConstant,
+    excerpt,
 )
 from dra_core.cel.evaluate.limits import MAX_COST, MAX_LENGTH, Deadline
 from dra_core.cel.program import Program, compile_derived, compile_selector, conjuncts
@@ -32,6 +34,7 @@ from dra_core.cel.program import Program, compile_derived, compile_selector, con
 __all__ = [
     "MAX_COST",
     "MAX_LENGTH",
+    "SHOWN_ERRORS",
     "Candidate",
     "CelError",
     "CompileError",
@@ -49,6 +52,7 @@ __all__ = [
     "compile_selector",
     "conjuncts",
     "device_input",
+    "excerpt",
     "is_readable",
     "similar_field",
 ]

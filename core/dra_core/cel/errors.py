@@ -3,8 +3,29 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from dra_core.errors import DraError
+
+#: How many errors of an expression a message shows.
+SHOWN_ERRORS: Final = 5
+#: How many characters it shows on each side of an error's position, and of the error's text.
+_SIDE: Final = 60
+_TEXT: Final = 300
+
+
+def excerpt(source: str, offset: int) -> tuple[str, str]:
+    """Returns the line of ``offset`` in two parts: before it, and from it on. Long ones are cut."""
+    offset = max(offset, 0)
+    before = source[:offset].rpartition("\n")[2]
+    after = source[offset:].partition("\n")[0]
+    if len(before) + len(after) <= 2 * _SIDE:
+        return before, after
+    if len(before) > _SIDE:
+        before = f"...{before[-_SIDE:]}"
+    if len(after) > _SIDE:
+        after = f"{after[:_SIDE]}..."
+    return before, after
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,12 +37,12 @@ class Issue:
 
     def located(self, source: str) -> str:
         line, column = self._position(source)
-        return f"{line + 1}:{column + 1}: {self.text}"
+        text = self.text if len(self.text) <= _TEXT else f"{self.text[:_TEXT]}..."
+        return f"{line + 1}:{column + 1}: {text}"
 
     def with_caret(self, source: str) -> str:
-        line, column = self._position(source)
-        shown = source.split("\n")[line]
-        return f"{self.located(source)}\n | {shown}\n | {'.' * column}^"
+        before, after = excerpt(source, self.offset)
+        return f"{self.located(source)}\n | {before}{after}\n | {'.' * len(before)}^"
 
     def _position(self, source: str) -> tuple[int, int]:
         before = source[: max(self.offset, 0)]
@@ -37,7 +58,10 @@ class CompileError(CelError):
     def __init__(self, source: str, issues: tuple[Issue, ...]) -> None:
         self.source = source
         self.issues = issues
-        super().__init__("\n".join(issue.with_caret(source) for issue in issues))
+        lines = [issue.with_caret(source) for issue in issues[:SHOWN_ERRORS]]
+        if len(issues) > SHOWN_ERRORS:
+            lines.append(f"and {len(issues) - SHOWN_ERRORS} more")
+        super().__init__("\n".join(lines))
 
     @property
     def summary(self) -> str:
