@@ -5,28 +5,39 @@ kube-scheduler first chooses the devices, and then rejects a node that lacks the
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.placement.extended_resources import CLAIM_NAME
 from dra_core.allocation.placement.nodes import (
     Amounts,
     allocatable_of,
+    container_requests,
     parts_requests,
     requests,
     shortages,
 )
 from dra_core.quantity import Quantity, stored_quantity
 from dra_core.wire import JSON
-from dra_core.wire.pods import claim_names, containers_of, status_of
+from dra_core.wire.pods import claim_names, containers_of, extended_claim_status, status_of
 
 _NONE: Final = Quantity.parse("0")
 _ONE: Final = Quantity.parse("1")
 _FIELD: Final = "nodeAllocatableResourceClaimStatuses"
+_FIELD_138: Final = "extraNodeAllocatableResources"
 
-#: A device of a claim, and what the claim consumes of its capacities.
-Use = tuple[PublishedDevice, Mapping[str, Quantity]]
+
+class Use(NamedTuple):
+    """A device of a claim, and what the claim consumes of its capacities."""
+
+    published: PublishedDevice
+    consumed: Mapping[str, Quantity]
+    #: ``REQUEST`` or ``REQUEST/SUBREQUEST``.
+    request: str
+    has_admin_access: bool
 
 
 def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON]:
@@ -34,7 +45,7 @@ def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON
     found = []
     for name, uses in sorted(claims.items()):
         totals: dict[str, dict[str, dict[str, Quantity]]] = {}
-        for part, resource, field, amount in (need for use in uses for need in _needs(*use)):
+        for part, resource, field, amount in (need for use in uses for need in _needs(use)):
             entry = totals.setdefault(part, {}).setdefault(resource, {})
             entry[field] = entry[field].add(amount) if field in entry else amount
         status: JSON = {
@@ -51,8 +62,73 @@ def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON
     return found
 
 
+def extra_resources(
+    pod: JSON, claims: Mapping[str, Sequence[Use]], mappings: Sequence[JSON]
+) -> list[JSON]:
+    """Returns the pod's own entry in ``status.extraNodeAllocatableResources`` of Kubernetes 1.38.
+
+    There ``perContainer`` counts for the containers of the device's request, and like their own
+    requests: an init container that ends adds only what exceeds the others. ``mappings`` names the
+    containers of the requests for extended resources.
+    """
+    total: Amounts = Counter()
+    by_container: defaultdict[str, Amounts] = defaultdict(Counter)
+    for claim, uses in claims.items():
+        for use in (item for item in uses if not item.has_admin_access):
+            for _, resource, field, amount in _needs(use):
+                if field != "perContainer":
+                    total[resource] += amount.nanos
+                    continue
+                for name in _containers_of_request(pod, claim, use.request, mappings):
+                    by_container[name][resource] += amount.nanos
+    lasting: Amounts = Counter()
+    for container in pod["spec"].get("initContainers") or ():
+        if container.get("restartPolicy") == "Always":
+            lasting += by_container[container["name"]]
+    for container in pod["spec"]["containers"]:
+        lasting += by_container[container["name"]]
+    total += (_peak(pod, by_container) - _peak(pod, {})) | lasting
+    return [{"requests": _texts(total)}] if total else []
+
+
+def _peak(pod: JSON, added: Mapping[str, Amounts]) -> Amounts:
+    """Returns the most that the containers request at one time, with what is added to each."""
+
+    def enlarged(container: JSON) -> JSON:
+        amounts = Counter({name: a.nanos for name, a in container_requests(container).items()})
+        amounts.update(added.get(container["name"], {}))
+        return container | {"resources": {"requests": _texts(amounts)}}
+
+    kinds = ("initContainers", "containers")
+    return parts_requests({"spec": {k: [*map(enlarged, pod["spec"].get(k) or ())] for k in kinds}})
+
+
+def _texts(amounts: Amounts) -> dict[str, str]:
+    return {name: str(of_nanos(amount, _NONE)) for name, amount in sorted(amounts.items())}
+
+
+def _containers_of_request(
+    pod: JSON, claim: str, request: str, mappings: Sequence[JSON]
+) -> set[str]:
+    if claim in (CLAIM_NAME, extended_claim_status(pod).get("resourceClaimName")):
+        every = mappings or extended_claim_status(pod).get("requestMappings") or ()
+        return {item["containerName"] for item in every if item["requestName"] == request}
+    entries = {entry for entry, name in claim_names(pod).items() if name == claim}
+    return {
+        container["name"]
+        for container in containers_of(pod)
+        for item in (container.get("resources") or {}).get("claims") or ()
+        if item["name"] in entries
+        and (item.get("request") or "") in ("", request.partition("/")[0])
+    }
+
+
 def with_statuses(pod: JSON, found: Sequence[JSON]) -> JSON:
-    return {**pod, "status": {**status_of(pod), _FIELD: list(found)}} if found else pod
+    """``found`` is the result of :func:`statuses` or of :func:`extra_resources`."""
+    if not found:
+        return pod
+    field = _FIELD if "resourceClaimName" in found[0] else _FIELD_138
+    return {**pod, "status": {**status_of(pod), field: list(found)}}
 
 
 def claims_in_statuses(pod: JSON) -> set[str]:
@@ -76,7 +152,7 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON])
     """Returns a message if the node lacks cpu, memory or hugepages for the pod and its devices.
 
     Returns "" if the pod fits or the node's capacity is unknown. ``used`` is the total that other
-    pods on the node request, and ``found`` is the result of :func:`statuses`.
+    pods on the node request, and ``found`` is as for :func:`with_statuses`.
     """
     pod = {"spec": pod["spec"] if pod else {"containers": []}}
     whole = with_statuses(pod, found)
@@ -111,11 +187,9 @@ def replaces_requests(published: PublishedDevice) -> bool:
     )
 
 
-def _needs(
-    published: PublishedDevice, consumed: Mapping[str, Quantity]
-) -> Iterator[tuple[str, str, str, Quantity]]:
+def _needs(use: Use) -> Iterator[tuple[str, str, str, Quantity]]:
     """Yields what the device needs: the list in the status, the resource, the field, the amount."""
-    device = published.device
+    device = use.published.device
     mappings = [
         (name, m.capacity_key, m.capacity_multiplier or m.device_multiplier)
         for name, need in device.node_allocatable.items()
@@ -128,7 +202,7 @@ def _needs(
     for name, key, multiplier in mappings:
         amount = multiplier or _ONE
         if key:
-            used = consumed.get(key, _NONE)
+            used = use.consumed.get(key, _NONE)
             amount = used if amount == _ONE else used.times(amount)
         yield "mapping", name, "quantity", amount
     for name, need in device.node_allocatable.items():

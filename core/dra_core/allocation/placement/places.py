@@ -20,6 +20,7 @@ from dra_core.allocation.placement.extended_resources import (
     extended_claim,
 )
 from dra_core.allocation.placement.neighbours import Neighbours, repels
+from dra_core.allocation.placement.node_resources import Use
 from dra_core.allocation.placement.nodes import Amounts, check_node, offered, requests
 from dra_core.allocation.reasons import (
     Aborted,
@@ -195,21 +196,32 @@ class Places:
         answer = allocate(claims, self.classes, node, self.devices, limit, known=self._options)
         if answer.chosen is None or gates.NODE_ALLOCATABLE in self.devices.gates_off:
             return Attempt(name, claims, answer, extended)
-        uses: dict[str, list[node_resources.Use]] = {}
-        for option, published in answer.choices:
-            if node_resources.needs_resources(published):
-                use = published, option.consumption(published)
-                uses.setdefault(option.claim.metadata.name, []).append(use)
-        for claim in self.allocated:
-            for result in claim.results or ():
-                if found := self.devices.find(result.device_id):
-                    uses.setdefault(claim.metadata.name, []).append(
-                        (found, result.consumed_capacity)
-                    )
-        statuses = node_resources.statuses(self.pod, uses)
+        uses = self._uses(answer)
+        if uses and self.pod and self.devices.minor >= 38:
+            mappings = extended.mappings if extended else ()
+            statuses = node_resources.extra_resources(self.pod, uses, mappings)
+        else:
+            statuses = node_resources.statuses(self.pod, uses)
         used = self.fleet.used_on(node)
         short = node_resources.shortage(self.pod, node, used, statuses) if statuses else ""
         return Attempt(name, claims, answer, extended, statuses, short)
+
+    def _uses(self, answer: Answer) -> dict[str, list[Use]]:
+        """Returns, by claim, the chosen and the allocated devices that need cpu or memory."""
+        uses: dict[str, list[Use]] = {}
+        for option, published in answer.choices:
+            if node_resources.needs_resources(published):
+                is_admin = bool(option.request.admin_access)
+                use = Use(published, option.consumption(published), option.name, is_admin)
+                uses.setdefault(option.claim.metadata.name, []).append(use)
+        for claim in self.allocated:
+            for result in claim.results or ():
+                found = self.devices.find(result.device_id)
+                if found and node_resources.needs_resources(found):
+                    is_admin = bool(result.admin_access)
+                    use = Use(found, result.consumed_capacity, result.request, is_admin)
+                    uses.setdefault(claim.metadata.name, []).append(use)
+        return uses
 
     def place(self, claims: Sequence[Claim], limit: int = CHECKS_MAX) -> Result:
         """Looks for a node for the whole pod, whose unallocated claims are ``claims``."""
