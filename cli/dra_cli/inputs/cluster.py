@@ -28,6 +28,7 @@ _APPS: Final = {kind: f"/apis/{version}" for kind, version in workloads.KINDS.it
 _CORE_KINDS: Final = ("Pod", "Event", *snapshots.OF_NAMESPACE)
 _ROOTS: Final = {**dict.fromkeys(_CORE_KINDS, CORE), **_APPS}
 _IN_NAMESPACE: Final = ("ResourceClaim", "ResourceClaimTemplate", "Workload")
+_NAMED: Final = ("Node", "Pod", "ResourceClaim", "ResourceClaimTemplate", *workloads.KINDS)
 _KUEUE: Final = tuple(f"/apis/{circumstances.KUEUE}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
 #: What an answer from files lacks without each kind.
 _NEEDED: Final = {
@@ -205,7 +206,20 @@ def add(found: Iterable[Document], cluster: ClusterSnapshot) -> None:
     """Raises InvalidValue."""
     for document in found:
         with valid(document.source):
-            cluster.add([dict(document.data)])
+            cluster.add([_with_name(dict(document.data), cluster)])
+
+
+def _with_name(item: JSON, cluster: ClusterSnapshot) -> JSON:
+    """Raises InvalidObject for an object that could not be told from others of its kind."""
+    kind, metadata = str(item.get("kind")), item.get("metadata") or {}
+    if metadata.get("name"):
+        return item
+    if prefix := metadata.get("generateName"):
+        name = cluster.generated_name(kind, namespace_of(item), str(prefix))
+        return item | {"metadata": metadata | {"name": name}}
+    if kind in _NAMED:
+        raise InvalidObject(f"a {kind} has neither metadata.name nor generateName; add one")
+    return item
 
 
 def read_files(

@@ -100,13 +100,15 @@ def apply(
     for number, document in enumerate(new):
         item, key = dict(document.data), _key(document.data)
         with cluster.valid(document.source):
-            stored = before[key] = None if _is_hook(item) else snapshot.find(*key) or get(item)
+            stored = before[key] = None if _is_one_more(item) else snapshot.find(*key) or get(item)
             problems = errors.get(number) or dict(_problems(item, stored, server))
         if problems:
             refused[key] = [_refusal(document, field, text) for field, text in problems.items()]
         else:
             refused.pop(key, None)
-            cluster.add([] if _exists(item, snapshot) else [document], snapshot)
+            is_placed_later = item.get("kind") in _PLACED and _has_generated_name(item)
+            if not is_placed_later and not _exists(item, snapshot):
+                cluster.add([document], snapshot)
     for document in documents:
         generated_claims.add_templates(dict(document.data), snapshot)
     wanted = [
@@ -124,6 +126,15 @@ def apply(
 def _is_hook(item: Mapping[str, Any]) -> bool:
     """Helm does not update a hook: it deletes it, and creates it again."""
     return _is_new(item) and _HOOK in ((item.get("metadata") or {}).get("annotations") or {})
+
+
+def _has_generated_name(item: Mapping[str, Any]) -> bool:
+    return not (item.get("metadata") or {}).get("name")
+
+
+def _is_one_more(item: Mapping[str, Any]) -> bool:
+    """Returns whether the object is created, whatever the cluster has."""
+    return _is_hook(item) or _has_generated_name(item)
 
 
 def _is_hook_with_pods(item: Mapping[str, Any]) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
@@ -75,7 +76,10 @@ class ClusterSnapshot:
         #: By namespace, what counts against quotas without being among the objects.
         self.unseen_use: dict[str, Amounts] = {}
         self._numbers = itertools.count(1)
+        self._generated: Counter[tuple[str, str, str]] = Counter()
         self._kinds: set[str] = set()
+        #: By namespace and name of a pod, its Events. Built on demand.
+        self._events: dict[Key, list[JSON]] | None = None
         self._fleet: Fleet | None = None
         #: By PodGroup, the names of its pods.
         self._members: dict[Key, set[str]] = {}
@@ -128,6 +132,8 @@ class ClusterSnapshot:
                 self._add_pod(self._fleet, item)
         elif kind == "Node":
             self._fleet = None
+        elif kind == "Event":
+            self._events = None
         if deleted:
             self.objects.get(kind, {}).pop(key, None)
         else:
@@ -182,6 +188,12 @@ class ClusterSnapshot:
         """Returns a UID for an object that a simulation makes up."""
         return f"00000000-0000-4000-8000-{next(self._numbers):012d}"
 
+    def generated_name(self, kind: str, namespace: str, prefix: str) -> str:
+        """Returns a name for an object with ``generateName``. The first one gets just that."""
+        self._generated[kind, namespace, prefix] += 1
+        count = self._generated[kind, namespace, prefix]
+        return prefix if count == 1 else f"{prefix}({count})"
+
     @contextlib.contextmanager
     def trial(self) -> Iterator[None]:
         """Undoes the changes to pods, claims and templates that are made in the block."""
@@ -203,12 +215,13 @@ class ClusterSnapshot:
 
     @property
     def knows_nodes(self) -> bool:
-        return "Node" in self.objects
+        """A cluster whose list of Nodes is empty has none; files without any may omit them."""
+        return "Node" in self.objects or ("Node", "") in self.listed
 
     def nodes(self) -> list[JSON]:
-        """Returns the Nodes or, if there are none, placeholders for the nodes in ResourceSlices."""
+        """Returns the Nodes or, if they are not known, placeholders for those in ResourceSlices."""
         if self.knows_nodes:
-            return list(self.objects["Node"].values())
+            return list(self.objects.get("Node", {}).values())
         return [unknown_node(name) for name in self.devices.node_names() or ["any-node"]]
 
     def nodes_with_needed_resources(self) -> list[str]:
@@ -247,14 +260,15 @@ class ClusterSnapshot:
 
     def events(self, pod: JSON) -> list[JSON]:
         """Returns the Events of the pod, the oldest first."""
-        name, uid = pod["metadata"]["name"], pod["metadata"].get("uid")
-        found = [
-            event
-            for (namespace, _), event in self.objects.get("Event", {}).items()
-            if (about := event.get("involvedObject") or {}).get("name") == name
-            and (about.get("kind") or "Pod", namespace) == ("Pod", namespace_of(pod))
-            and (about.get("uid") or uid) == uid
-        ]
+        if self._events is None:
+            self._events = {}
+            for (namespace, _), event in self.objects.get("Event", {}).items():
+                about = event.get("involvedObject") or {}
+                if (about.get("kind") or "Pod") == "Pod":
+                    self._events.setdefault((namespace, str(about.get("name"))), []).append(event)
+        uid = pod["metadata"].get("uid")
+        named = self._events.get((namespace_of(pod), pod["metadata"]["name"]), ())
+        found = [event for event in named if (event["involvedObject"].get("uid") or uid) == uid]
         return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
 
     def pods_of_claim(self, claim: str) -> list[str]:

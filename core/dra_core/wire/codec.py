@@ -97,6 +97,19 @@ TIME: Final = _Time()
 ANYTHING: Final = _Anything()
 
 
+def _read_item(codec: Codec[T], data: object, where: str) -> T:
+    return codec.read(_empty_value(codec) if data is None else data, where)
+
+
+def _empty_value(codec: object) -> object:
+    """In a list or a map, the API server reads null as the empty value of the type."""
+    if isinstance(codec, Plain):
+        return codec.kind()
+    if isinstance(codec, _Quantity):
+        return 0
+    return {} if isinstance(codec, Record) else None
+
+
 @dataclass(frozen=True, slots=True)
 class ListOf(Generic[T]):
     item: Codec[T]
@@ -104,7 +117,7 @@ class ListOf(Generic[T]):
     def read(self, data: object, where: str) -> tuple[T, ...]:
         if not isinstance(data, list):
             raise wrong_type(where, data, "a list")
-        return tuple(self.item.read(item, f"{where}[{i}]") for i, item in enumerate(data))
+        return tuple(_read_item(self.item, item, f"{where}[{i}]") for i, item in enumerate(data))
 
     def write(self, value: Sequence[T]) -> list[Any]:
         if isinstance(value, str):
@@ -119,7 +132,7 @@ class MapOf(Generic[T]):
     def read(self, data: object, where: str) -> Mapping[str, T]:
         if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "a map")
-        return {key: self.item.read(value, f"{where}[{key}]") for key, value in data.items()}
+        return {key: _read_item(self.item, value, f"{where}[{key}]") for key, value in data.items()}
 
     def write(self, value: Mapping[str, T]) -> JSON:
         return {key: self.item.write(item) for key, item in value.items()}
@@ -130,12 +143,14 @@ class Field:
     """Maps the dataclass field ``name`` to the JSON field ``json_name``.
 
     A ``required`` field must be present when it is read, and is written even if it is empty.
+    If it ``may_be_absent`` all the same, it is read as an empty object.
     """
 
     name: str
     json_name: str
     codec: Codec[Any]
     required: bool = False
+    may_be_absent: bool = False
 
 
 _SIZED: Final = (str, tuple, dict, Mapping)
@@ -178,9 +193,9 @@ class Record(Generic[T]):
                 values[field.name] = raw
             elif raw is not None or field.required:
                 place = f"{where}.{field.json_name}" if where else field.json_name
-                if raw is None:
+                if raw is None and not field.may_be_absent:
                     raise InvalidObject(f"{place} is missing")
-                values[field.name] = field.codec.read(raw, place)
+                values[field.name] = field.codec.read({} if raw is None else raw, place)
         return self.model(**values)
 
     def write(self, value: T) -> JSON:

@@ -133,12 +133,10 @@ _CODECS: Final[Mapping[shapes.Shape, Codec[Any]]] = {
     types.DEVICE_ATTRIBUTE: ATTRIBUTE,
     types.DEVICE_SELECTOR: _Selector(),
 }
+#: Objects that the API server always writes, and that a manifest can leave out.
+_ALWAYS_STORED: Final = {(requests.ClaimSpec, "devices"), (requests.DeviceClass, "spec")}
 #: Fields that are required although their dataclass has a default.
-_REQUIRED: Final = {
-    (requests.ClaimSpec, "devices"),
-    (requests.DeviceClass, "spec"),
-    (requests.ExactRequest, "name"),
-}
+_REQUIRED: Final = {*_ALWAYS_STORED, (requests.ExactRequest, "name")}
 #: Fields that are equal in many devices, or on many nodes.
 _REPEATED: Final = {
     (Device, "attributes"),
@@ -179,7 +177,8 @@ def _cached_record(model: type, struct: shapes.Struct, *, shares: bool) -> Recor
             codec = _codec(hints[field.name], shape, shares=shares)
             if shares and (model, field.name) in _REPEATED:
                 codec = Shared(codec)
-            fields.append(Field(field.name, name, codec, required))
+            may_be_absent = (model, field.name) in _ALWAYS_STORED
+            fields.append(Field(field.name, name, codec, required, may_be_absent))
     return Record(model, tuple(fields))
 
 

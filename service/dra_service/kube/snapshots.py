@@ -74,8 +74,7 @@ def read(
     Raises ApiError. If the user may not list nodes or pods, ``notice`` gets a warning instead.
     """
     read_devices(client, cluster, namespace, notice)
-    missing = "taints, labels and resources of nodes are not checked"
-    read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
+    _read_nodes(client, cluster, notice)
     all_pods = all_pods or 0 < len(cluster.objects.get("Node", ())) <= _SMALL
     if 0 < len(only_nodes) <= _NODES:
         all_pods = False
@@ -91,6 +90,12 @@ def read(
     except ApiForbidden:
         cluster.unlisted.add("Pod")
         notice("not allowed to list Pods: the CPU and memory requests of other pods are ignored")
+
+
+def _read_nodes(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
+    _read_once(client, cluster, f"{CORE}/nodes", "Node")
+    if "Node" in cluster.unlisted:
+        notice("not allowed to list Nodes: taints, labels and resources of nodes are not checked")
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
@@ -112,7 +117,7 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
     read_kind("Pod", query=_RUNNING, wanted=is_wanted)
     read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
     read_devices(client, cluster, namespace, notice)
-    read_kind("Node")
+    _read_nodes(client, cluster, lambda _: None)
     read_reports(client, cluster, notice)
     with contextlib.suppress(ApiForbidden, ApiNotFound):
         for kind in revisions.UPDATED:

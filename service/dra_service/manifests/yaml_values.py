@@ -124,7 +124,7 @@ class _Strict(_Loader):  # type: ignore[misc]
         value: float = super().construct_yaml_float(node)
         if math.isinf(value) and "." not in node.value:
             return str(node.value)
-        return int(value) if value.is_integer() and abs(value) < _INT64 else value
+        return _number(value)
 
     def construct_tagged(self, _: str, node: Any) -> Any:
         """Parses a value with a custom YAML tag, and ignores the tag: ``!Ref x`` becomes ``x``."""
@@ -163,6 +163,12 @@ class _NodeError(Exception):
     def __init__(self, node: Any, text: str) -> None:
         super().__init__(text)
         self.line: int = node.start_mark.line
+
+
+def _number(written: str | float) -> float:
+    """kubectl sends ``12.0`` as ``12``."""
+    value = float(written)
+    return int(value) if value.is_integer() and abs(value) < _INT64 else value
 
 
 def _key(key: object) -> str:
@@ -340,7 +346,9 @@ def _merged(own: dict[Any, Any]) -> dict[str, Any]:
 def _json(text: str, begin: int, line: int) -> Iterator[Value]:
     repeated: list[str] = []
     decoder = json.JSONDecoder(
-        object_pairs_hook=partial(_object, {}, repeated), parse_constant=reject_constant
+        object_pairs_hook=partial(_object, {}, repeated),
+        parse_float=_number,
+        parse_constant=reject_constant,
     )
     counted = 0
     while begin < len(text):

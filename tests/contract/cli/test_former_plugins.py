@@ -32,6 +32,7 @@ def test_the_pods_to_delete_are_named(embedded_api, tmp_path, capsys, phase):
         app.main([*command, f"--kubeconfig={config}"])
         return " ".join(capsys.readouterr().out.split())
 
+    api.ok("POST", "/api/v1/nodes", {"metadata": {"name": "n1"}})
     waiting = {"reason": "CreateContainerConfigError", "message": MESSAGE}
     new = pod(
         "new",

@@ -215,8 +215,10 @@ def _usb_id(value: object) -> str:
 
 
 def _text(value: object) -> str:
-    if not isinstance(value, str) or not value:
-        raise ValueError(f'{value!r} must be text; write it in quotes: "{value}"')
+    if value is None or value == "":
+        raise ValueError("has no value; give it one, or remove it")
+    if not isinstance(value, str):
+        raise ValueError(f'{value!r} must be text; write it in quotes: "{value}"')  # noqa: TRY004
     return value
 
 
@@ -226,6 +228,8 @@ def _environment(value: object) -> dict[str, str]:
     for name in value:  # KubeVirt's have the hyphens of the resource name
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*|(PCI|USB)_RESOURCE_[A-Z0-9_-]+", str(name)):
             raise ValueError(f"{name!r} is not a valid variable name; use letters, digits and _")
+        if value[name] is None or value[name] == "":
+            raise ValueError(f"{name} has no value; give it one, or remove it")
     return {str(name): _text(item) for name, item in value.items()}
 
 
