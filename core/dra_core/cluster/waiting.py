@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -26,14 +26,13 @@ from dra_core.cluster import (
 )
 from dra_core.cluster.progress import explain_new_pod, explain_pod
 from dra_core.cluster.replicas import Replicas
-from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue, counted, listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
     claim_names,
     condition_of,
     extended_claim_status,
-    generated_claims,
     has_condition,
     node_of,
     volume_claims,
@@ -160,7 +159,9 @@ def _groups(
     groups: dict[object, tuple[Finding, list[str]]] = {}
     nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
     anti_affinities: list[tuple[JSON, JSON]] = []
+    users: Counter[Key] = Counter()
     for pod in cluster.objects.get("Pod", {}).values():
+        users.update((namespace_of(pod), name) for name in set(claim_names(pod).values()))
         if node_of(pod):
             anti_affinities += ((term, pod) for term in required_terms(pod, "podAntiAffinity"))
         nodes_of[workloads.owner_of(pod)][node_of(pod)] += 1
@@ -171,7 +172,8 @@ def _groups(
             f"{namespace_of(pod)}/{pod['metadata']['name']}",
             [*claim_names(pod).values()],
         )
-        shape = name if node_of(pod) else _shape(pod, claims, cluster)
+        own = [claim for claim in claims if _is_own((namespace_of(pod), claim), users, cluster)]
+        shape = name if node_of(pod) else _shape(pod, claims, own, cluster)
         shape += str([applies(term, other, pod) for term, other in anti_affinities])
         shape += _replicas(pod, nodes_of)
         # Most explanations do not quote the scheduler, and hold whatever it has said.
@@ -229,21 +231,50 @@ def _stored(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> list[
     return [cluster.find("ResourceClaim", namespace_of(pod), name) for name in claims]
 
 
-def _shape(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> str:
-    """Returns a text that is the same for pods with the same explanation, such as replicas."""
+def _is_own(claim: Key, users: Counter[Key], cluster: ClusterSnapshot) -> bool:
+    return users[claim] == 1 and cluster.find("ResourceClaim", *claim) is not None
+
+
+def _without_claim_names(spec: JSON, names: Mapping[str, str], own: Sequence[str]) -> None:
+    """Numbers the entries of ``resourceClaims``, and the claims that the pod alone has."""
+    entries = spec.get("resourceClaims") or []
+    numbers = {entry["name"]: number for number, entry in enumerate(entries)}
+    spec["resourceClaims"] = []
+    for entry in entries:
+        claim = names.get(entry["name"])
+        sources = {field: value for field, value in entry.items() if value and field != "name"}
+        if claim in own:
+            sources = dict.fromkeys(sources, own.index(claim))
+        spec["resourceClaims"].append(sources)
+    for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
+        resources = container.get("resources") or {}
+        used = [
+            use | {"name": numbers.get(use.get("name"))} for use in resources.get("claims") or ()
+        ]
+        container["resources"] = resources | {"claims": used}
+
+
+def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: ClusterSnapshot) -> str:
+    """Returns a text that is the same for pods with the same explanation, such as replicas.
+
+    ``own`` has those of the ``claims`` that exist, and that no other pod names.
+    """
     found = _stored(pod, claims, cluster)
     parts = [
         c and (c["spec"], c.get("status"), "deletionTimestamp" in c["metadata"]) for c in found
     ]
     reduced = workloads.reduced_pod(pod)
     spec, metadata = reduced["spec"], reduced["metadata"]
+    _without_claim_names(spec, claim_names(pod), own)
     mounted = volumes.of_pod(pod, cluster)  # each pod of a StatefulSet has its own
     spec["volumes"] = [len(mounted.unknown), mounted.selectors, mounted.obstacles]
     labels = metadata.get("labels") if _selects_pods(spec) else None
     made, owners = extended_claim_status(pod), metadata.get("ownerReferences") or []
     updaters = [owner["name"] for owner in owners if owner["kind"] in ("ReplicaSet", "StatefulSet")]
     namespace = namespace_of(pod)
-    if not updaters and all(found) and not _depends_on_namespace(pod, cluster):
+    # Otherwise a template decides, or other pods share a claim.
+    has_own_claims = len(own) == len(spec["resourceClaims"])
+    if not updaters and has_own_claims and not _depends_on_namespace(pod, cluster):
         namespace = ""
     remarks = (
         *circumstances.autoscaler(pod, cluster),
@@ -264,8 +295,6 @@ def _depends_on_namespace(pod: JSON, cluster: ClusterSnapshot) -> bool:
     spec = pod["spec"]
     if admission.is_manifest(pod) or volume_claims(pod) or extended_claim_status(pod):
         return True
-    if len(generated_claims(pod)) < len(spec.get("resourceClaims") or ()):
-        return True  # a template decides, or other pods may share a claim
     if _selects_pods(spec) or spec.get("schedulingGates"):
         return True
     return any(cluster.names(kind, namespace_of(pod)) for kind in ("ResourceQuota", "LimitRange"))

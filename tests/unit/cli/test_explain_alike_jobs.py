@@ -35,6 +35,24 @@ def test_the_jobs_of_many_teams_take_one_explanation_for_each_shape(tmp_path):
     assert explain.call_count == 2
 
 
+def with_named_claim(namespace, name, claim, count=4):
+    own, _ = job(namespace, claim, count=count)
+    entries = [{"name": name, "resourceClaimName": claim}]
+    found = pod(name, pod_spec(resources={"claims": [{"name": name}]}, resourceClaims=entries))
+    found["metadata"]["namespace"] = namespace
+    return [own, found]
+
+
+def test_equal_pods_are_explained_once_whatever_their_claims_are_called(tmp_path):
+    equal = [item for n in range(6) for item in with_named_claim(f"t{n % 2}", f"p{n}", f"c{n}")]
+    larger = with_named_claim("t0", "larger", "larger", count=5)
+    sharing = [*with_named_claim("t0", "one", "shared"), *with_named_claim("t0", "two", "shared")]
+    with mock.patch.object(waiting, "explain_one", wraps=waiting.explain_one) as explain:
+        assert len(with_tried_change(tmp_path, *node("n1", 2), *equal, *larger, *sharing)) == 9
+    explained = [call.args[0]["metadata"]["name"] for call in explain.call_args_list]
+    assert explained == ["p0", "larger", "one"]
+
+
 @pytest.mark.parametrize(("namespace", "name"), [("b", "job"), ("a", "other")])
 def test_a_change_is_not_tried_for_a_job_that_a_running_pod_repels(tmp_path, namespace, name):
     selector = {"matchLabels": {"app": name}}
