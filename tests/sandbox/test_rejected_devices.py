@@ -66,4 +66,5 @@ def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_pat
     (tmp_path / "next").write_text(json.dumps({"pools": [{"devices": [GOOD], "invalid": True}]}))
     (tmp_path / "next").replace(tmp_path / "new")
     wait_for("one valid device is enough", lambda: new.get("/readyz")[0] == 200)
-    assert "DevicesRejected" not in dra("doctor")
+    wait_for("the new Event", lambda: "leaves out some devices" in dra("doctor"), interval=0.5)
+    assert QUOTE not in dra("doctor")

@@ -17,7 +17,7 @@ from dra_cli.inputs.documents import STANDARD_INPUT, Document
 from dra_cli.inputs.named_devices import NamedDevices
 from dra_cli.inputs.servers import scheduler_options, set_scheduler, target_server
 from dra_cli.outputs import simulations
-from dra_core.cluster import rivals, workloads
+from dra_core.cluster import rejections, rivals, workloads
 from dra_core.cluster.outcomes import Outcome, Wanted
 from dra_core.cluster.simulation import REPLICAS_MAX, Simulation
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
@@ -191,6 +191,7 @@ def _read(
         others = [*rivals.waiting(snapshot), *(snapshot.fleet().pods if moves_pods else ())]
         spaces += (namespace_of(pod) for pod in others if volume_claims(pod))
     snapshots.read_for_new_pods(client, snapshot, spaces or [""])
+    snapshots.read_driver_events(client, snapshot, rejections.REASONS)
     return snapshot, documents, functools.partial(cluster.stored, client, snapshot)
 
 

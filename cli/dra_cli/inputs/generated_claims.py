@@ -8,7 +8,7 @@ from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.reasons import Finding
-from dra_core.cluster import omissions, workloads
+from dra_core.cluster import compute_domains, omissions, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.lint.references import generated_templates
 from dra_core.wire import JSON
@@ -20,7 +20,7 @@ _MAKER: Final = "madeFor"
 #: parameter for the driver.
 _CHANNEL: Final = {
     "name": "channel",
-    "exactly": {"deviceClassName": "compute-domain-default-channel.nvidia.com"},
+    "exactly": {"deviceClassName": compute_domains.CHANNEL_CLASS},
 }
 _GROUP_GATE: Final = "DRAWorkloadResourceClaims"
 

@@ -76,7 +76,10 @@ class Code(enum.StrEnum):
     #: No device belongs to the class.
     #: Fix: is the driver running? does the class select it?
     NO_DEVICES = "no-devices"
-    #: A driver offers nothing on a node: discovery fails, or its devices or pool are refused.
+    #: These nodes have room for the pod, but lack a kind of device that other nodes have.
+    #: Fix: if they should have it, see whether its driver runs there.
+    NODE_WITHOUT_DEVICES = "node-without-devices"
+    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are refused.
     #: Fix: correct the driver, or roll it back.
     DEVICES_REJECTED = "devices-rejected"
     #: Enough devices fit, but not on one node.

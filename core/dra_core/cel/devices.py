@@ -27,6 +27,10 @@ class DeviceField:
     def __str__(self) -> str:
         return f'device.{self.map}["{self.domain}"].{self.identifier}'
 
+    def is_attribute(self, names: Iterable[str]) -> bool:
+        """Returns whether it is an attribute with one of these names, each with its domain."""
+        return self.map == "attributes" and f"{self.domain}/{self.identifier}" in names
+
 
 @dataclass(frozen=True, slots=True)
 class DeviceInput:

@@ -28,11 +28,22 @@ def codes(findings: Iterable[Finding]) -> Iterator[Code]:
         yield from codes(finding.details)
 
 
-def rejected_devices(findings: Sequence[Finding], cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """Names the drivers that the classes in ``findings`` may select, and that have no devices."""
-    for driver, text in rejections.by_driver(cluster).items():
-        if _may_select(findings, driver, cluster):
-            yield Finding(Code.DEVICES_REJECTED, f"driver {driver} {text}", {"driver": driver})
+def rejected_devices(
+    findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
+) -> Iterator[Finding]:
+    """Quotes the drivers that the classes in ``findings`` may select, and that lack devices.
+
+    Nodes on which the pod cannot run are named only if there are no others, and they have nothing.
+    """
+    reports = rejections.reports(cluster, rejections.REASONS)
+    for driver in dict.fromkeys(item.driver for item in reports):
+        if not _may_select(findings, driver, cluster):
+            continue
+        own = [item for item in reports if item.driver == driver]
+        with_room = [item for item in own if item.node not in places.refused]
+        if own := with_room or [item for item in own if not item.offers_others]:
+            facts = {"driver": driver, "nodes": sorted({item.node for item in own} - {""})}
+            yield Finding(Code.DEVICES_REJECTED, f"driver {driver} {rejections.text(own)}", facts)
 
 
 def stopped_drivers(

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node
-from dra_core.allocation.explaining import pod_changes, supply
+from dra_core.allocation.explaining import idle_nodes, pod_changes, supply
 from dra_core.allocation.explaining.explanation import explain_claims
 from dra_core.allocation.explaining.trials import Trials
 from dra_core.allocation.placement.extended_resources import dropped_name
@@ -54,6 +54,8 @@ _NO_DEVICES: Final = (
     "CEL runtime error", "asks for all devices", "device(s) of class", "no devices satisfy",
 )  # fmt: skip
 _REASONS: Final = 3
+#: Errors that end the scheduler's attempt for all nodes.
+_EVERYWHERE: Final = (Code.SELECTOR_ERROR, Code.ALLOCATOR_ERROR, Code.INVALID_REQUEST)
 
 
 def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> Finding:
@@ -199,18 +201,37 @@ def _devices(
         return
     knows_slices = cluster.whole or cluster.knows("ResourceSlice")
     found = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)
-    fits = all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found)
-    plugins = [] if fits or not places.pod else [*circumstances.device_plugins(places.pod, places)]
-    yield from plugins
+    if all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found):
+        yield from found
+        return
+    plugins = [*circumstances.device_plugins(places.pod, places)] if places.pod else []
     # For these there is a class, but no DRA driver is meant to run.
     of_plugins = [plugin.facts["resource"] for plugin in plugins]
-    for item in found:
-        if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins:
-            yield item
-    if not fits:
-        yield from circumstances.rejected_devices(found, cluster)
-        yield from circumstances.stopped_drivers(found, places, cluster)
-        yield from circumstances.pauses(places)
+    of_requests = [
+        item
+        for item in found
+        if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins
+    ]
+    of_drivers = [
+        *circumstances.rejected_devices(found, places, cluster),
+        *circumstances.stopped_drivers(found, places, cluster),
+    ]
+    troubled = {node for item in of_drivers for node in item.facts["nodes"]}
+    idle = idle_nodes.find(claims, places, troubled)
+    others = () if found[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
+    of_claims = [item for item in found if item.facts.get("request") not in places.backed]
+    if idle.suspect and not any(map(_holds_on_any_node, found)):
+        yield from (*idle.suspect, *of_drivers, *plugins, *of_requests, *others)
+    elif cause_of(of_claims):  # it holds on the nodes with room, too
+        yield from (*of_requests, *idle.suspect, *others, *of_drivers, *plugins)
+    else:
+        yield from (*plugins, *of_requests, *idle.suspect, *others, *of_drivers)
+    yield from circumstances.pauses(places)
+
+
+def _holds_on_any_node(finding: Finding) -> bool:
+    """Returns whether the pod would not fit on a further node like those that have devices."""
+    return finding.code in _EVERYWHERE or "mostOnOneNode" in finding.facts
 
 
 def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:

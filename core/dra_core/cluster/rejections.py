@@ -1,14 +1,17 @@
-"""Finds drivers that publish no devices because of an error. Only their Events say so."""
+"""Finds drivers that leave out devices because of an error. Only their Events say so."""
 
 from __future__ import annotations
 
-from collections import defaultdict
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.taints import UNREGISTERED_KEY
+from dra_core.names import original_name
 from dra_core.wire import JSON
 
 _ERRORS: Final = (
@@ -19,38 +22,102 @@ _ERRORS: Final = (
     "StorageFailed",
 )
 NOT_REGISTERED: Final = "NotRegistered"
-#: The Events with which a driver says why it offers nothing.
+#: The Events with which a driver says why devices are missing.
 REASONS: Final = (*_ERRORS, NOT_REGISTERED)
 #: The Events with which it says that the API server does not store all that it publishes.
 DROPPED_FIELDS: Final = ("FeatureUnavailable", "FieldsDropped")
+#: How these Events name a pool, and ``DevicesRejected`` one of its devices.
+_POOL: Final = re.compile(r"pool '([^']+)'")
+_EXAMPLE: Final = re.compile(r"""cannot be published, e\.g\. (['"])(.*?)\1: """)
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """An Event whose cause still holds. ``node`` is "" for a driver that has none."""
+
+    driver: str
+    node: str
+    quote: str
+    offers_others: bool
 
 
 def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
-    """Returns a text that quotes the last Event. Nodes that have devices again do not count."""
-    events = list(filter(_is_error, cluster.objects.get("Event", {}).values()))
+    """Returns a text that quotes the last Event."""
+    found = reports(cluster, _ERRORS)
+    drivers = dict.fromkeys(item.driver for item in found)
+    return {name: text([item for item in found if item.driver == name]) for name in drivers}
+
+
+def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
+    """The newest comes first. An Event outlives its cause, so the slices must bear it out."""
+    events = [e for e in cluster.objects.get("Event", {}).values() if _is_error(e, reasons)]
     if not events:
-        return {}
+        return []
     offering = offering_nodes(cluster)
-    notes: defaultdict[str, dict[str, object]] = defaultdict(dict)
+    published = _published(cluster)
+    found = []
     for event in sorted(events, key=lambda event: str(event.get("eventTime")), reverse=True):
         about, driver = event.get("involvedObject") or {}, str(event.get("reportingComponent"))
         node = str(about.get("name")) if about.get("kind") == "Node" else ""
-        is_gone = node and cluster.knows_nodes and not cluster.find("Node", "default", node)
-        if (driver, node) not in offering and not is_gone:
-            notes[driver].setdefault(node, f"Event {event['reason']}: {event.get('message')}")
-    return {
-        driver: f"offers no devices on {listed(sorted(filter(None, of_node))) or 'any node'}; "
-        f"{next(iter(of_node.values()))}"
-        for driver, of_node in notes.items()
-    }
+        if node and cluster.knows_nodes and not cluster.find("Node", "default", node):
+            continue
+        message = str(event.get("message"))
+        offers_others = (driver, node) in offering
+        pools = published.get((driver, node), {})
+        if event["reason"] != "PoolNameConflict":  # a node can publish a pool for others, too
+            pools = published.get((driver, ""), {})
+        if not offers_others or _names_missing(event, pools):
+            found.append(Report(driver, node, f"Event {event['reason']}: {message}", offers_others))
+    return found
 
 
-def _is_error(event: JSON) -> bool:
+def text(own: Sequence[Report]) -> str:
+    """Describes the reports of one driver."""
+    parts = []
+    for offers_others in (False, True):
+        alike = [item for item in own if item.offers_others is offers_others]
+        if not alike:
+            continue
+        nodes = listed(sorted({item.node for item in alike} - {""}))
+        if offers_others:
+            what = f"leaves out some devices on {nodes}" if nodes else "leaves out some devices"
+        else:
+            what = f"offers no devices on {nodes or 'any node'}"
+        parts.append(f"{what}; {alike[0].quote}")
+    return "; it also ".join(parts)
+
+
+def _is_error(event: JSON, reasons: Collection[str]) -> bool:
+    reason = event.get("reason")
+    if reason not in reasons:
+        return False
     # Other controllers use such reasons, too, for objects of their own kinds.
     group = str((event.get("involvedObject") or {}).get("apiVersion")).rpartition("/")[0]
-    is_built_in = "." not in group or group.endswith(".k8s.io")
-    reason = event.get("reason")
-    return reason == "DevicesRejected" or (reason in _ERRORS and is_built_in)
+    return reason == "DevicesRejected" or "." not in group or group.endswith(".k8s.io")
+
+
+def _names_missing(event: JSON, pools: dict[str, set[str]]) -> bool:
+    """Returns whether the Event names a device or a pool that is not among ``pools``."""
+    message = str(event.get("message"))
+    pool = _POOL.search(message)
+    if pool is None or event["reason"] in ("DiscoveryFailed", NOT_REGISTERED):
+        return False
+    if event["reason"] != "DevicesRejected":
+        return pool[1] not in pools
+    example = _EXAMPLE.search(message)
+    return example is not None and example[2] not in pools.get(pool[1], ())
+
+
+def _published(cluster: ClusterSnapshot) -> dict[tuple[str, str], dict[str, set[str]]]:
+    """By driver and node, also "" for any node: the names of the devices of each pool."""
+    found: dict[tuple[str, str], dict[str, set[str]]] = {}
+    for pool in cluster.devices.pools():
+        driver, name = pool.id
+        offered = [item for item in pool.devices if not _is_removed(item.device, driver)]
+        names = {form for d in offered for form in (d.id.device, original_name(d.id.device))}
+        for node in {"", *(item.node_selection[0] or name for item in offered)}:
+            found.setdefault((driver, node), {})[name] = set(names)
+    return found
 
 
 def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:

@@ -10,6 +10,7 @@ from dra_core import wire
 from dra_core.allocation.placement.places import COMPARED
 from dra_core.cluster import (
     admission,
+    compute_domains,
     evictions,
     omissions,
     quotas,
@@ -96,6 +97,7 @@ class Simulation:
             kind = outcome.workload["kind"]
             if outcome.fits and kind in workloads.KINDS and kind != "DaemonSet":
                 outcome.room = self._room(outcome)
+        compute_domains.add_caveats(found, self.cluster)
         return found + self._apply(copies, LIKELY)
 
     def _apply_with_doubts(self, items: Sequence[Wanted]) -> list[Outcome]:

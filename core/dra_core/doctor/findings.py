@@ -68,7 +68,7 @@ class Code(enum.StrEnum):
     DRIVER_NOWHERE = "driver-nowhere"
     #: A driver has ResourceSlices, but no device in any of them.
     DRIVER_EMPTY = "driver-empty"
-    #: A driver offers nothing on a node: discovery fails, or its devices or pool are refused.
+    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are refused.
     DEVICES_REJECTED = "devices-rejected"
     #: The API server drops fields of a driver's devices, mostly because a feature gate is off.
     FIELDS_DROPPED = "fields-dropped"

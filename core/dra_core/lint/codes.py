@@ -31,6 +31,8 @@ class Code(enum.StrEnum):
     SELECTOR_MATCHES_NOTHING = "selector-matches-nothing"
     #: The selectors were not evaluated for all given devices within ten seconds.
     SELECTOR_TIMEOUT = "selector-timeout"
+    #: The selector reads a derived attribute of its claim, which only constraints can see.
+    SELECTOR_READS_DERIVED = "selector-reads-derived"
     #: The DeviceClass selects a driver that none of the given slices has.
     CLASS_WITHOUT_DEVICES = "class-without-devices"
     # Warnings about claims and pods

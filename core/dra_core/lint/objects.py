@@ -7,10 +7,11 @@ only if the input has objects of both kinds that belong together: see :mod:`dra_
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from dra_core.cel import CompileError, compile_selector
 from dra_core.errors import listed
 from dra_core.lint import typos
 from dra_core.lint.codes import Code
@@ -179,7 +180,14 @@ def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterato
     published = tree.published(source)
     # In a tree, a rule beside a claim does not tell which taints the drivers set.
     taints = published.taints if published.slices or not source.in_tree else ()
+    derived_names = {
+        d.name for _, item in requests_of(where, spec) for d in item.derived_attributes
+    }
+    if derived_names:
+        derived_names -= tree.examples(source).attributes
     for place, request in requests_of(where, spec):
+        if derived_names:
+            yield from _reads_derived(place, request, derived_names)
         if text := _class_name(request.device_class_name, tree, source):
             yield Remark(Code.UNKNOWN_CLASS, f"{place}.deviceClassName", text)
         count = len(request.tolerations)
@@ -200,6 +208,21 @@ def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterato
                     f"{derived.name!r} is also an attribute that a driver publishes; use another "
                     "domain, e.g. 'derived/…'",
                 )
+
+
+def _reads_derived(where: str, request: ExactRequest, names: Collection[str]) -> Iterator[Remark]:
+    for index, selector in enumerate(request.selectors):
+        try:
+            fields = compile_selector(selector.expression or "").referenced_fields
+        except CompileError:
+            continue  # validation reports it
+        for named in (item for item in fields if item.is_attribute(names)):
+            yield Remark(
+                Code.SELECTOR_READS_DERIVED,
+                f"{where}.selectors[{index}].cel.expression",
+                f"{named.domain}/{named.identifier} is a derived attribute, which selectors cannot "
+                "see: repeat its expression in the selector",
+            )
 
 
 def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactRequest]]:

@@ -294,8 +294,7 @@ class Publisher:
 
     def _finish(self, pool_count: int, *, is_complete: bool) -> float | None:
         """Report a step that has nothing left to write. Returns the seconds until the next."""
-        if self._last_error:  # dra explain and dra doctor quote the Event
-            self._events.keep_alive("DevicesRejected")
+        self._events.keep_alive("DevicesRejected")  # dra explain and dra doctor quote the Event
         if not is_complete:
             _log.info("waiting for the kubelet before publishing")
             self._last_error = "new pools are published once a kubelet has registered the driver"

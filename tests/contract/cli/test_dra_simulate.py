@@ -12,6 +12,8 @@ import pytest
 
 from dra_cli.app import main
 from dra_sandbox.sandbox import Sandbox
+from dra_testing import pods
+from dra_testing.command_line import write
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from dra_testing.slices import declare_node_allocatable
 from testcluster.cluster import Cluster
@@ -177,14 +179,14 @@ def create(harness: Harness, workload: Any) -> None:
 
 def wait_decided(harness: Harness, scheduled: int, replicas: int) -> None:
     def probe() -> bool:
-        pods = harness.pods()
+        found = harness.pods()
         states = [
             condition["status"]
-            for pod in pods
+            for pod in found
             for condition in pod["status"].get("conditions") or []
             if condition["type"] == "PodScheduled"
         ]
-        assert sorted(states) == ["False"] * (replicas - scheduled) + ["True"] * scheduled, pods
+        assert sorted(states) == ["False"] * (replicas - scheduled) + ["True"] * scheduled, found
         return True
 
     wait_for(f"{scheduled} of {replicas} pods are scheduled", probe, timeout=120)
@@ -226,6 +228,57 @@ def test_as_many_replicas_run_as_were_predicted(cluster: Cluster, dra: Dra, tmp_
     assert [item["requestName"] for item in mappings] == ["container-2-request-0"] * 2
     for harness in harnesses.values():
         remove(harness)
+
+
+@pytest.mark.variation
+def test_an_idle_node_without_devices_is_told_from_a_full_one(
+    cluster: Cluster, dra: Dra, tmp_path: Path
+) -> None:
+    harness = Harness(cluster.api)
+    plugin = f"plugin.{harness.driver}/gpu"
+    full, idle = harness.node("a"), harness.node("b")
+    for node in (full, idle):
+        status = {"status": {"allocatable": {plugin: "4"}}}
+        harness.api("PATCH", f"/api/v1/nodes/{node}/status", status)
+    harness.slice(full, "channel-0")
+    spec = pod_spec(from_template(harness.template("t", harness.request())))
+    spec["containers"][0]["resources"]["limits"] = {plugin: "4"}
+    workload = deployment(harness, spec, 2)
+    cause = f"node {idle} has room for the pod, but no device of class {harness.driver}\n"
+    simulated = dra("simulate", "-f", write(tmp_path / "w.json", workload), status=1)
+    assert f"1 of 2 replicas would run; {cause}" in simulated
+
+    create(harness, workload)
+    wait_decided(harness, 1, 2)
+    (name,) = (pod["metadata"]["name"] for pod in harness.pods() if "nodeName" not in pod["spec"])
+    if not isinstance(cluster, SandboxCluster):
+        harness.wait_unschedulable(name, "1 cannot allocate all claims", f"1 Insufficient {plugin}")
+    assert f"is pending: {cause}" in dra("explain", name, "-n", harness.name)
+    remove(harness)
+
+
+@pytest.mark.variation
+def test_a_generated_name_and_an_empty_annotation_are_accepted(
+    cluster: Cluster, dra: Dra, tmp_path: Path
+) -> None:
+    harness = Harness(cluster.api)
+    node = harness.node()
+    harness.slice(node, "gpu-0")
+    template = pods.template("t", harness.request())
+    template["metadata"] |= {"namespace": harness.name, "annotations": {"example.com/owner": None}}
+    metadata = {"generateName": "train-", "namespace": harness.name}
+    spec = pod_spec(from_template("t")) | ANYWHERE
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    file = write(tmp_path / "w.yaml", template, pod)
+    assert main(["lint", str(file)]) == 0
+    assert f"would run on {node}: " in dra("simulate", "-f", file)
+
+    path = f"{RESOURCES}/namespaces/{harness.name}/resourceclaimtemplates"
+    stored = harness.api("POST", path, template)
+    assert stored["metadata"]["annotations"] == {"example.com/owner": ""}
+    created = harness.api("POST", f"/api/v1/namespaces/{harness.name}/pods", pod)
+    assert harness.wait_scheduled(created["metadata"]["name"]) == node
+    harness.api("DELETE", f"/api/v1/nodes/{node}")
 
 
 def test_a_snapshot_has_the_answers_of_the_cluster_and_no_secrets(

@@ -272,7 +272,10 @@ CAUSES: dict[str, tuple[str, list[Any], list[str], list[str]]] = {
             template(),
             pod("p", pod_spec(nodeSelector={HOST: "n2"})),
         ],
-        ["is tainted", "effect: NoSchedule} in request gpu of claim from template gpu and with"],
+        [
+            "node n2 has room for the pod, but no device",
+            "effect: NoSchedule} in request gpu of claim from template gpu and with",
+        ],
         ["in the request"],
     ),
 }

@@ -44,7 +44,8 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
         operands = [o for o in conjuncts(expression) if _result(o, published) is False]
         for operand in operands or [expression]:
             values = ", ".join(_values(operand, published))
-            text = f"{_one_line(operand)} is false" + ("; found" if values else "")
+            derived = _about_derived(option, operand, published)
+            text = f"{_one_line(operand)} is false{derived}" + ("; found" if values else "")
             facts = {"expression": expression, "operand": operand}
             facts |= _compared(operand, published)
             yield Reason(Code.SELECTOR, _SUMMARY, text, values, facts, _distance(facts))
@@ -128,8 +129,12 @@ def failure(
     hint = ""
     if isinstance(error, EvaluationFailed):
         versions = (f.identifier for f, v in _fields(failed, published) if isinstance(v, Version))
-        if named := next(_missing_fields(failed, published), None):
+        named = next(_missing_fields(failed, published), None)
+        if named:
             facts["missing"] = str(named)
+        if derived := _about_derived(option, failed, published):
+            hint = derived
+        elif named:
             similar, hint = _about_missing(named, published, devices)
             facts |= {"similar": str(similar)} if similar else {}
         elif version := next(versions, None):
@@ -138,6 +143,18 @@ def failure(
     problem = error.summary if isinstance(error, CompileError) else str(error)
     failing = f"the selector of the {where} fails, so the claim gets no device at all"
     return Reason(Code.SELECTOR_ERROR, "selector fails", f"{failing}: {problem}{hint}", facts=facts)
+
+
+def _about_derived(option: Option, expression: str, published: PublishedDevice) -> str:
+    """Returns a hint if the expression reads a derived attribute of the request, or ""."""
+    names = [item.name for item in option.request.derived_attributes]
+    for named in _missing_fields(expression, published) if names else ():
+        if named.is_attribute(names):
+            return (
+                f"; {named.domain}/{named.identifier} is a derived attribute, which selectors "
+                "cannot see: repeat its expression in the selector"
+            )
+    return ""
 
 
 def _about_missing(

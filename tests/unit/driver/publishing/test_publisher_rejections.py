@@ -126,6 +126,9 @@ def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherHarness) 
     assert str(harness.notes).count("cannot be published") == 2, "Events expire after an hour"
     harness.publish(pool("a", "y"), pool("b", "z"))
     assert harness.publisher.last_error == ""
+    harness.now += 3000
+    harness.publisher.step()
+    assert str(harness.notes).count("cannot be published") == 3, "also beside a valid device"
 
 
 def test_a_rejected_device_is_retried_by_a_dry_run(
@@ -169,7 +172,7 @@ def test_a_device_that_is_rejected_again_is_reported_once(
         harness.now += RETRY_INTERVAL / 2 + 1
         harness.publisher.step()
     assert harness.api.dry_runs >= 4
-    assert len(harness.notes) == 2
+    assert harness.notes[2:] == [harness.notes[1]], "only repeated after half an hour"
     assert capsys.readouterr().out.count("device rejected") == 2
 
 
