@@ -1,7 +1,7 @@
 """``make bench NAME=year``: how the faults of a year end, under the recipe nvidia-alerts-paused.
 
 The real drain and repair controllers run on a fake clock, in the tests' cluster in memory. Only
-nodes with a fault are published, so the recipe's shares are given as numbers.
+nodes with a fault are published, so the size of the fleet, of which the shares are taken, is given.
 GPUS sets the size of the fleet, and DRAGOMAN_SEED the faults.
 """
 
@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import patch
 
 import structlog
 
@@ -27,6 +28,7 @@ sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")
 
 from dra_core.control.repair_progress import Repair  # noqa: E402
 from dra_core.control.repair_waits import waits_for  # noqa: E402
+from dra_operator.repair.fleet import Fleet  # noqa: E402
 from dra_operator.repair.status import Plan  # noqa: E402
 from dra_testing.card_world import Card  # noqa: E402
 from dra_testing.fleet_world import DAY, HOUR  # noqa: E402
@@ -84,8 +86,7 @@ class Fault:
 class Year:
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
-        limits = {"maxUnavailable": GPUS * 2 // 100, "maxFailed": GPUS * 5 // 100}
-        self.world = MonitoredWorld(CARDS, nodes=("idle",), **limits)
+        self.world = MonitoredWorld(CARDS, nodes=("idle",))
         self.world.reset_seconds = RESET
         self.world.test_seconds = TEST
         self.world.stop_seconds = 10
@@ -281,8 +282,9 @@ def _place(repair: Repair) -> tuple[str, str]:
 
 def main() -> None:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
-    year = Year(random.Random(os.environ.get("DRAGOMAN_SEED", "1")))
-    year.run()
+    with patch.object(Fleet, "group_count", lambda _: GPUS):
+        year = Year(random.Random(os.environ.get("DRAGOMAN_SEED", "1")))
+        year.run()
     reboots = Counter(repair for repair, _ in set(year.world.reboot_requests))
     assert set(reboots.values()) <= {1}, "a fault has asked for two reboots"
     counts = year.counts

@@ -466,8 +466,8 @@ spec:
               maxFailed:
                 description: How many Failed cards do not count for maxUnavailable,
                   as a number or as a share such as 5%. The default is 0, and no more
-                  than 300 are left out. The cards that wait for the reboot of one
-                  node count as one.
+                  than 300 are left out. The cards that wait for the reboot of a node
+                  count as one; for a share, those of only one node.
                 x-kubernetes-int-or-string: true
               maxUnavailable:
                 description: How many of the selected devices may be out of service,

@@ -279,6 +279,8 @@ def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Re
         return repair
     if repair.reason is reason:
         return repair
+    if _has_failed_its_test(repair):  # the new reason would hide that
+        repair = repair.with_attempt(retests=RETESTS_AFTER_BOOT)
     repair = replace(repair, reason=reason, give_up_message=message, revocable=False)
     return give_up(repair, message, now) if repair.phase is Phase.FAILED else repair
 
@@ -334,6 +336,15 @@ def _failed_after_boot(repair: Repair, spec: Spec, now: datetime) -> Repair:
     why = f"node {repair.node} has rebooted"
     cleared = replace(repair, reason=None, give_up_message="").with_retry(count=0)
     if spec.retest_after_reboot:
-        return replace(_next_attempt(cleared, why, now), mode=Mode.TEST_ONLY)
+        # The repeats are for a node that starts slowly, not for a card that passes now and then.
+        retests = RETESTS_AFTER_BOOT if _has_failed_its_test(repair) else 0
+        again = replace(_next_attempt(cleared, why, now), mode=Mode.TEST_ONLY)
+        return again.with_attempt(retests=retests)
     has_asked = repair.reason is Reason.NEEDS_REBOOT
     return give_up(cleared, why, now, Reason.REBOOTED) if has_asked else repair
+
+
+def _has_failed_its_test(repair: Repair) -> bool:
+    if repair.phase is not Phase.FAILED or repair.is_postponed:
+        return False
+    return repair.reason is Reason.TEST_FAILED or repair.attempt.retests >= RETESTS_AFTER_BOOT

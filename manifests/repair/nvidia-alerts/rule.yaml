@@ -19,23 +19,26 @@ spec:
         # The exporter may have no such series until the first Xid.
         - record: gpu:last_xid
           expr: max by (UUID) (DCGM_FI_DEV_XID_ERRORS) or max by (UUID) (DCGM_FI_DEV_GPU_TEMP) * 0
-        # Where Xids are counted, the gauge is not used: a restarted DCGM reads Xids 79, 119 and 120 from the kernel's log
-        # again, and only the count knows their age. These three are kept while the exporter is away, so that their alert
-        # does not begin anew after a pause.
+        # A restarted DCGM reads Xids 79, 119 and 120 from the kernel's log again, and only the count knows their age. So
+        # where Xids are counted, the gauge is not used for these three. They are kept while the exporter is away, so that
+        # their alert does not begin anew after a pause.
         - record: gpu:recent_xid
           expr: >-
             max by (UUID, pci_bus_id, hostname, Hostname, xid) (
             DCGM_EXP_XID_ERRORS_COUNT > 0
             or (gpu:recent_xid{xid=~"79|119|120"} and on (UUID) last_over_time(DCGM_EXP_XID_ERRORS_COUNT[5m])
             unless on (UUID) DCGM_EXP_XID_ERRORS_COUNT)
-            or (label_replace(last_over_time(gpu:new_xid[2m]), "xid", "$1", "err_code", "(.*)")
-            unless on (UUID) last_over_time(DCGM_EXP_XID_ERRORS_COUNT[5m])))
-        # A card that is no longer scraped is remembered: all for a day, and then the last 1,000.
+            or label_replace(last_over_time(gpu:new_xid{err_code!~"79|119|120"}[2m])
+            or (last_over_time(gpu:new_xid[2m]) unless on (UUID) last_over_time(DCGM_EXP_XID_ERRORS_COUNT[5m])),
+            "xid", "$1", "err_code", "(.*)"))
+        # A card that is no longer scraped is remembered: all for a day, and then the last 1,000 for the rest of a week.
+        # For a card that has other series and no temperature, the time begins with these.
         - record: gpu:last_scrape
           expr: >-
             max by (UUID) (timestamp(DCGM_FI_DEV_GPU_TEMP))
             or max by (UUID) (last_over_time(gpu:last_scrape[15m])) > time() - 86400
-            or topk(1000, max by (UUID) (last_over_time(gpu:last_scrape[15m])) <= time() - 86400)
+            or topk(1000, max by (UUID) (last_over_time(gpu:last_scrape[15m])) <= time() - 86400 > time() - 7 * 86400)
+            or max by (UUID) (timestamp(DCGM_EXP_XID_ERRORS_COUNT)) or max by (UUID) (timestamp(DCGM_FI_DEV_XID_ERRORS))
 
         # The lists are those of NVIDIA's catalog. Applications also cause Xid 109, so only the recovery action decides
         # on that. The exporter has this action and DCGM_EXP_XID_ERRORS_COUNT only if you turn them on. Both also show
@@ -84,8 +87,8 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: "Prometheus has no metrics of {{ or $labels.UUID `any GPU` }}; check the DCGM exporter"
-        # After a day the card may be gone for good. This alert stays pending, so it calls nobody, and the operator heeds it
-        # only while the card is published.
+        # After a day the card may be gone for good. This alert stays pending until the week is over, so it calls nobody,
+        # and the operator heeds it only while the card is published. kured, by default, waits for pending alerts too.
         - alert: NvidiaGpuUnmonitored
           expr: time() - gpu:last_scrape >= 86400
           for: 10y

@@ -10,7 +10,9 @@ from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase
 from dra_core.control.repair_waits import Awaited, waits_for
 from dra_operator.repair import lost_cards, retries
+from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
+from dra_operator.repair.reboot_line import RequestState, state_of
 from dra_operator.repair.status import Plan
 
 
@@ -27,7 +29,7 @@ def with_calls(observed: Observed, plan: Plan) -> Plan:
         why = ""
         if awaited is Awaited.VENDOR:
             for_vendor += 1
-            if for_vendor > plan.failed_limit:
+            if for_vendor > plan.brake.failed_limit:
                 why = "maxFailed does not cover the card, so it holds up other repairs"
         elif awaited is Awaited.REBOOT:
             why = _why_no_reboot(observed, plan, repair)
@@ -52,6 +54,9 @@ def _why_no_reboot(observed: Observed, plan: Plan, repair: Repair) -> str:
         return "a dry run asks for no reboot"
     if plan.mass_fault.concerns(repair.device.driver):
         return "a mass fault asks for no reboot"
+    node = observed.nodes.get(repair.node, NodeState())
+    if not plan.brake.limit and state_of(node) is not RequestState.ASKED:
+        return "with maxUnavailable 0 no reboot is asked for"
     return _why_node_waits(observed, plan, repair)
 
 

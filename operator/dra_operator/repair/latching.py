@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -44,7 +45,7 @@ class WipedCordon(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Latches:
     items: Sequence[Latch]
-    #: These count no more: a person has dismissed them, or their node is long gone.
+    #: These count no more: a person has dismissed them, or their node is long gone or has booted.
     dismissed: Sequence[Latch]
     expired: Sequence[Latch]
     #: How many faults are beyond the limit.
@@ -118,8 +119,13 @@ class LatchReader:
     recent_node: Callable[[str], NodeState]
     fresh_node: Callable[[str], NodeState]
 
-    def read(self, inherited: Iterable[Latch], noted: Iterable[Latch]) -> Latches:
-        """``inherited`` are those of an earlier policy of this name. Raises ApiError."""
+    def read(
+        self, inherited: Iterable[Latch], noted: Iterable[Latch], reported: Iterable[Symptom]
+    ) -> Latches:
+        """``inherited`` are those of an earlier policy of this name. Raises ApiError.
+
+        ``reported`` is what the sources say now.
+        """
         kept = []
         dismissed = []
         expired = []
@@ -132,9 +138,46 @@ class LatchReader:
             else:
                 kept.append(latch)
         merged = _merged(kept, noted, self.fleet)
+        outlived = list(self._outlived(merged, {symptom.device for symptom in reported}))
+        expired += outlived
+        merged = [latch for latch in merged if latch not in outlived]
         stored = set(self.policy.latched)
         items = [self._completed(latch, latch in stored) for latch in merged[:LATCHES_MAX]]
         return Latches(items, dismissed, expired, len(merged) - len(items), list(self._wiped()))
+
+    def _outlived(self, known: Sequence[Latch], reported: set[DeviceId]) -> Iterator[Latch]:
+        """Yields the latches of cards that have only shared the flag of an earlier boot.
+
+        A card that is out already, or that is missing now, keeps its latch.
+        """
+        by_flag: dict[tuple[str, str, str], list[Latch]] = {}
+        for latch in known:
+            if latch.needs is Remedy.REBOOT and latch.boot_id:
+                by_flag.setdefault((latch.node, latch.boot_id, latch.fault), []).append(latch)
+        latches_of_card = Counter(latch.card for latch in known)
+        out = {item for r in self.policy.repairs if r.is_open for item in r.selectors}
+        for (node, boot_id, _), sharing in by_flag.items():
+            cards = [latch.card for latch in sharing]
+            if len(cards) < 2 or not self._has_booted(node, boot_id):
+                continue
+            # A source can lag behind the boot, and its flag would be latched as a new one.
+            if not reported.isdisjoint(self.fleet.among(cards)):
+                continue
+            for latch in sharing:
+                is_only_sign = latches_of_card[latch.card] == 1
+                if is_only_sign and latch.card not in out and self._is_published(latch):
+                    yield latch
+
+    def _has_booted(self, node: str, boot_id: str) -> bool:
+        if self.recent_node(node).boot_id in ("", boot_id):
+            return False
+        return self.fresh_node(node).boot_id not in ("", boot_id)
+
+    def _is_published(self, latch: Latch) -> bool:
+        """Another card in its slot does not count: that one gets a test."""
+        devices = self.fleet.among([latch.card])
+        uuids = {self.fleet.cards(device.pool_id)[device].uuid for device in devices}
+        return bool(devices) and not any(_differ(latch.card.uuid, uuid) for uuid in uuids)
 
     def _known(self, inherited: Iterable[Latch]) -> Iterable[Latch]:
         """A policy that was recreated or restored has lost the latches of its status."""

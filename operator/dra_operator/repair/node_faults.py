@@ -43,6 +43,25 @@ def marked_unpublished(faults: Sequence[Fault], latches: Sequence[Latch]) -> lis
     return result
 
 
+def in_order(faults: Sequence[Fault]) -> list[Fault]:
+    """A card with a fault of its own comes first, since the verdict on its node depends on it.
+
+    The others of a node follow its last lost card at once, so that the node is drained as a whole.
+    """
+    own = [fault for fault in faults if not fault.is_of_node]
+    last_lost = {fault.target.node: fault for fault in own if fault.needs_reboot}
+    by_node: dict[str, list[Fault]] = {}
+    for fault in faults:
+        if fault.is_of_node:
+            by_node.setdefault(fault.target.node, []).append(fault)
+    ordered = []
+    for fault in own:
+        ordered.append(fault)
+        if last_lost.get(fault.target.node) is fault:
+            ordered += by_node.pop(fault.target.node, ())
+    return [*ordered, *(fault for of_node in by_node.values() for fault in of_node)]
+
+
 def _known_texts(node: str, repairs: Sequence[Repair]) -> set[str]:
     """The last card that still has the node's sign is not singled out by it."""
     return {item.fault.text for item in repairs if item.fault.is_of_node and item.node == node}

@@ -145,9 +145,10 @@ class Observer:
         reader = LatchReader(
             policy, fleet, watched.maintenances, now, self.nodes.recent, reads.node
         )
-        latches = reader.read(inherited, self.sources.noted.values())
+        symptoms += alerts.symptoms
+        latches = reader.read(inherited, self.sources.noted.values(), symptoms)
         self._moved_cards.refresh()
-        symptoms += [*alerts.symptoms, *latches.symptoms(fleet), *self._moved_cards.symptoms(fleet)]
+        symptoms += [*latches.symptoms(fleet), *self._moved_cards.symptoms(fleet)]
         symptoms = node_faults.marked(symptoms, fleet, policy.repairs)
         faults = faults_of(symptoms, fleet, self._dependencies.clock.now())
         faults += node_faults.marked_unpublished(

@@ -14,6 +14,7 @@ from dra_core.control.repair_states import Phase
 from dra_core.wire.metadata import label_of
 from dra_operator.repair import adoption, cordons, escalation, pod_results, restarts
 from dra_operator.repair.actions import CreatePod, Step
+from dra_operator.repair.brake import Brake
 from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.reconciler import RepairReconciler
@@ -60,7 +61,6 @@ def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
     released = cordons.released(observed, _dealt_with(results))
     inherited = adoption.inherited(observed, repairs)
     running = [item for item in repairs if item.is_out and item.phase is not Phase.FAILED]
-    total = observed.fleet.group_count()
     plan = Plan(
         repairs=_without_old_returns(repairs, observed),
         latched=tuple(latch for latch in observed.latches.items if latch.name not in released),
@@ -69,8 +69,7 @@ def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
         refusal=observed.setup.refusal,
         dry_run=spec.dry_run,
         paused=sum(map(observed.is_paused, running)),
-        limit=spec.limit(total),
-        failed_limit=spec.failed_limit(total),
+        brake=Brake.of(spec, observed.fleet.group_count()),
         inherited=len(inherited),
         hints=tuple(map(" ".join, repair_sources.items_without_effects(spec.taints))),
         daemon_sets=tuple(_stopped_daemon_sets(observed)),

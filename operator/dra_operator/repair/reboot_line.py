@@ -38,6 +38,8 @@ class Wish(NamedTuple):
     repair: Repair
     #: ``waitTimeout`` of its policy.
     timeout: int
+    #: False with ``maxUnavailable: 0``: a request that is open stays, but no new one is made.
+    may_ask: bool
 
 
 class ConditionChange(NamedTuple):
@@ -62,7 +64,7 @@ def wishes(policies: Iterable[Policy]) -> Iterator[Wish]:
         for repair in policy.repairs:
             is_allowed = policy.is_active and not policy.mass_fault.concerns(repair.device.driver)
             if policy.spec and is_allowed and repair.asks_for_reboot:
-                yield Wish(repair, policy.spec.wait_timeout)
+                yield Wish(repair, policy.spec.wait_timeout, may_ask=policy.spec.limit(1) > 0)
 
 
 def state_of(node: NodeState) -> RequestState:
@@ -127,7 +129,9 @@ def _by_node(all_wishes: Iterable[Wish], nodes: Mapping[str, NodeState]) -> dict
 
     wanted: dict[str, Wish] = {}
     for wish in sorted(all_wishes, key=rank):
-        if wish.repair.reboot.boot_id == nodes[wish.repair.node].boot_id:
+        node = nodes[wish.repair.node]
+        may_stand = wish.may_ask or state_of(node) is RequestState.ASKED
+        if may_stand and wish.repair.reboot.boot_id == node.boot_id:
             wanted.setdefault(wish.repair.node, wish)
     return wanted
 

@@ -79,7 +79,7 @@ def resume_due(observed: Observed, plan: Plan) -> Plan:
 
 def _why_no_room(plan: Plan, resumed: Plan) -> str:
     """A card that ``maxFailed`` does not set aside has its place already."""
-    needs_room = resumed.unavailable > plan.unavailable or resumed.running > plan.limit
+    needs_room = resumed.unavailable > plan.unavailable or resumed.running > plan.brake.limit
     return plan.why_held_back(needs_room=needs_room)
 
 

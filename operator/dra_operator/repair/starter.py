@@ -14,7 +14,7 @@ from dra_core.control.repair import FAILED_MAX, REPAIRS_MAX
 from dra_core.control.repair_progress import Cause, Repair, maintenance_name
 from dra_core.control.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
 from dra_core.errors import counted
-from dra_operator.repair import lost_cards, retries, verdicts
+from dra_operator.repair import lost_cards, node_faults, retries, verdicts
 from dra_operator.repair.card_state import holders
 from dra_operator.repair.faults import Fault, Target, has_had_reboot, needs_reset
 from dra_operator.repair.observed import Observed
@@ -60,7 +60,7 @@ class RepairStarter:
         """The more cards have proved futile, the more are inspected beyond the free places."""
         futile = sum(bool(item.problem) for item in self._inspections.values())
         if len(plan.to_inspect) >= futile:
-            plan = replace(plan, previewed=plan.previewed + 1)
+            plan = replace(plan, reserved=plan.reserved + 1)
         return replace(plan, to_inspect=(*plan.to_inspect, target))
 
     def _why_left_alone(self, target: Target, but: Repair | None = None) -> str:
@@ -173,8 +173,7 @@ class RepairStarter:
         known = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
         selectors = {item for repair in known for item in repair.selectors}
         in_repair = self._fleet.among(selectors)
-        # A card with a fault of its own comes first: the verdict on its node depends on it.
-        for fault in sorted(self._observed.faults, key=lambda fault: fault.is_of_node):
+        for fault in node_faults.in_order(self._observed.faults):
             is_held = fault.target.selectors[0] in selectors or in_repair & fault.target.group
             if fault.has_lasted and not is_held:
                 plan = self._admit_fault(plan, fault)
@@ -183,9 +182,9 @@ class RepairStarter:
     def _admit_fault(self, plan: Plan, fault: Fault) -> Plan:
         if why := self._why_left_alone(fault.target):
             return plan.with_details(f"{fault.device}: {why}")
-        has_place = fault.needs_reboot and plan.has_place_for(fault.target.node)
+        has_place = fault.needs_reboot and plan.brake.has_place_for(plan.counted, fault.target.node)
         why = plan.why_held_back(needs_room=not has_place)
-        if not why and len(plan.out) >= _OUT_MAX:
+        if not why and len(plan.counted) >= _OUT_MAX:
             why = f"held back, since a policy keeps at most {_OUT_MAX} cards out"
         if why:
             plan = replace(plan, waiting=plan.waiting + 1)
@@ -203,7 +202,7 @@ class RepairStarter:
         if plan.dry_run:
             others = len(fault.target.group) - 1
             more = f" with {counted(others, 'other device')}" if others else ""
-            plan = replace(plan, previewed=plan.previewed + 1)
+            plan = replace(plan, previews=(*plan.previews, repair))
             why = repair.give_up_message or fault.first.text
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
         if fault.is_of_node:  # the card's own return still counts for a relapse
@@ -244,7 +243,7 @@ class RepairStarter:
         # Once the lost card is out for good, a further reboot is worth a try for the others.
         is_cause_out = any(
             item.node == repair.node and item.reason in PERMANENT and item.reboot.is_needed
-            for item in plan.out
+            for item in plan.counted
         )
         if needs_reboot and not (verdict or is_cause_out):
             why = verdicts.of_node(self._observed, inspection, earlier)

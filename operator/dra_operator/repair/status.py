@@ -12,13 +12,13 @@ from dra_core.control.latches import Latch
 from dra_core.control.mass_faults import MassFault
 from dra_core.control.repair import Policy
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Mode, Phase, PolicyPhase
-from dra_core.control.repair_waits import is_broken
+from dra_core.control.repair_states import Phase, PolicyPhase
 from dra_core.errors import counted
 from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.maintenance.status import MAX_DETAILS
+from dra_operator.repair.brake import Brake, failed_places, places
 from dra_operator.repair.faults import Target
 from dra_operator.repair.record_status import Report
 from dra_service.kube.events import truncate
@@ -35,17 +35,17 @@ class Plan:
     mass_fault: MassFault = field(default_factory=MassFault)
     refusal: str = ""
     dry_run: bool = False
-    #: ``maxUnavailable`` and ``maxFailed`` as numbers.
-    limit: int = 0
-    failed_limit: int = 0
+    brake: Brake = field(default_factory=Brake)
     #: Failed devices that the brake or a mass fault holds back.
     waiting: int = 0
     #: The beginning of each fault whose repair could not run, and so has not begun.
     blocked_since: tuple[datetime, ...] = ()
     #: Devices that an earlier policy of this name has left out of service, without a record.
     inherited: int = 0
-    #: Repairs that would have begun without the dry run, or may once their card is inspected.
-    previewed: int = 0
+    #: Repairs that would have begun without the dry run. They count as the real ones would.
+    previews: tuple[Repair, ...] = ()
+    #: Repairs that may begin once their card is inspected.
+    reserved: int = 0
     #: Repairs that it stops.
     paused: int = 0
     details: tuple[str, ...] = ()
@@ -75,35 +75,23 @@ class Plan:
         return sum(repair.phase is Phase.FAILED for repair in self.out)
 
     @property
-    def _places(self) -> set[str]:
-        return set(map(_place, self.out))
-
-    @property
-    def _failed_places(self) -> set[str]:
-        return {_place(repair) for repair in self.out if repair.phase is Phase.FAILED}
+    def counted(self) -> list[Repair]:
+        """What is out, or would be without the dry run."""
+        return [*self.out, *self.previews]
 
     @property
     def running(self) -> int:
-        return len(self._places - self._failed_places)
-
-    @property
-    def set_aside(self) -> int:
-        """What ``maxFailed`` covers."""
-        return min(len(self._failed_places), self.failed_limit)
+        return len(places(self.out).keys() - failed_places(self.out).keys())
 
     @property
     def unavailable(self) -> int:
         """What counts for ``maxUnavailable``."""
-        return len(self._places) + self.inherited - self.set_aside
-
-    def has_place_for(self, node: str) -> bool:
-        """Returns whether the node counts already, so that its further cards need no room."""
-        return self.limit > 0 and _place_of_node(node) in self._places
+        return self.brake.count(self.counted).unavailable + self.inherited
 
     def why_held_back(self, *, needs_room: bool = True) -> str:
         if self.mass_fault.holds:
             return "held back by the mass fault"
-        if needs_room and self.unavailable + self.previewed >= self.limit:
+        if needs_room and self.unavailable + self.reserved >= self.brake.limit:
             return "held back by maxUnavailable"
         return ""
 
@@ -120,19 +108,6 @@ class Plan:
 
     def with_successor(self, old: Repair, new: Repair) -> Self:
         return self.with_repair(replace(old, successor=new.name)).with_repair(new)
-
-
-def _place(repair: Repair) -> str:
-    """The cards that wait for the reboot of a node, or for their test after it, count as one."""
-    is_retested = repair.reboot.has_happened and repair.mode is not Mode.RESET
-    is_with_node = (repair.fault.is_of_node or is_retested) and not is_broken(repair)
-    if repair.node and (repair.needs_reboot or is_with_node):
-        return _place_of_node(repair.node)
-    return repair.name
-
-
-def _place_of_node(node: str) -> str:
-    return f"node/{node}"
 
 
 def status(policy: Policy, plan: Plan, now: datetime) -> JSON:
@@ -201,10 +176,14 @@ def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
 def _braking_message(plan: Plan) -> str:
     text = (
         f"maxUnavailable keeps {counted(plan.waiting, 'repair')} from starting: it allows "
-        f"{counted(plan.limit, 'card')} out of service, and counts {plan.unavailable}"
+        f"{counted(plan.brake.limit, 'card')} out of service, and counts {plan.unavailable}"
     )
+    if len(plan.out) > len(places(plan.out)):
+        nodes = "one node" if plan.brake.limit_is_share else "each node"
+        text += f"; {len(plan.out)} are out, since {nodes} that needs a reboot counts as one card"
     if plan.failed:
-        text += f"; maxFailed sets aside {plan.set_aside} of {counted(plan.failed, 'Failed card')}"
+        set_aside = plan.brake.count(plan.out).set_aside
+        text += f"; maxFailed sets aside {set_aside} of {counted(plan.failed, 'Failed card')}"
     if draining := [item for item in plan.out if item.phase is Phase.DRAINING and item.message]:
         text += f"; {draining[0].device} is Draining: {draining[0].message}"
     return text

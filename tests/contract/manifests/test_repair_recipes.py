@@ -85,6 +85,8 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
         series("EXP_XID_ERRORS_COUNT", "_x6 0x5 stale"),
     ]
     other_for_long = series("FI_DEV_GPU_TEMP", "40x240", UUID="b")
+    other_for_longer = series("FI_DEV_GPU_TEMP", "40x960", UUID="b")
+    unmonitored = 'ALERTS{blind_to=""}'
     reboots = 'ALERTS{needs="reboot"}'
     flags = 'ALERTS{needs="reboot", xid=""}'
     only_pending = 'ALERTS{alertstate="pending", blind_to=""}'
@@ -110,6 +112,9 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
             "79 sets the flag", [count(79), flag], "Xid/reboot/a", "Xid/reboot/b", among=flags
         ),
         rule_case("for a day", [other_for_long], "Unmonitored//a", among=only_pending, after="1h"),
+        rule_case("for a week", [other_for_longer], among=unmonitored, after="4h"),
+        rule_case("never a temperature", [other, no_xids], "Unmonitored//a", temperature="_x20"),
+        rule_case("74 while nothing was scraped", [xid(74), no_xids], "Xid/reset/a"),
         rule_case("109 of an application", [xid(109), action(0)]),
         rule_case("109 of the card", [xid(109), action(1)], "Xid/reset/a"),
         rule_case("hidden behind 45", [xid(45), action(4)], "Xid/reset/a"),

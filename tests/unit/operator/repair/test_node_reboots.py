@@ -2,6 +2,9 @@
 
 import pytest
 
+from dra_core.control import repair_steps
+from dra_core.control.repair import Policy
+from dra_core.control.repair_states import Remedy
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 from dra_testing.monitored_world import MonitoredWorld
 
@@ -77,12 +80,109 @@ def test_a_node_that_waits_for_its_reboot_stops_no_other_repair(max_nodes):
 
 @pytest.mark.variation
 def test_many_such_nodes_stop_further_drains():
-    world = MonitoredWorld(nodes=("a", "b", "c"))
+    world = MonitoredWorld(nodes=("a", "b", "c"), maxUnavailable=1, maxFailed=1)
     spared = world.schedule(world.cards[7])
     for card in world.cards[::3]:
         lose(world, card)
     assert (world.status["phase"], world.status["failed"]) == ("Braking", 6)
     assert spared in world.pods_on
+
+
+@pytest.mark.parametrize("gap", [0, 600], ids=["at once", "one after the other"])
+@pytest.mark.variation(keep=1)
+def test_shares_count_cards_and_only_one_node_exceeds_them(gap):
+    """Of 20 cards, the shares allow 2 and 4."""
+    world = MonitoredWorld(4, nodes=tuple("abcde"), maxUnavailable="10%", maxFailed="20%")
+    for card in world.cards[::4]:
+        world.xid(card, 79)
+        world.wait(gap)
+    world.wait(120)
+    assert sorted(item["node"] for item in world.status["repairs"]) == list("aaaabbbbc")
+    assert "allows 2 cards out of service, and counts 2; 9 are out" in world.status["message"]
+    assert "maxFailed sets aside 4 of 9 Failed cards" in world.status["message"]
+
+
+@pytest.mark.variation
+def test_nodes_whose_flags_come_late_do_not_all_exceed_a_share():
+    world = MonitoredWorld(4, nodes=tuple("abcde"), maxUnavailable="15%", maxFailed=0)
+    for card in world.cards[:12:4]:
+        world.xid(card, 79)
+    world.flagged.clear()
+    world.wait(60)
+    world.flagged |= set("abc")
+    world.wait(60)
+    assert sorted(item["node"] for item in world.status["repairs"]) == list("aaaabc")
+
+
+@pytest.mark.parametrize("limit", [1, "10%"])
+@pytest.mark.variation(keep=1)
+def test_a_dry_run_names_all_cards_that_would_be_drained_at_once(limit):
+    world = MonitoredWorld(nodes=("a", "b"), dryRun=True, maxUnavailable=limit)
+    lose(world, world.cards[0])
+    lose(world, world.cards[3])
+    named = {text.partition(":")[0] for text in world.status["details"] if "would be" in text}
+    assert len(named) == 3
+    world.change(dryRun=False)
+    world.until(lambda: world.status["repairs"])
+    assert {"{driver}/{pool}/{device}".format(**r) for r in world.status["repairs"]} == named
+
+
+@pytest.mark.parametrize("brake", [{"dryRun": True}, {"maxUnavailable": 0}])
+@pytest.mark.variation(keep=1)
+def test_a_card_that_only_shared_the_flag_of_an_earlier_boot_keeps_its_pod(brake):
+    world = MonitoredWorld(4, **brake)
+    lost, faulty, *sound = world.cards
+    world.xid(faulty, 48)
+    world.wait(30)
+    lose(world, lost)
+    boot(world, HOUR)
+    pods = [world.schedule(card) for card in sound]
+    world.change(dryRun=False, maxUnavailable=1)
+    world.wait(HOUR)
+    assert {record.uuid for record in world.history()} == {lost.uuid, faulty.uuid}
+    assert all(pod in world.pods_on for pod in pods)
+    assert (world.held(), world.status["latched"], world.reboot_requests) == (set(), [], [])
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+@pytest.mark.variation
+def test_with_no_room_at_all_only_an_open_request_for_a_reboot_stands(is_open):
+    world = MonitoredWorld()
+    world.schedule(world.cards[0])
+    world.budget_open = is_open
+    world.xid(world.cards[0], 79)
+    world.wait(60)
+    world.change(maxUnavailable=0)
+    world.budget_open = True
+    world.wait(600)
+    assert world.asking() == ["node"] * is_open
+    assert set(world.awaited().values()) == {"reboot" if is_open else "person"}
+    world.change(maxUnavailable=1)
+    world.until(world.asking)
+
+
+def test_a_card_that_had_failed_its_test_gets_one_after_a_boot():
+    world = MonitoredWorld(1)
+    (card,) = world.cards
+
+    def job(name):
+        return "Failed" if world.tested.get(name) is card else world.works(name)
+
+    def tests():
+        return list(world.tested.values()).count(card)
+
+    world.xid(card, 48)
+    world.wait(HOUR, job)
+    assert world.outcomes() == ["Failed TestFailed"]
+    # Also if a lost neighbour has given it another reason meanwhile.
+    policy = Policy.read(world.policy)
+    flagged = repair_steps.escalate(policy.repairs[0], Remedy.REBOOT, "the flag", world.now())
+    booted = repair_steps.after_boot(flagged, policy.spec, "another boot", world.now())
+    assert booted.attempt.retests == repair_steps.RETESTS_AFTER_BOOT
+    before = tests()
+    world.boot("node")
+    world.wait(HOUR, job)
+    assert (tests() - before, world.awaited()) == (1, {card: "person"})
 
 
 @pytest.mark.parametrize(("nodes", "phase"), [("a", "Watching"), ("abc", "Held")])

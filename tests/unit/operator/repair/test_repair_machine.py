@@ -153,6 +153,29 @@ def test_no_sound_card_waits_for_the_vendor(number):
         assert not world.violations
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("number", range(2 * FACTOR))
+def test_no_more_cards_are_out_than_the_shares_and_one_node(number):
+    """Of 20 cards, each 5 % are one. The flag of a node may follow its lost card late."""
+    rng = seeded(number)
+    running, failed = rng.choice([1, 2, 3]), rng.choice([0, 1, 4])
+    shares = {"maxUnavailable": f"{5 * running}%", "maxFailed": f"{5 * failed}%"}
+    world = MonitoredWorld(4, nodes=tuple("abcde"), **shares)
+    for _ in range(14):
+        card = rng.choice(world.cards)
+        world.xid(card, rng.choice([48, 79, 79]))
+        if rng.random() < 0.4:
+            world.flagged.discard(card.node)
+        if rng.random() < 0.3:
+            world.flagged |= {lost.node for lost in world.lost}
+        if rng.random() < 0.2:
+            remediate(world)
+        for _ in range(rng.choice([1, 8])):
+            world.run(1)
+            assert world.status["inRepair"] + world.status["failed"] < running + failed + 4
+        assert not world.violations
+
+
 def misjudged(world):
     living = (card for card in world.cards if card.node not in world.down)
     return [card for card in living if world._is_held(card) != (card in world.dead)]

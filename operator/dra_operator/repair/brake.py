@@ -1,0 +1,90 @@
+"""Counts the cards that are out for ``maxUnavailable`` and ``maxFailed``.
+
+The cards that wait for the reboot of one node share a *place*; each other card has its own. A plain
+number counts places. A share counts cards, except that the largest place counts as one. So one node
+may exceed a share, and does not stop all other repairs while it waits.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from dra_core.control.repair import Spec
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Mode, Phase
+from dra_core.control.repair_waits import is_broken
+
+
+class Count(NamedTuple):
+    #: What counts for ``maxUnavailable``.
+    unavailable: int
+    #: What ``maxFailed`` covers.
+    set_aside: int
+
+
+@dataclass(frozen=True, slots=True)
+class Brake:
+    #: ``maxUnavailable`` and ``maxFailed`` as numbers.
+    limit: int = 0
+    failed_limit: int = 0
+    limit_is_share: bool = False
+    failed_limit_is_share: bool = False
+
+    @classmethod
+    def of(cls, spec: Spec, total: int) -> Brake:
+        return cls(
+            limit=spec.limit(total),
+            failed_limit=spec.failed_limit(total),
+            limit_is_share=spec.max_unavailable.endswith("%"),
+            failed_limit_is_share=spec.max_failed.endswith("%"),
+        )
+
+    def count(self, out: Sequence[Repair]) -> Count:
+        cards = places(out)
+        for largest, _ in cards.most_common(1):
+            cards[largest] = 1
+        failed = failed_places(out)
+        room = self.failed_limit
+        for place in sorted(failed, key=cards.__getitem__):
+            if self.failed_limit_is_share:
+                covered = min(room, failed[place], cards[place])
+                cards[place] -= covered
+                room -= covered
+            elif room:
+                cards[place] = 0
+                room -= 1
+        unavailable = cards.total() if self.limit_is_share else len(+cards)
+        return Count(unavailable, set_aside=self.failed_limit - room)
+
+    def has_place_for(self, out: Sequence[Repair], node: str) -> bool:
+        """Returns whether a further card of a node that needs a reboot takes no room."""
+        cards = places(out)
+        on_node = cards[_place_of_node(node)]
+        if not (self.limit and on_node):
+            return False
+        return not self.limit_is_share or on_node == max(cards.values())
+
+
+def places(out: Sequence[Repair]) -> Counter[str]:
+    """Returns the number of cards in each place."""
+    return Counter(map(_place, out))
+
+
+def failed_places(out: Sequence[Repair]) -> Counter[str]:
+    return places([repair for repair in out if repair.phase is Phase.FAILED])
+
+
+def _place(repair: Repair) -> str:
+    """A card stays in the place of its node for its test after the reboot."""
+    is_retested = repair.reboot.has_happened and repair.mode is not Mode.RESET
+    is_with_node = (repair.fault.is_of_node or is_retested) and not is_broken(repair)
+    if repair.node and (repair.needs_reboot or is_with_node):
+        return _place_of_node(repair.node)
+    return repair.name
+
+
+def _place_of_node(node: str) -> str:
+    return f"node/{node}"
