@@ -151,6 +151,9 @@ class VendorDriver:
                 others = (f"other.example.com/card={rest}",) if kind == "foreign" else ()
                 env = {"VENDOR": self._value(claim, result)}
                 return api.ContainerEdits(env=env, cdi_devices=others)
+            case "described":
+                data = {"suffix": self._suffix} if self._suffix != "none" else None
+                return api.PreparedDevice(api.ContainerEdits(env={"VENDOR": rest}), data=data)
             case "slow":  # until the test opens the FIFO; fails with what it writes
                 if error := (self._folder / f"gate-{rest}").read_text():
                     raise api.PreparationFailed(error)

@@ -76,9 +76,14 @@ def test_a_read_waits_as_long_as_the_server_says(node, status, seconds):
         proxy.clear()
         node.start()
         proxy.add(reads_a_claim, times=1, status=status, headers={"Retry-After": str(seconds)})
+        proxy.add(reads_a_claim, times=1, status=500)
         assert node.prepare(node.claim("plain-0")) == ""
-        first, second = filter(reads_a_claim, proxy.calls)
+        first, second, third = filter(reads_a_claim, proxy.calls)
         assert second.at - first.at >= seconds
+        assert third.at - second.at >= 0.2
+        proxy.add(reads_a_claim, status=403)
+        assert "403" in node.prepare(node.claim("plain-1"))
+        assert len([*filter(reads_a_claim, proxy.calls)]) == 4
 
 
 @pytest.mark.variation

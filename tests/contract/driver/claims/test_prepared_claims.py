@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from dra_core.claims import records
 from dra_testing.driver_harness import VENDOR, Result, open_gate
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
@@ -270,6 +271,63 @@ def test_a_failed_repeated_prepare_keeps_the_devices_of_a_running_pod(node):
     assert node.harness.calls() == [f"prepare {claim[2]}"] * 2
     assert node.files() == before
     assert claim[2] in node.prepare(node.claim("slow-a"))
+    gate.unlink()
+    gate.write_text("it still does not")
+    assert "it still does not" in node.prepare(claim), "the old edits are no answer"
+
+
+def test_the_status_of_a_claim_follows_what_prepare_returns(node):
+    driver = node.start()
+    claim = node.claim("described-0", "plain-0")
+    path = f"/apis/resource.k8s.io/v1/namespaces/default/resourceclaims/{claim[1]}"
+
+    def has_data(*expected):
+        def data():
+            entries = node.cluster.api("GET", path)["status"].get("devices") or ()
+            return [(entry["device"], entry["data"]["suffix"]) for entry in entries]
+
+        wait_for(f"the data {expected}", lambda: data() == [("described-0", e) for e in expected])
+
+    def change(suffix):
+        (node.harness.folder / "suffix").write_text(suffix)
+        driver.signal(signal.SIGHUP)
+
+    assert node.prepare(claim) == ""
+    has_data("")
+    change("none")
+    has_data()
+    change("new")
+    has_data("new")
+    node.cluster.api("PATCH", f"{path}/status", {"status": {"devices": None}})
+    assert node.prepare(claim) == ""
+    has_data("new")
+    assert node.unprepare(claim) == ""
+    has_data()
+
+
+@pytest.mark.parametrize("repeats", [False, True])
+def test_a_repeated_call_reaches_the_vendor_only_on_request(node, repeats):
+    node.start(*["--repeat-calls"] * repeats)
+    claim, unknown = node.claim("plain-0"), node.claim("plain-1")
+    for call in (node.prepare, node.prepare, node.unprepare, node.unprepare):
+        assert call(claim) == ""
+    assert [node.unprepare(unknown), node.unprepare(unknown)] == ["", ""]
+    once = [f"prepare {claim[2]}", f"unprepare {claim[2]}", f"unprepare {unknown[2]}"]
+    assert node.harness.calls() == [call for call in once for _ in range(1 + repeats)]
+
+
+def test_a_claim_that_is_prepared_again_keeps_the_counters_of_a_removed_device(node):
+    driver = node.start("--option=card=yes")
+    whole = node.claim("part-whole")
+    assert node.prepare(whole) == ""
+    driver.stop()
+    node.reboot()
+    (node.harness.folder / "hidden").write_text("part-whole")
+    (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
+    node.start("--option=card=yes")
+    assert node.prepare(whole) == ""
+    record = records.decode(node.harness.record(whole[2]).read_bytes())
+    assert [device.device for device in record.hardware] == ["part-whole"]
 
 
 def test_claims_of_a_driver_without_records_are_kept(node: Node) -> None:
