@@ -7,11 +7,13 @@ they would drop fields that are newer than the package.
 from __future__ import annotations
 
 import contextlib
+import email.utils
 import json
 import re
 import ssl
 import time
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import urlencode, urlsplit
@@ -60,6 +62,10 @@ class ApiClient:
         self.logs_warnings = True
         #: Seconds for a complete response.
         self.timeout = _ANSWER
+        #: The same for requests other than GET, if it differs.
+        self.write_timeout: float | None = None
+        #: The header Date of the last response, and the monotonic time of its arrival.
+        self._date = "", 0.0
         #: How often a request is repeated if the server asks for that. Controllers have their own
         #: schedules, and must not wait here.
         self.retries = 0
@@ -83,10 +89,11 @@ class ApiClient:
         accept: str = _JSON,
     ) -> JSON:
         what = f"{method} {path}"
+        seconds = self.timeout if method == "GET" else self.write_timeout or self.timeout
         with self.open(
-            method, path, query, body, content=content, accept=accept, silence=self.timeout
+            method, path, query, body, content=content, accept=accept, silence=seconds
         ) as response:
-            whole = _content(what, response, self.timeout)
+            whole = _content(what, response, seconds)
         for warning in response.headers.getlist("Warning") if self.logs_warnings else ():
             _log.warning("API server warning", path=path, warning=warning)
         return json_object(what, whole)
@@ -121,6 +128,16 @@ class ApiClient:
                 f"GET /version: the answer has no minor version: {str(found)[:80]}"
             )
         return int(digits)
+
+    def server_time(self) -> datetime | None:
+        """Returns the time on the server's clock, by its last response. Sends no request."""
+        text, received_at = self._date
+        try:
+            date = email.utils.parsedate_to_datetime(text)
+        except ValueError:
+            return None
+        date = date.replace(tzinfo=date.tzinfo or UTC)
+        return date + timedelta(seconds=time.monotonic() - received_at)
 
     def pages(
         self, path: str, query: Mapping[str, str] | None = None, accept: str = _JSON
@@ -161,6 +178,7 @@ class ApiClient:
         while True:
             headers = urllib3.HTTPHeaderDict([*self.credentials.headers(), *fixed.items()])
             response = self._send(what, method, url, data, headers=headers, silence=silence)
+            self._date = response.headers.get("Date", ""), time.monotonic()
             if response.status < 300:
                 return response
             with response:

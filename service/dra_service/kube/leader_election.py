@@ -8,6 +8,7 @@ it is no longer the leader.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -16,6 +17,7 @@ import structlog
 from prometheus_client import Gauge
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_service.kube import deadlines
 from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.events import micro_time
 
@@ -24,6 +26,8 @@ _log = structlog.get_logger(__name__)
 #: Seconds: duration of the Lease, how long the leader relies on its last renewal, and the time
 #: between renewals.
 _DURATION, _TRUST, _RETRY = 15, 10.0, 2.0
+#: Seconds for one request. As in client-go, one without an answer leaves time for another.
+_REQUEST: Final = _TRUST / 2
 #: ``leaseTransitions`` is an int32.
 _TRANSITIONS_MAX: Final = 2**31 - 1
 _TYPE: Final = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
@@ -53,7 +57,7 @@ class LeaseClient:
 
     def read(self) -> LeaseRecord | None:
         try:
-            return _record(self._api.request("GET", f"{self._path}/{self._name}"))
+            return self._request("GET", f"{self._path}/{self._name}")
         except ApiNotFound:
             return None
 
@@ -76,9 +80,13 @@ class LeaseClient:
         metadata = {"name": self._name, "namespace": self._namespace}
         body = {**_TYPE, "metadata": metadata, "spec": spec}
         if last is None:
-            return _record(self._api.request("POST", self._path, None, body))
+            return self._request("POST", self._path, body)
         body["metadata"] = {**last.metadata, **metadata, "resourceVersion": last.version}
-        return _record(self._api.request("PUT", f"{self._path}/{self._name}", None, body))
+        return self._request("PUT", f"{self._path}/{self._name}", body)
+
+    def _request(self, method: str, path: str, body: JSON | None = None) -> LeaseRecord:
+        with deadlines.until(time.monotonic() + _REQUEST):
+            return _record(self._api.request(method, path, None, body))
 
 
 def _record(data: JSON) -> LeaseRecord:
@@ -109,7 +117,6 @@ class LeaderElection:
     ) -> None:
         self._lease = lease
         self._identity = identity
-        self._leading = leading
         self._monotonic = monotonic
         self._changed = changed
         self._seen: LeaseRecord | None = None
@@ -119,6 +126,7 @@ class LeaderElection:
         self._leader_until = float("-inf")
         self._terms = 0
         self._was_leader = False
+        leading.set_function(lambda: self.is_leader)  # also while a request hangs
 
     @property
     def term(self) -> int | None:
@@ -137,14 +145,15 @@ class LeaderElection:
 
     def renew(self) -> float:
         """Acquire or renew the Lease if possible; returns the seconds until the next call."""
+        started = self._monotonic()
         try:
-            self._acquire_or_renew()
+            self._acquire_or_renew(started)
         except ApiConflict:
             _log.debug("another instance acquired the lease")
         except ApiError as error:
             _log.warning("failed to renew lease", error=str(error))
         self._report_change()
-        return _RETRY
+        return max(0.0, _RETRY - (self._monotonic() - started))
 
     def release(self) -> None:
         """Give up the Lease, so that another instance can become the leader immediately."""
@@ -159,19 +168,18 @@ class LeaderElection:
             _log.warning("failed to release lease", error=str(error))
         self._report_change()
 
-    def _acquire_or_renew(self) -> None:
-        started = self._monotonic()
+    def _acquire_or_renew(self, started: float) -> None:
+        """A change may be as new as the answer, and the lack of one as old as the question."""
         found = self._lease.read()
         if self._was_just_deleted(found, started):
             return
         if found != self._seen:
-            self._seen, self._seen_at = found, started
+            self._seen, self._seen_at = found, self._monotonic()
         if found is not None and found.holder and found.holder != self._identity:
             self._leader_until = float("-inf")
             if started < self._seen_at + _DURATION:
                 return
         self._seen = self._lease.write(self._identity, found, _DURATION)
-        self._seen_at = started
         self._terms += not self.is_leader
         self._leader_until = started + _TRUST
         if not self.is_leader:
@@ -182,7 +190,7 @@ class LeaderElection:
                 limit_seconds=_TRUST,
             )
 
-    def _was_just_deleted(self, found: LeaseRecord | None, now: float) -> bool:
+    def _was_just_deleted(self, found: LeaseRecord | None, started: float) -> bool:
         """Returns whether to wait before the Lease is created again.
 
         The leader waits one round, since an uninstall deletes the Lease before the pods stop.
@@ -192,12 +200,12 @@ class LeaderElection:
             self._missing_since = None
             return False
         if self._missing_since is None:
-            self._missing_since = now
-        return now < self._missing_since + (_RETRY if self.is_leader else _DURATION)
+            self._missing_since = self._monotonic()
+            return True
+        return not self.is_leader and started < self._missing_since + _DURATION
 
     def _report_change(self) -> None:
         is_leader = self.is_leader
-        self._leading.set(is_leader)
         if is_leader is not self._was_leader:
             self._was_leader = is_leader
             _log.info("became leader" if is_leader else "no longer leader", holder=self.holder)

@@ -23,12 +23,13 @@ def start(name: str, work: Callable[[], object]) -> threading.Thread:
     return thread
 
 
-def pool(count: int, name: str) -> ThreadPoolExecutor:
-    """Create a thread pool and start all its threads immediately.
+def pool(count: int, name: str, maximum: int = 0) -> ThreadPoolExecutor:
+    """Create a thread pool and start ``count`` threads immediately.
 
-    Starting them later could fail at the process limit. Raises ThreadLimitReached.
+    Starting them later could fail at the process limit. Raises ThreadLimitReached. While all are
+    busy, further ones start, up to ``maximum``.
     """
-    executor = ThreadPoolExecutor(count, name)
+    executor = ThreadPoolExecutor(max(count, maximum), name)
     started = threading.Event()
     try:
         for _ in range(count):
