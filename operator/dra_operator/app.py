@@ -8,10 +8,11 @@ import sys
 from collections.abc import Sequence
 from typing import Final, cast
 
-from dra_operator import handlers
+from dra_operator import handlers, own_handlers
 from dra_operator.cache.kopf_settings import UNRESOLVED
 from dra_operator.controllers import (
     attachments,
+    clock_skew,
     device_counts,
     drains,
     evictions,
@@ -30,6 +31,7 @@ CONTROLLERS: Final = (
     attachments.setup,
     pending_pods.setup,
     device_counts.setup,
+    clock_skew.setup,
 )
 
 
@@ -44,13 +46,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
             settings = config.parse(list(sys.argv[1:] if arguments is None else arguments))
         if not isinstance(settings, Settings):
             return settings
+        own_handlers.refuse_in_default_registry()
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
         logs.forward_vendor_logs(settings.log_level)
         logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
         for handler in logging.getLogger("kopf").handlers:
             # Our own CRDs are optional, and the watches report other missing resources.
             handler.addFilter(lambda record: UNRESOLVED not in str(record.msg))
-        # A page of a list is 100,000 objects that die young, and without cycles.
+        # A page of a list is 100,000 objects that die young. cache/garbage.py collects by bytes.
         gc.freeze()
         gc.set_threshold(200_000, 2, 2)
         return run(settings, control)
@@ -61,8 +64,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def run(settings: Settings, control: program.Control) -> int:
     """Run the operator until it stops. Handles no signals, so any thread can call this function."""
     with control.interruptible():
-        manager = Manager(settings, control, handlers.REGISTRY)
-        for setup in CONTROLLERS:
-            setup(manager)
+        manager = build(settings, control)
     manager.run()
     return 0
+
+
+def build(settings: Settings, control: program.Control) -> Manager:
+    own_handlers.refuse_in(handlers.REGISTRY, handlers.__name__)
+    manager = Manager(settings, control, handlers.REGISTRY)
+    for setup in CONTROLLERS:
+        setup(manager)
+    return manager

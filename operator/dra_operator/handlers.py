@@ -2,8 +2,9 @@
 
 The handlers run on every replica. They put each object into the store, whose subscribers queue the
 keys that it concerns; the controllers act on those. Pods that need no device never get here.
+For handlers of your own, see ``embedded.py``.
 
-* ``is_watched`` selects the newest served version of each resource that the operator may watch.
+* ``watched`` selects the newest served version of each resource that the operator may watch.
 * Only ``kopf.on.event`` is used: kopf's other handlers write annotations and
   finalizers, and its indexes take quadratic time.
 * Timers, daemons and ``on.delete`` are not used. They need a finalizer, which would block deletions
@@ -19,23 +20,72 @@ import kopf
 
 from dra_core.control.maintenance import GROUP as OWN_GROUP
 from dra_core.wire.versions import GROUP as DRA_GROUP
-from dra_operator.cache.watches import is_watched
+from dra_operator import own_handlers
+from dra_operator.cache.watches import watched
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 
 #: Not kopf's default registry: the operator can run inside a program that uses kopf, too.
 REGISTRY: Final = kopf.OperatorRegistry()
 
+own_handlers.warn_unless_started()
+
 
 @kopf.on.login(registry=REGISTRY)
 async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
-    """kopf calls this at its start, and after the API server has rejected the credentials."""
+    """kopf calls this at its start, and after it has closed the session."""
     session: kopf.AiohttpSession = await memo.create_session()
     return session
 
 
-@kopf.on.event(is_watched, group="", registry=REGISTRY)
-@kopf.on.event(is_watched, group=DRA_GROUP, registry=REGISTRY)
-@kopf.on.event(is_watched, group=OWN_GROUP, registry=REGISTRY)
-async def store_object(event: kopf.RawEvent, resource: kopf.Resource, memo: Any, **_: Any) -> None:
-    """Pods, ResourceClaims, ResourceSlices, DeviceTaintRules, and objects of our own CRDs."""
+@kopf.on.event(watched(PODS), group="", registry=REGISTRY)
+async def on_pod(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    """A pod that gets a tainted device is scheduled for eviction.
+
+    One that ends makes room for the next eviction, and may finish a rule or a drain. The health of
+    its devices may start a repair.
+    """
+    _store(PODS, event, memo)
+
+
+@kopf.on.event(watched(CLAIMS), group=DRA_GROUP, registry=REGISTRY)
+async def on_claim(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    """An allocation tells which pods a taint evicts, and has devices attached if they need that.
+
+    A deallocation has them detached, and may finish a drain.
+    """
+    _store(CLAIMS, event, memo)
+
+
+@kopf.on.event(watched(SLICES), group=DRA_GROUP, registry=REGISTRY)
+async def on_slice(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    """A driver's NoExecute taint evicts the pods of its device, and a fault may start a repair.
+
+    A new device is tainted if a DeviceMaintenance selects it.
+    """
+    _store(SLICES, event, memo)
+
+
+@kopf.on.event(watched(RULES), group=DRA_GROUP, registry=REGISTRY)
+async def on_taint_rule(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    """A NoExecute rule evicts the pods of its devices, and gets the condition EvictionInProgress.
+
+    Deleting it cancels the evictions that have not begun.
+    """
+    _store(RULES, event, memo)
+
+
+@kopf.on.event(watched(MAINTENANCES), group=OWN_GROUP, registry=REGISTRY)
+async def on_maintenance(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    """Its devices are tainted, and their pods are evicted within their budgets."""
+    _store(MAINTENANCES, event, memo)
+
+
+@kopf.on.event(watched(POLICIES), group=OWN_GROUP, registry=REGISTRY)
+async def on_repair_policy(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    """Failed devices that it selects are drained, repaired and tested; suspending it stops that."""
+    _store(POLICIES, event, memo)
+
+
+def _store(plural: str, event: kopf.RawEvent, memo: Any) -> None:
     namespace = event["object"]["metadata"].get("namespace", "")
-    memo.reflector_of(resource.plural, namespace).deliver(event["type"], event["object"])
+    memo.reflector_of(plural, namespace).deliver(event["type"], event["object"])

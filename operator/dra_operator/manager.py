@@ -2,7 +2,7 @@
 
 A controller is a function that does the work that is due. The manager calls it again and again, in
 a thread of its own. After SIGTERM or SIGINT it lets running work finish and releases the Lease, so
-that another instance can take over immediately.
+that another instance can take over immediately. A request that hangs does not put that off.
 """
 
 from __future__ import annotations
@@ -48,8 +48,14 @@ _log = structlog.get_logger(__name__)
 _PAUSE: Final = 1.0
 #: Seconds: the longest pause of a vital controller, and how long ago its last run may have begun.
 _VITAL_PAUSE, _STALLED = 2.0, 30.0
+#: Seconds. The API server gives a write 34 s, as for a webhook that is down and may be ignored. It
+#: drops the write of a client that hangs up.
+_WRITE_TIMEOUT: Final = 40.0
 #: Seconds to wait for controllers to stop, and for the watches.
 _STOP, _STOP_WATCHES = 3.0, 20.0
+#: Seconds for which running work puts off the release of the Lease, which is no longer renewed.
+_STOP_WORK: Final = 5.0
+_THREADS_MAX: Final = 1024
 
 #: Does the work that is due, and returns the seconds until its next call; None means one second.
 Controller = Callable[[], float | None]
@@ -91,11 +97,15 @@ class Manager:
         self._loops: list[_Loop] = []
         self._wakes: defaultdict[str, threading.Event] = defaultdict(threading.Event)
         self._pools: list[ThreadPoolExecutor] = []
+        #: How many threads of the pools are busy.
+        self._working = 0
+        self._work_ended = threading.Condition()
         #: Lines of ``/readyz`` that are for information, by name.
         self.details: dict[str, Callable[[], str]] = {}
         self.clock = _Clock()
         self.metrics = Metrics()
         self.api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
+        self.api.write_timeout = _WRITE_TIMEOUT
         semantics = TolerationSemantics(s.empty_effect == "matches-all")
         self.store = Store(ClusterCache(self.clock.now, semantics), self.metrics)
         self.queue = WorkQueue(self.clock, self.metrics, lambda name: self.waker(name)())
@@ -145,18 +155,29 @@ class Manager:
         """Returns a function that ends the pause of a controller, which may be added later."""
         return self._wakes[name].set
 
-    def workers(self, name: str, task: str, count: int) -> Submit:
-        """Start threads for the blocking work of a controller; returns how to submit work."""
-        pool, boundary = threads.pool(count, task), ErrorBoundary(self.metrics, name, task)
+    def workers(self, name: str, task: str, count: int, *, growing: bool = False) -> Submit:
+        """Start threads for the blocking work of a controller; returns how to submit work.
+
+        With ``growing``, work waits for no other work: the controller must limit it by itself.
+        """
+        pool = threads.pool(count, task, _THREADS_MAX if growing else count)
+        boundary = ErrorBoundary(self.metrics, name, task)
         self._pools.append(pool)
 
         def run(work: Callable[[], None]) -> None:
-            with boundary:
-                work()
+            with self._work_ended:
+                self._working += 1
+            try:
+                with boundary:
+                    work()
+            finally:
+                with self._work_ended:
+                    self._working -= 1
+                    self._work_ended.notify()
 
         def submit(work: Callable[[], None]) -> None:
             if not self._stop.is_set():
-                with suppress(RuntimeError):  # the pool has just been shut down
+                with suppress(RuntimeError):  # shut down, or left to the threads that there are
                     pool.submit(run, work)
 
         return submit
@@ -184,7 +205,7 @@ class Manager:
         s = self.settings
         with ExitStack() as stack:
             if s.http_address is not None:
-                checks: dict[str, Check] = {"/healthz": self._health, "/readyz": self._readiness}
+                checks: dict[str, Check] = {"/healthz": self.health, "/readyz": self._readiness}
                 server = ProbeServer(s.http_address, checks, {"/metrics": self.metrics.text})
                 server.start()
                 stack.callback(server.stop)
@@ -193,9 +214,11 @@ class Manager:
             )
             watching = threads.start("watches", self._watch)
             running = [threads.start(x.name, partial(self._repeat, x)) for x in self._loops]
-            while not self._control.stopping:
-                self._control.wait(_VITAL_PAUSE)
-            self._shut_down(running)
+            try:
+                while not self._control.stopping:
+                    self._control.wait(_VITAL_PAUSE)
+            finally:
+                self._shut_down(running)
             watching.join(_STOP_WATCHES)
         _log.info("operator stopped")
 
@@ -203,13 +226,17 @@ class Manager:
         self._stop.set()
         self._wake_all()
         self.watches.stop()
-        for pool in self._pools:
-            pool.shutdown(wait=True, cancel_futures=True)
         end = time.monotonic() + _STOP
+        for pool in self._pools:
+            pool.shutdown(wait=False, cancel_futures=True)
+        with self._work_ended:
+            self._work_ended.wait_for(lambda: not self._working, _STOP_WORK)
         for thread in running:  # a running renewal would acquire the Lease again
             thread.join(max(0.0, end - time.monotonic()))
         if self._election:
             self._election.release()
+        for pool in self._pools:
+            pool.shutdown(wait=True)
 
     def _wake_all(self) -> None:
         for wake in self._wakes.values():
@@ -259,7 +286,7 @@ class Manager:
 
     # -- probes
 
-    def _health(self) -> list[CheckResult]:
+    def health(self) -> list[CheckResult]:
         now = time.monotonic()
         ages = [(now - loop.begun_at, loop.name) for loop in self._loops if loop.vital]
         seconds, name = max(ages, default=(0.0, "none"))

@@ -83,6 +83,10 @@ dra-operator:
     type: Normal
     object: ResourceClaim
     meaning: The operator has begun to attach the device.
+  DeviceAllocationWithdrawn:
+    type: Warning
+    object: ResourceClaim
+    meaning: The claim was repeatedly deallocated while a device was being attached. Probably `--attach-deadline` is not below the scheduler's `bindingTimeout`.
   DeviceAttachmentLost:
     type: Warning
     object: ResourceClaim

@@ -246,6 +246,10 @@ class Group:
     pods: tuple[Pod, ...]
 
     @property
+    def namespace(self) -> str:
+        return self.claims[0].namespace
+
+    @property
     def running(self) -> list[Pod]:
         return [pod for pod in self.pods if not pod.deleting]
 

@@ -126,6 +126,16 @@ spec:
               No ResourceSlice has the devices of {{ $value }} pods any more. Their Events DeviceDriverMissing name
               the driver. See whether its pod runs on their node; `dra doctor --node`, run there, finds what is
               wrong.
+        - alert: DeviceEvictionsOverdue
+          expr: max(dra_operator_eviction_overdue_seconds) > 300
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: Pods are not evicted from tainted devices.
+            description: >-
+              An eviction has been due for over five minutes. `kubectl dra devices` shows the taints and their pods. The
+              Event DeviceTaintEvictionBlocked of a pod names a budget or a webhook, and the condition of a rule says
+              whether it is held. Otherwise see the mode in `/readyz` of the operator: maybe nobody evicts.
         - alert: EvictedPodsStuck
           expr: max(dra_operator_pods_stuck) > 0
           for: 10m
@@ -138,7 +148,9 @@ spec:
               allocated.
         - alert: DeviceOperatorBlind
           # Rules are not served by every cluster.
-          expr: max by (resource) (dra_operator_unwatched{resource!="devicetaintrules"}) > 0
+          expr: >-
+            max by (resource) (dra_operator_unwatched{resource!="devicetaintrules"}) > 0 or
+            max by (resource) (dra_operator_watch_up{resource=~"pods|resourceclaims|resourceslices"}) == 0
           for: 10m
           labels: {severity: critical}
           annotations:

@@ -39,11 +39,14 @@ from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, Attachm
 from dra_operator.cache.cluster import CachedObject
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES
+from dra_operator.process.running_requests import RunningRequests
 
 _log = structlog.get_logger(__name__)
 
 #: Seconds between updates of metrics.
 _REPORT_PERIOD: Final = 1.0
+#: For how many devices of a driver all namespaces together may have a step running.
+STEPS: Final = 16
 #: Values of the label ``state`` of the metric ``attachments``.
 STATES: Final = ("pending", "ready", "failed", "detaching")
 
@@ -101,6 +104,8 @@ class AttachmentController:
             limits=limits,
             lock=self._lock,
         )
+        monotonic = dependencies.clock.monotonic
+        self._running = {driver: RunningRequests(monotonic, STEPS) for driver in attachers}
         self._list_at = dict.fromkeys(attachers, NOW)
         self._reported_at = NOW
         for driver in attachers:
@@ -135,19 +140,30 @@ class AttachmentController:
             if not self._dependencies.may_write():
                 self._records.remove_released()
                 return NEVER
-            for record in list(self._records.records.values()):
-                if not record.busy and record.due <= now:
-                    record.busy, record.due = True, NEVER
-                    work = partial(self._reconcile, record)
-                    self._dependencies.submit_for(record.device.driver, work)
+            self._start_steps(now)
             for driver, at in self._list_at.items():
                 if at <= now:
                     self._list_at[driver] = NEVER
                     self._dependencies.submit_for(driver, partial(self._list, driver))
             for name, uid in self._taints.expired_rules():
                 self._dependencies.submit(partial(self._delete_rule, name, uid))
-            due = [r.due for r in self._records.records.values() if not r.busy]
+            due = [r.due for r in self._records.records.values() if self._may_start(r)]
             return max(0.0, min(due + list(self._list_at.values()), default=NEVER) - now)
+
+    def _start_steps(self, now: float) -> None:
+        due = [record for record in self._records.records.values() if record.due <= now]
+        for record in sorted(due, key=lambda record: record.reconciled_at):
+            if self._may_start(record):
+                self._records.begin_step(record)
+                driver = record.device.driver
+                step = partial(self._reconcile, record)
+                wake = self._dependencies.wake
+                work = self._running[driver].counted(record.owner.namespace, step, wake)
+                self._dependencies.submit_for(driver, work)
+
+    def _may_start(self, record: AttachmentRecord) -> bool:
+        running = self._running[record.device.driver]
+        return not record.busy and running.has_room(record.owner.namespace)
 
     def _delete_rule(self, name: str, uid: str) -> None:
         if self._dependencies.may_write():
@@ -181,13 +197,13 @@ class AttachmentController:
     def _finish(self, record: AttachmentRecord, target: AttachTarget | None, pause: float) -> None:
         with self._lock:
             now = self._dependencies.clock.monotonic()
-            record.busy, record.reconciled_at = False, now
+            self._records.end_step(record)
+            record.reconciled_at = now
             if (record.target is None) == (target is None):
                 # If the claim has changed in the meantime, ``due`` may already be earlier.
                 record.due = min(record.due, now + pause)
             else:
                 record.due = NOW
-        self._dependencies.wake()
 
     def _report(self, now: float) -> None:
         if now < self._reported_at + _REPORT_PERIOD:

@@ -63,14 +63,12 @@ class Reconciler:
 
         Returns the seconds until the next attempt; infinity if none is needed.
         """
+        self._report_withdrawals(record)
         try:
             return self._run_step(record, target)
         except ClaimChanged as changed:
             with self._lock:
-                if changed.claim is None:
-                    self._records.remove(record.owner.uid)
-                else:
-                    self._records.update(changed.claim, self._clock.now())
+                self._records.take_answer(record, changed.claim, self._clock.now())
             return NOW
         except ApiError as error:
             self._report_api_error(record, error)
@@ -246,8 +244,8 @@ class Reconciler:
         claim = self._conditions.find_claim(record.claim, record.device)
         if claim is not None:
             with self._lock:
-                self._records.update(claim, self._clock.now())
-                return NEVER if record.target is None else NOW
+                is_taken = self._records.take_answer(record, claim, self._clock.now())
+                return NEVER if is_taken and record.target is None else NOW
         if (pause := self._detach(record)) != NEVER:
             return pause
         with self._lock:
@@ -270,7 +268,20 @@ class Reconciler:
             if record.target is not None and record.target.same_allocation(target):
                 record.reported, record.failures = report, 0
                 record.reported_at = self._clock.monotonic()
-            self._records.update(claim, self._clock.now())
+            self._records.take_answer(record, claim, self._clock.now())
+
+    def _report_withdrawals(self, record: AttachmentRecord) -> None:
+        with self._lock:
+            count = self._records.take_withdrawals(record.owner.uid)
+        if not count:
+            return
+        note = (
+            f"the allocation was withdrawn {count} times while a device was being attached, so "
+            "none is tainted; if the scheduler has timed out, set "
+            f"--attach-deadline ({self._limits.deadline:g} s) below its bindingTimeout"
+        )
+        _log.warning("allocation withdrawn repeatedly", **_fields(record), reason=note)
+        self._record_event(record, "Warning", "DeviceAllocationWithdrawn", note)
 
     def _report_progress(
         self, record: AttachmentRecord, target: AttachTarget, reason: str, message: str

@@ -6,7 +6,8 @@ Not thread-safe: :class:`~dra_operator.attaching.controller.AttachmentController
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
@@ -18,12 +19,15 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import ClaimUID
 from dra_operator.api import Attachment, AttachmentOwner, AttachRequest
+from dra_operator.cache.cluster import discard
 
 #: The UID of a claim, and one of its devices.
 Key = tuple[str, DeviceId]
 #: Values of ``AttachmentRecord.due``. NEVER: not before the claim or the fabric changes.
 NEVER: Final = float("inf")
 NOW: Final = float("-inf")
+#: So many withdrawn allocations of a claim are no accident.
+_WITHDRAWALS: Final = 2
 
 
 @dataclass(slots=True)
@@ -42,6 +46,8 @@ class AttachmentRecord:
     due: float = NOW
     #: Whether a step is running.
     busy: bool = False
+    #: Whether there has been news of the claim since that step began.
+    has_news: bool = False
     #: When the last step ended.
     reconciled_at: float = NOW
     #: When the first attempt to attach the device began.
@@ -79,6 +85,11 @@ class AttachmentRecord:
             return ConditionState.PENDING
         return binding.condition_state(self.target, self.statuses)
 
+    @property
+    def is_attaching(self) -> bool:
+        is_pending = self.condition_state is ConditionState.PENDING and self.failure is None
+        return self.target is not None and self.started_at is not None and is_pending
+
     def request(self, target: AttachTarget) -> AttachRequest:
         return AttachRequest(self.device, target.node, self.owner, target.results)
 
@@ -112,10 +123,58 @@ class AttachmentRecords:
         self._namespaces = frozenset(namespaces)
         self._devices_by_claim: dict[str, frozenset[DeviceId]] = {}
         self.records: dict[Key, AttachmentRecord] = {}
+        #: By UID of a claim: the devices for which a step is running.
+        self._busy: dict[str, set[DeviceId]] = {}
+        #: By UID of a claim: how often it has lost a device that was being attached.
+        self._withdrawals: Counter[str] = Counter()
+
+    def begin_step(self, record: AttachmentRecord) -> None:
+        record.busy, record.has_news, record.due = True, False, NEVER
+        self._busy.setdefault(record.owner.uid, set()).add(record.device)
+
+    def end_step(self, record: AttachmentRecord) -> None:
+        record.busy = False
+        discard(self._busy, record.owner.uid, record.device)
+
+    def take_answer(
+        self, record: AttachmentRecord, claim: ClaimInUse | None, now: datetime
+    ) -> bool:
+        """Take the claim that the API server has sent to a step; None if it is deleted.
+
+        Returns False if the answer is dropped, since it may be older than other news of the claim.
+        """
+        if record.has_news:
+            return False
+        if claim is None:
+            self.remove(record.owner.uid)
+        else:
+            self.update(claim, now)
+        record.has_news = False
+        return True
+
+    def _note_news(self, uid: str) -> None:
+        for device in self._busy.get(uid, ()):
+            if record := self.records.get((uid, device)):
+                record.has_news = True
+
+    def take_withdrawals(self, uid: str) -> int:
+        """Returns their number if it is worth a warning, and then counts anew. Otherwise 0."""
+        return self._withdrawals.pop(uid) if self._withdrawals[uid] >= _WITHDRAWALS else 0
+
+    def _count_withdrawal(self, uid: str, targets: Mapping[DeviceId, AttachTarget]) -> None:
+        for device in self._devices_by_claim.get(uid, ()):
+            record = self.records[uid, device]
+            new = targets.get(device)
+            is_kept = new and record.target and record.target.same_allocation(new)
+            if record.is_attaching and not is_kept:
+                self._withdrawals[uid] += 1
+                return
 
     def update(self, claim: ClaimInUse, now: datetime) -> bool:
         """Track the claim's devices that need attaching. Returns whether it has or had any."""
         targets = binding.attach_targets(claim, self._external)
+        self._note_news(claim.uid)
+        self._count_withdrawal(claim.uid, targets)
         before = self._devices_by_claim.pop(claim.uid, frozenset())
         for device in before - targets.keys():
             self._release(claim.uid, device)
@@ -142,6 +201,8 @@ class AttachmentRecords:
             record.due = NOW
 
     def remove(self, uid: str) -> None:
+        self._note_news(uid)
+        self._withdrawals.pop(uid, None)
         for device in self._devices_by_claim.pop(uid, frozenset()):
             self._release(uid, device)
 

@@ -244,9 +244,9 @@ class ClusterCache:
 
     def decide(self, uid: str) -> EvictionDecision | None:
         pod = self.pods.get(uid)
-        return None if pod is None else self._decide(pod)
+        return None if pod is None else self.decide_for(pod)
 
-    def _decide(self, pod: Pod) -> EvictionDecision:
+    def decide_for(self, pod: Pod) -> EvictionDecision:
         return eviction.combine(pod, self._decide_by_claim(pod, self.taints_of))
 
     def _decide_by_claim(self, pod: Pod, taints_of: eviction.TaintsOf) -> list[EvictionDecision]:
@@ -277,7 +277,7 @@ class ClusterCache:
         now = self._now()
         return frozenset(
             (cause.taint.source.uid, (cause.device.driver, cause.device.pool))
-            for cause in self._decide(replace(pod, deleting=False)).causes
+            for cause in self.decide_for(replace(pod, deleting=False)).causes
             if cause.evict_at is not None and cause.evict_at <= now
         )
 

@@ -1,4 +1,4 @@
-"""Asks the API server whether devices are tainted and empty, since a watch can be silent.
+"""Asks the API server what the store says of some devices, since a watch can be silent.
 
 Claims cannot be selected by their devices, so a read lists all of them, and answers all who have
 asked before it began. It lists the rules last. A rule that the store had before the read, and that
@@ -16,7 +16,7 @@ from typing import Final
 from dra_core.errors import ApiError, ApiExpired
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
-from dra_core.pools.taints import single_device
+from dra_core.pools.taints import Selection, single_device
 from dra_core.wire import JSON
 from dra_operator.cache.store import Store
 from dra_operator.process.interfaces import Clock
@@ -45,6 +45,16 @@ class Drained:
     taints: frozenset[tuple[str, DeviceId]]
 
 
+@dataclass(frozen=True, slots=True)
+class Known:
+    """What the store says: it has all claims that have the selected devices."""
+
+    selection: Selection
+
+
+Statement = Drained | Known
+
+
 def taints_of(rules: Iterable[DeviceTaintRule]) -> frozenset[tuple[str, DeviceId]]:
     taints = set()
     for rule in rules:
@@ -56,7 +66,7 @@ def taints_of(rules: Iterable[DeviceTaintRule]) -> frozenset[tuple[str, DeviceId
 
 @dataclass(frozen=True, slots=True)
 class Doubt:
-    """Why the devices do not count as drained yet."""
+    """Why a statement does not count as true yet."""
 
     message: str
     #: The resource about which the store is wrong, if the server has answered.
@@ -100,7 +110,7 @@ class Confirmations:
         self._clock = clock
         self._on_outdated = on_outdated
         self._lock = threading.Lock()
-        self._questions: dict[Drained, _Question] = {}
+        self._questions: dict[Statement, _Question] = {}
         #: The last complete read, and when it ended.
         self._latest = _Read(-math.inf)
         self._ended_at = -math.inf
@@ -110,38 +120,41 @@ class Confirmations:
         self._retry = Retry()
         self._error = ""
 
-    def doubt(self, drained: Drained) -> Doubt | None:
+    def doubt(self, statement: Statement) -> Doubt | None:
         """Returns None if the server confirms it. Ask once the scheduler knows of the taints."""
-        question = self._question(drained)
-        doubt = self._answer(drained, question)
+        question = self._question(statement)
+        doubt = self._answer(statement, question)
         if doubt is None:
             return None
         seconds = max(question.retry.due_at, self._retry.due_at) - self._clock.monotonic()
         return replace(doubt, seconds=max(_INTERVAL, seconds))
 
-    def _answer(self, drained: Drained, question: _Question) -> Doubt | None:
+    def _answer(self, statement: Statement, question: _Question) -> Doubt | None:
         if self._clock.monotonic() < question.retry.due_at:
             return question.doubt
         if not self._has_answer(question):
             self._read_if_due()
         if not self._has_answer(question):
             return self._unanswered(question)
-        question.doubt = self._compare(drained, self._latest)
+        if isinstance(statement, Known):
+            question.doubt = self._find_unknown_claim(statement, self._latest)
+        else:
+            question.doubt = self._compare(statement, self._latest)
         if question.doubt:
             question.retry.fail(self._clock.monotonic())
             self._on_outdated(question.doubt.plural)
         else:
             with self._lock:
-                self._questions.pop(drained, None)
+                self._questions.pop(statement, None)
         return question.doubt
 
-    def _question(self, drained: Drained) -> _Question:
+    def _question(self, statement: Statement) -> _Question:
         now = self._clock.monotonic()
         with self._lock:
             for key, question in list(self._questions.items()):
                 if now > question.repeated_at + _QUESTION_AGE:
                     del self._questions[key]
-            question = self._questions.setdefault(drained, _Question(now, now))
+            question = self._questions.setdefault(statement, _Question(now, now))
             question.repeated_at = now
             return question
 
@@ -198,9 +211,23 @@ class Confirmations:
         for pool in sorted({device.pool_id for device in drained.devices}):
             for device, claim in read.claims.get(pool, {}).items():
                 if device in drained.devices or self._is_unknown(device):
-                    text = f"the API server says that claim {claim} has {device}"
-                    return Doubt(f"{text}; waiting for the watch of claims to catch up", CLAIMS)
+                    return _missed_claim(claim, device)
         return None
+
+    def _find_unknown_claim(self, known: Known, read: _Read) -> Doubt | None:
+        driver, pool, name = known.selection
+        for pool_id, claims in read.claims.items():
+            if driver not in (None, pool_id[0]) or pool not in (None, pool_id[1]):
+                continue
+            for device, claim in claims.items():
+                if name in (None, device.device) and not self._has_claim(claim, device):
+                    return _missed_claim(claim, device)
+        return None
+
+    def _has_claim(self, claim: str, device: DeviceId) -> bool:
+        with self._store.locked() as cluster:
+            stored = cluster.find_claim(*claim.split("/"))
+        return stored is not None and any(item.device_id == device for item in stored.results)
 
     def _is_unknown(self, device: DeviceId) -> bool:
         """A device of which the store has never heard can be a new partition of a drained card."""
@@ -209,6 +236,11 @@ class Confirmations:
                 return False
             slices = cluster.pool(device.pool_id).slices
         return not any(device.device in item.summary.devices for item in slices)
+
+
+def _missed_claim(claim: str, device: DeviceId) -> Doubt:
+    text = f"the API server says that claim {claim} has {device}"
+    return Doubt(f"{text}; waiting for the watch of claims to catch up", CLAIMS)
 
 
 def _occupied(page: JSON) -> Iterator[tuple[DeviceId, str]]:

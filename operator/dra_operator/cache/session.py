@@ -38,6 +38,8 @@ def create_session(
     async def authorize(
         request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
+        if request.session.closed:  # during a backoff; after this error kopf takes its new session
+            raise RuntimeError("Session is closed")
         try:  # for each request, because tokens are renewed
             headers = credentials.headers()
             tls.current = credentials.tls()
@@ -51,7 +53,9 @@ def create_session(
             response = await handler(request)
         except _SOCKS_ERRORS as error:
             raise aiohttp.ClientConnectionError(f"proxy: {error}") from error
-        if response.status == HTTPStatus.UNAUTHORIZED:  # kopf then asks for a new session
+        if response.status == HTTPStatus.UNAUTHORIZED:
+            await response.read()
+            cast("Response", response).hang_up()  # a connection keeps its client certificate
             credentials.renew(request.headers.get("Authorization", ""))
         return response
 
@@ -75,6 +79,16 @@ def create_session(
 class Response(aiohttp.ClientResponse):
     #: The page of a list, with only those objects that kopf is to deliver.
     page: JSON | None = None
+    _transport: asyncio.Transport | None = None
+
+    async def start(self, connection: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
+        self._transport = connection.transport
+        return await super().start(connection)
+
+    def hang_up(self) -> None:
+        """Unlike ``close``, this also works once the connection is back in the pool."""
+        if self._transport is not None:
+            self._transport.abort()
 
     async def json(self, **_: Any) -> Any:
         """kopf reads lists with this."""

@@ -17,6 +17,7 @@ import aiohttp
 
 from dra_core.errors import ApiBusy, ApiError, ApiUnavailable
 from dra_core.wire import JSON, json_text
+from dra_operator.cache.garbage import Garbage
 from dra_operator.cache.reflector import Reflector
 from dra_service.kube.api_errors import api_error
 
@@ -24,6 +25,10 @@ from dra_service.kube.api_errors import api_error
 _EXPIRED: Final = {"type": "ERROR", "object": {"code": HTTPStatus.GONE}}
 #: A watch has failed if it ends within so many seconds, and has brought no change.
 _SHORT: Final = 1.0
+#: After so many bytes of events, reading waits for kopf.
+_QUEUED_BYTES: Final = 2**20
+#: kopf has nothing to do if it delivers no object within so many turns of the event loop.
+_TURNS: Final = 16
 
 
 class WatchEvents:
@@ -36,15 +41,20 @@ class WatchEvents:
         self,
         content: aiohttp.StreamReader,
         reflector: Reflector,
+        garbage: Garbage,
+        *,
         on_working: Callable[[], None],
         on_error: Callable[[ApiError], None],
     ) -> None:
         self._content = content
         self._reflector = reflector
+        self._garbage = garbage
         self._on_working = on_working
         self._on_error = on_error
         self._what = f"watch of {reflector.plural}"
         self._has_changes = False
+        #: What kopf has got since it last had nothing to do.
+        self._queued_bytes = 0
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._content, name)
@@ -59,7 +69,7 @@ class WatchEvents:
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in filter(bytes.strip, lines):
                     yield self._filtered(line) + b"\n"
-                await asyncio.sleep(0)  # the other watches run in this loop, too
+                await self._let_kopf_catch_up()
         except ApiError as error:
             failure = error
             if not isinstance(error, ApiBusy):  # resuming could meet the same line again
@@ -72,6 +82,18 @@ class WatchEvents:
             self._on_error(failure or ApiUnavailable(f"{self._what}: it ended at once"))
         if self._reflector.needs_list:
             yield json.dumps(_EXPIRED).encode() + b"\n"
+
+    async def _let_kopf_catch_up(self) -> None:
+        """kopf's queue has no limit, and fills faster than the events of one object are handled."""
+        await asyncio.sleep(0)  # the other watches run in this loop, too
+        if self._queued_bytes < _QUEUED_BYTES:
+            return
+        self._queued_bytes = 0
+        progressed_at = None
+        while progressed_at != self._reflector.progressed_at:
+            progressed_at = self._reflector.progressed_at
+            for _ in range(_TURNS):
+                await asyncio.sleep(0)
 
     async def _read(self, size: int) -> bytes:
         try:
@@ -95,6 +117,8 @@ class WatchEvents:
         if kind != "BOOKMARK":
             self._has_changes = True
         if is_wanted:
+            self._garbage.expect(len(line))
+            self._queued_bytes += len(line)
             return line
         metadata = {"resourceVersion": item["metadata"].get("resourceVersion")}
         return json.dumps({"type": "BOOKMARK", "object": {"metadata": metadata}}).encode()

@@ -2,6 +2,8 @@
 
 kopf repeats a request after a ``ClientConnectionError``, and gives up its watch after most other
 errors. So each failure becomes that error here, and the repeated request waits for its backoff.
+That includes a 401, after which kopf would close the session under all watches: each request gets
+the current credentials anyway.
 
 With little processor time, kopf can take minutes for one page of a list, or for the events that it
 has received before a watch was closed. It sends no request meanwhile.
@@ -23,6 +25,7 @@ import aiohttp
 import structlog
 
 from dra_core.errors import ApiBusy, ApiError, ApiExpired, ApiUnreachable
+from dra_operator.cache.garbage import Garbage
 from dra_operator.cache.pages import checked_page
 from dra_operator.cache.reflector import Reflector
 from dra_operator.cache.session import Response
@@ -46,6 +49,7 @@ class _Stream:
     """The requests that list and watch one URL. Times are monotonic."""
 
     reflector: Reflector
+    garbage: Garbage
     active_at: float
     listed_at: float = -math.inf
     running: int = 0
@@ -68,7 +72,10 @@ class WatchRequests:
     """
 
     def __init__(self, reflectors: Mapping[str, Reflector]) -> None:
-        self._streams = {path: _Stream(item, time.monotonic()) for path, item in reflectors.items()}
+        garbage = Garbage()
+        self._streams = {
+            path: _Stream(item, garbage, time.monotonic()) for path, item in reflectors.items()
+        }
         #: Of kopf's own discovery, which comes before the first list.
         self._discovery_retries: defaultdict[str, Retry] = defaultdict(Retry)
         self._discovering = 0
@@ -162,10 +169,10 @@ async def _list(
     stream: _Stream, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
     response = await _send(request, handler)
-    if not response.ok:
-        return response
     path = request.url.path
-    page = checked_page(path, json_object(f"GET {path}", await response.read()))
+    content = await response.read()
+    stream.garbage.expect(len(content))
+    page = checked_page(path, json_object(f"GET {path}", content))
     is_first = "continue" not in request.url.query
     page["items"] = stream.reflector.receive_page(page, is_first=is_first)
     cast("Response", response).page = page
@@ -182,12 +189,16 @@ async def _watch(
     if response.status in _UNWATCHABLE:  # only an event can make kopf list again
         stream.reflector.needs_list = True
         response.status = HTTPStatus.OK
-    if response.ok:
-        on_error = partial(_note_failed_watch, stream)
-        events = WatchEvents(response.content, stream.reflector, stream.watch_retry.reset, on_error)
-        response.content = cast("aiohttp.StreamReader", events)
-        stream.watch = response
-        stream.error = ""
+    events = WatchEvents(
+        response.content,
+        stream.reflector,
+        stream.garbage,
+        on_working=stream.watch_retry.reset,
+        on_error=partial(_note_failed_watch, stream),
+    )
+    response.content = cast("aiohttp.StreamReader", events)
+    stream.watch = response
+    stream.error = ""
     return response
 
 
@@ -200,7 +211,7 @@ def _note_failed_watch(stream: _Stream, error: ApiError) -> None:
 async def _send(
     request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType, *expected: HTTPStatus
 ) -> aiohttp.ClientResponse:
-    """Raises ApiError, except for the ``expected`` statuses and 401, after which kopf logs in."""
+    """Raises ApiError, except for the ``expected`` statuses."""
     what = f"GET {request.url.path}"
     try:
         response = await handler(request)
@@ -208,7 +219,7 @@ async def _send(
             await response.read()
     except (aiohttp.ClientError, OSError) as error:
         raise ApiUnreachable(f"{what}: no answer: {error}") from error
-    if response.ok or response.status in (HTTPStatus.UNAUTHORIZED, *expected):
+    if response.ok or response.status in expected:
         return response
     retry_after = response.headers.get("Retry-After", "")
     raise api_error(what, response.status, {}, response.reason, retry_after)

@@ -59,10 +59,16 @@ _SERVED: Final[ContextVar[ServedResources]] = ContextVar("served")
 Handlers = kopf.OperatorRegistry
 
 
-def is_watched(resource: kopf.Resource) -> bool:
-    """A resource selector for kopf: the resources and versions that discovery has chosen."""
-    chosen = _SERVED.get().watched.get(resource.plural)
-    return chosen is not None and chosen.version == resource.version
+def watched(plural: str) -> Callable[[kopf.Resource], bool]:
+    """Returns a selector for kopf: this resource, if discovery has chosen it, in that version."""
+
+    def is_chosen(resource: kopf.Resource) -> bool:
+        chosen = _SERVED.get().watched.get(plural)
+        if chosen is None or resource.plural != plural:
+            return False
+        return chosen.version == resource.version
+
+    return is_chosen
 
 
 @dataclass(slots=True)
@@ -212,6 +218,15 @@ class Watches:
         if not self.status.synced or self.status.unsynced:
             return False
         return not self._not_watched_for(OUTDATED)
+
+    def knows_all_pods(self) -> bool:
+        """Returns whether the store follows the pods and their claims at this moment."""
+        status = self.status
+        needed = {PODS, CLAIMS}
+        if not self.is_current() or needed & {*status.unwatched, *status.down}:
+            return False
+        reflectors = status.reflectors.values()
+        return all(item.is_following for item in reflectors if item.plural in needed)
 
     def describe(self) -> str:
         status = self.status
@@ -404,7 +419,7 @@ class Watches:
         self.status.down = frozenset(down)
 
     async def _create_session(self, requests: WatchRequests) -> kopf.AiohttpSession:
-        """kopf calls this at its start, and after the API server has rejected the credentials."""
+        """kopf calls this at its start, and after it has closed the session."""
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))
         self._logged_in_at = time.monotonic()

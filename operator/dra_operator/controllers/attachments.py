@@ -7,7 +7,7 @@ from typing import Final
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse
 from dra_operator.attaching import attacher_loader, claim_client
-from dra_operator.attaching.controller import AttachmentController
+from dra_operator.attaching.controller import STEPS, AttachmentController
 from dra_operator.attaching.interfaces import Dependencies, Limits
 from dra_operator.cache.store import Change
 from dra_operator.manager import Manager, When
@@ -15,8 +15,8 @@ from dra_operator.process import retries
 from dra_operator.process.resources import CLAIMS, RULES
 
 NAME: Final = "attachments"
-#: Threads for each driver, so that a slow attacher delays no other; and to delete expired taints.
-_THREADS, _DELETING_THREADS = 16, 2
+#: Threads that delete expired taints.
+_DELETING_THREADS: Final = 2
 #: How often the start asks for the ID of the cluster. The probes are not served meanwhile.
 _TRIES: Final = 6
 
@@ -24,7 +24,8 @@ _TRIES: Final = 6
 def setup(manager: Manager) -> None:
     s, api = manager.settings, manager.api
     attachers = attacher_loader.load(s.attachers, s.attacher_options)
-    workers = {driver: manager.workers(NAME, "attach", _THREADS) for driver in attachers}
+    # Each driver has its own, so that a slow attacher delays no other.
+    workers = {driver: manager.workers(NAME, "attach", STEPS, growing=True) for driver in attachers}
     cluster_id = ""
     if attachers:
         cluster_id = retries.repeat(lambda: claim_client.cluster_id(api), manager.sleep, _TRIES)

@@ -8,7 +8,7 @@ from typing import Final
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.controller import NAME, MaintenanceController
-from dra_operator.maintenance.drain import Dependencies
+from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.manager import Manager, When
 from dra_operator.process.installation import DeletionRights
 from dra_service.process import threads
@@ -32,6 +32,7 @@ def setup(manager: Manager) -> None:
             may_write=lambda: watches.is_current() and manager.may_write(),
             confirmations=manager.confirmations,
             missing_rights=DeletionRights(api, ()).check,
+            start=manager.workers(NAME, "eviction", _THREADS, growing=True),
         ),
         manager.queue,
     )

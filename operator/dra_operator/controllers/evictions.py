@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
-from dra_operator.eviction.controller import NAME, EvictionController, Limits
+from dra_core.model.taints import DeviceTaintRule, Effect
+from dra_core.pools import taints
+from dra_operator.cache.confirmations import Known
+from dra_operator.eviction.controller import ATTEMPTS, NAME, EvictionController, Limits
 from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.eviction.rule_client import ProbeRuleClient, RuleStatusClient
@@ -15,7 +19,7 @@ from dra_operator.process.installation import DeletionRights
 from dra_operator.process.interfaces import Dependencies, Mode
 from dra_operator.process.resources import RULES
 
-_THREADS: Final = 16
+_EVENT_THREADS: Final = 4
 
 
 def setup(manager: Manager) -> None:
@@ -27,7 +31,8 @@ def setup(manager: Manager) -> None:
         events=events,
         metrics=manager.metrics,
         clock=manager.clock,
-        submit=manager.workers(NAME, "attempt", _THREADS),
+        submit=manager.workers(NAME, "event", _EVENT_THREADS),
+        start=manager.workers(NAME, "attempt", ATTEMPTS, growing=True),
         mode=lambda: mode.mode,
         may_write=manager.may_write,
         wake=manager.waker(NAME),
@@ -52,7 +57,13 @@ def setup(manager: Manager) -> None:
 
     client = RuleStatusClient(api, manager.path)
     writer = RuleStatusWriter(
-        evictions, client, manager.clock, manager.metrics, mode, events=events
+        evictions,
+        client,
+        manager.clock,
+        manager.metrics,
+        mode,
+        events=events,
+        is_current=partial(_is_current, manager),
     )
 
     def write_conditions() -> None:
@@ -64,6 +75,18 @@ def setup(manager: Manager) -> None:
     manager.details["MissingPermissions"] = lambda: rights.missing or "none"
     if s.delete_after is not None:
         manager.add("permissions", rights.report, When.ALWAYS)
+
+
+def _is_current(manager: Manager, rule: DeviceTaintRule) -> bool:
+    """Returns whether the store has all pods that use the devices of the rule."""
+    if not manager.watches.knows_all_pods():
+        return False
+    selection = taints.selection(rule.spec)
+    if selection is None or rule.spec.taint.known_effect is not Effect.NO_EXECUTE:
+        return True
+    if manager.settings.namespaces:  # a confirmation needs the claims of all namespaces
+        return True
+    return manager.confirmations.doubt(Known(selection)) is None
 
 
 def _setup_mode(manager: Manager) -> ModeSelector:

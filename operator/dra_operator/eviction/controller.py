@@ -2,10 +2,10 @@
 
 An eviction is due when the pod no longer tolerates the taint. It starts as soon as
 ``--pods-per-second`` and ``--pool-share`` allow it. Failed attempts (:mod:`.attempts`) are retried
-with exponential backoff.
+with exponential backoff. A namespace whose requests hang comes last, and leaves threads to others.
 
 The store reports changes in the thread of the watches, the manager calls
-:meth:`EvictionController.run_due`, and attempts run in the threads of ``submit``. The store's lock
+:meth:`EvictionController.run_due`, and attempts run in the threads of ``start``. The store's lock
 also guards the planned evictions, so that they always match the store. It is never held during a
 request to the API server.
 """
@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import structlog
@@ -26,15 +27,22 @@ from dra_operator.cache.cluster import RulePreview
 from dra_operator.cache.store import Change, Store
 from dra_operator.eviction import attempts
 from dra_operator.eviction.attempts import AttemptResult, EvictionAttempts
-from dra_operator.eviction.eviction_queue import EvictionQueue, EvictionState, PlannedEviction
+from dra_operator.eviction.eviction_queue import (
+    EvictionQueue,
+    EvictionState,
+    Order,
+    PlannedEviction,
+)
 from dra_operator.eviction.held_rules import HeldRules
 from dra_operator.eviction.pool_shares import PoolShares
 from dra_operator.eviction.replacements import Replacements
 from dra_operator.eviction.rule_conditions import EvictionProgress
+from dra_operator.eviction.rule_pods import RulePods, evicting_rules
 from dra_operator.eviction.stuck_objects import StuckObjects
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.interfaces import Dependencies, Mode
 from dra_operator.process.resources import RULES
+from dra_operator.process.running_requests import RunningRequests
 from dra_service.process.backoff import Backoff, RateLimiter
 
 _log = structlog.get_logger(__name__)
@@ -45,6 +53,8 @@ _NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
 _MAX_PAUSE: Final = 10.0
 #: Seconds after which kube-controller-manager should have evicted a pod that is due.
 _OVERDUE: Final = 30.0
+#: How many attempts all namespaces together may have running.
+ATTEMPTS: Final = 16
 NAME: Final = "evictions"
 CANCELLED: Final = "DeviceTaintEvictionCancelled"
 
@@ -68,6 +78,8 @@ class EvictionController:
         self._rate = RateLimiter(limits.pods_per_second)
         self._shares = PoolShares(cluster, limits.pool_share)
         self._queue = EvictionQueue()
+        self._running = RunningRequests(dependencies.clock.monotonic, ATTEMPTS)
+        self._rule_pods = RulePods(cluster)
         self._held_rules = HeldRules(cluster, self._queue, dependencies, limits.hold_share)
         self._replacements = Replacements(cluster, dependencies.clock)
         self._attempts = EvictionAttempts(dependencies, limits.delete_after)
@@ -101,6 +113,7 @@ class EvictionController:
 
     def _schedule(self, uid: str) -> None:
         decision = self._cluster.decide(uid)
+        self._rule_pods.update(uid, decision)
         plan = self._queue.plans.get(uid)
         if plan is not None and plan.state in (EvictionState.ATTEMPTING, EvictionState.TERMINATING):
             if decision is None or decision.pod.finished:
@@ -155,11 +168,7 @@ class EvictionController:
         causes = [
             (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
         ]
-        rules = frozenset(
-            cause.taint.source.uid
-            for _, cause in causes
-            if cause.taint.source.kind == "DeviceTaintRule"
-        )
+        rules = evicting_rules(decision)
         allowed = (
             item for item in causes if not self._held_rules.is_held(item[1].taint.source.uid)
         )
@@ -196,11 +205,13 @@ class EvictionController:
         """Returns how far the evictions for a DeviceTaintRule have come. ``rule`` is its UID."""
         with self._lock:
             plans = self._queue.for_rule(rule)
-            terminating = sum(1 for plan in plans if plan.state is EvictionState.TERMINATING)
+            pods = self._rule_pods.of(rule)
+            evicted = {plan.uid for plan in plans if plan.state is EvictionState.TERMINATING}
+            terminating = sum(1 for pod in pods if pod.deleting or pod.uid in evicted)
             return EvictionProgress(
-                pending=len(plans) - terminating,
+                pending=len(pods) - terminating,
                 terminating=terminating,
-                namespaces=len({plan.pod.namespace for plan in plans}),
+                namespaces=len({pod.namespace for pod in pods}),
                 terminated=self._terminated[rule],
                 held=self._held_rules.is_held(rule),
                 confirmation=self._held_rules.confirmation(rule),
@@ -273,18 +284,27 @@ class EvictionController:
                 plan
                 for plan in due
                 if not self._held_rules.is_held(plan.source.uid)
+                and self._running.has_room(plan.pod.namespace)
                 and self._shares.has_room(plan.group, now)
             ]
             if not allowed:
                 return _NO_ROOM
-            plan = min(allowed, key=lambda plan: plan.order)
+            plan = min(allowed, key=self._order)
             if self._spare(plan, now):
                 continue
             self._replacements.record_eviction(plan.pod)
             self._rate.record_start(now)
             self._shares.add(plan.group, plan.uid)
             plan.state = EvictionState.ATTEMPTING
-            self._dependencies.submit(lambda plan=plan: self._attempt(plan))  # type: ignore[misc]
+            attempt = partial(self._attempt, plan)
+            wake = self._dependencies.wake
+            self._dependencies.start(self._running.counted(plan.pod.namespace, attempt, wake))
+
+    def _order(self, plan: PlannedEviction) -> tuple[bool, int, int, Order]:
+        """An unanswered request counts for the share of its pool, so namespaces take turns."""
+        namespace = plan.pod.namespace
+        is_slow = self._running.is_slow(namespace)
+        return is_slow, plan.pod.priority, self._running.count(namespace), plan.order
 
     def _spare(self, plan: PlannedEviction, now: float) -> bool:
         """Put off the eviction if the next pod would get the same device. Returns whether so."""
@@ -310,7 +330,6 @@ class EvictionController:
                 plan.state = EvictionState.TERMINATING
             elif self._queue.plans.get(plan.uid) is plan:
                 self._retry(plan, result)
-        self._dependencies.wake()
 
     def _retry(self, plan: PlannedEviction, result: AttemptResult) -> None:
         clock = self._dependencies.clock
@@ -336,6 +355,14 @@ class EvictionController:
         count = Counter(plan.state for plan in self._queue.plans.values())
         for state in EvictionState:
             self._dependencies.metrics.evictions.labels(state=state.value).set(count[state])
+        self._dependencies.metrics.eviction_overdue_seconds.set(self._seconds_overdue())
+
+    def _seconds_overdue(self) -> float:
+        """Whoever is to evict the pod, and whatever keeps it from that."""
+        now = self._dependencies.clock.now()
+        plans = self._queue.plans.values()
+        due = (plan.due for plan in plans if plan.state is not EvictionState.TERMINATING)
+        return max(0.0, (now - min(due, default=now)).total_seconds())
 
 
 def _is_deletion_undone(change: Change) -> bool:

@@ -83,7 +83,7 @@ class EvictionQueue:
         self._entries = 0
         self._scheduled: list[tuple[datetime, int, str]] = []
         self._retries: list[tuple[float, int, str]] = []
-        self._due: dict[EvictionGroup, list[tuple[Order, int, str]]] = {}
+        self._due: dict[tuple[EvictionGroup, str], list[tuple[Order, int, str]]] = {}
 
     def for_rule(self, uid: str) -> list[PlannedEviction]:
         return [self.plans[pod] for pod in self._pods_by_rule.get(uid, ())]
@@ -124,15 +124,15 @@ class EvictionQueue:
     def next_due(self) -> Iterator[PlannedEviction]:
         """Yields the first due eviction of each queue.
 
-        There is one queue for each combination of device pool and taint source (rule or slice).
+        There is one queue for each device pool, taint source (rule or slice) and namespace.
         """
-        for group, queue in list(self._due.items()):
+        for key, queue in list(self._due.items()):
             while queue and not self._is_current(queue[0][2], queue[0][1], EvictionState.DUE):
                 heapq.heappop(queue)
             if queue:
                 yield self.plans[queue[0][2]]
             else:
-                del self._due[group]
+                del self._due[key]
 
     def seconds_until_next(self, now: datetime, monotonic: float) -> float:
         pauses = [IDLE]
@@ -151,7 +151,8 @@ class EvictionQueue:
         if self._is_current(uid, entry, EvictionState.SCHEDULED):
             plan = self.plans[uid]
             plan.state = EvictionState.DUE
-            heapq.heappush(self._due.setdefault(plan.group, []), (plan.order, entry, uid))
+            queue = self._due.setdefault((plan.group, plan.pod.namespace), [])
+            heapq.heappush(queue, (plan.order, entry, uid))
 
     def _is_current(self, uid: str, entry: int, state: EvictionState) -> bool:
         plan = self.plans.get(uid)

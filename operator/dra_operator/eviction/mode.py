@@ -18,7 +18,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
+from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiNotFound
 from dra_operator.process.interfaces import Mode, ProbeApi
 from dra_operator.process.metrics import Metrics
 
@@ -75,13 +75,14 @@ class InTreeEvictorProbe:
             return Decision(Mode.OBSERVE, reason, probed=False)
         try:
             return self._probe_all(pause)
-        except ApiForbidden as error:
+        except (ApiForbidden, ApiInvalid) as error:  # an admission policy answers with either
             reason = f"the operator is not allowed to create a DeviceTaintRule as a test: {error}"
             return Decision(Mode.OBSERVE, reason, probed=False)
         except ApiError as error:
             _log.warning(
                 "failed to detect the device taint eviction controller of kube-controller-manager",
                 error=str(error),
+                hint=f"no pod is evicted meanwhile; if this lasts, {_HINT}",
             )
             return None
 

@@ -23,6 +23,8 @@ from dra_operator.cache.cluster import RulePreview
 TYPE: Final = "EvictionInProgress"
 COMPLETED: Final = "Completed"
 _PENDING: Final = "PodsPendingEviction"
+_NOT_SUPPORTED: Final = "NotSupported"
+_OTHER_EFFECT: Final = "OtherEffect"
 _NONE_PENDING: Final = "No pods pending eviction"
 
 
@@ -63,6 +65,11 @@ def in_progress(progress: EvictionProgress, generation: int, before: Condition |
     return _condition("False", "NotStarted", "No pods to evict", generation)
 
 
+def rests_on_absence(condition: Condition) -> bool:
+    """Returns whether a pod that the store lacks would make the condition wrong."""
+    return condition.status == "False" and condition.reason not in (_NOT_SUPPORTED, _OTHER_EFFECT)
+
+
 def may_have_evicted(condition: Condition | None) -> bool:
     return condition is not None and condition.reason in (_PENDING, HELD, COMPLETED)
 
@@ -94,7 +101,7 @@ def no_effect(preview: RulePreview, generation: int) -> Condition:
 
 
 def unsupported(fields: Sequence[str], generation: int) -> Condition:
-    return _condition("False", "NotSupported", explain_unsupported(fields), generation)
+    return _condition("False", _NOT_SUPPORTED, explain_unsupported(fields), generation)
 
 
 def explain_unsupported(fields: Sequence[str]) -> str:
@@ -107,7 +114,7 @@ def explain_unsupported(fields: Sequence[str]) -> str:
 def other_effect(generation: int) -> Condition:
     """Returns the condition of a rule that evicts no pods: its effect is NoSchedule or unknown."""
     text = f"Only effect {Effect.NO_EXECUTE.value} evicts pods"
-    return _condition("False", "OtherEffect", text, generation)
+    return _condition("False", _OTHER_EFFECT, text, generation)
 
 
 def is_same(one: Condition | None, other: Condition) -> bool:

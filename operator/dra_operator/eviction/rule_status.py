@@ -4,6 +4,9 @@ Only the leader writes, and only in mode ``evict``. It writes when a rule is new
 then at most every 10 s and only if the condition differs. For effect None the condition says what
 NoExecute would do. This preview is updated once a minute, since it takes all claims into account.
 
+Users wait for the status False. So a False that rests on the store is written only while the store
+is current.
+
 A condition that another field manager has set is not overwritten. The only exception is a condition
 of the device taint eviction controller of kube-controller-manager, after the operator has detected
 that this controller is not running.
@@ -14,8 +17,8 @@ records an Event, because rules have no conditions before Kubernetes 1.35.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
 import structlog
@@ -36,6 +39,7 @@ from dra_operator.process.interfaces import (
     RuleStatusApi,
 )
 from dra_operator.process.metrics import Metrics
+from dra_operator.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
@@ -64,6 +68,10 @@ class InTreeEvictor(Protocol):
     def invalidate(self) -> None: ...
 
 
+class _StoreOutdated(Exception):
+    pass
+
+
 @dataclass(slots=True)
 class _LastWrite:
     """Remembers a DeviceTaintRule and its eviction progress as of the last status update.
@@ -74,6 +82,8 @@ class _LastWrite:
     rule: DeviceTaintRule
     progress: EvictionProgress | None
     next_at: float
+    #: Counts the tries since the store was last current.
+    retry: Retry = field(default_factory=Retry)
 
 
 class RuleStatusWriter:
@@ -88,10 +98,12 @@ class RuleStatusWriter:
         in_tree: InTreeEvictor,
         *,
         events: EventRecorder,
+        is_current: Callable[[DeviceTaintRule], bool] = lambda _: True,
     ) -> None:
         self._evictions = evictions
         self._status = status
         self._events = events
+        self._is_current = is_current
         self._clock = clock
         self._metrics = metrics
         self._in_tree = in_tree
@@ -147,6 +159,10 @@ class RuleStatusWriter:
             return
         try:
             self._write(rule, progress)
+        except _StoreOutdated:
+            retry = last.retry if last else Retry()
+            self._last[uid] = _LastWrite(rule, None, now + retry.fail(now), retry)
+            return
         except ApiNotFound:
             pass
         except (ApiConflict, ApiForbidden) as error:
@@ -175,10 +191,17 @@ class RuleStatusWriter:
         wanted = self._condition(rule, found, progress)
         if rule_conditions.is_same(found.condition, wanted):
             return
+        if rule_conditions.rests_on_absence(wanted) and not self._is_still_so(rule, progress):
+            raise _StoreOutdated
         at = transition_time(found.condition, wanted.status, self._clock.now())
         wanted = replace(wanted, last_transition_time=at)
         self._status.apply(name, uid, wanted, force=foreign)
         self._metrics.rule_condition_writes_total.inc()
+
+    def _is_still_so(self, rule: DeviceTaintRule, progress: EvictionProgress | None) -> bool:
+        if not self._is_current(rule):
+            return False
+        return progress is None or progress == self._evictions.progress(rule.metadata.uid)
 
     def _condition(
         self, rule: DeviceTaintRule, found: RuleCondition, progress: EvictionProgress | None

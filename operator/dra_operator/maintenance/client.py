@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from dra_core.control import repair
 from dra_core.control.maintenance import PATH, Maintenance
 from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.model.usage import Pod
+from dra_core.wire.pods import is_deleting
 from dra_operator.process.resources import (
     RULES,
     PathResolver,
@@ -47,6 +49,12 @@ class MaintenanceClient:
     def budgets(self, namespace: str) -> Iterator[JSON]:
         path = f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"
         return list_objects(self._api, path, "PodDisruptionBudget")
+
+    def is_running(self, pod: Pod) -> bool:
+        """Returns whether the pod exists and is not being deleted. The operator may only list."""
+        query = {"fieldSelector": f"metadata.name={pod.name}"}
+        found = list_objects(self._api, f"/api/v1/namespaces/{pod.namespace}/pods", "Pod", query)
+        return any(item["metadata"]["uid"] == pod.uid and not is_deleting(item) for item in found)
 
     def labelled_pods(self, namespace: str, label_selector: str) -> Iterator[JSON]:
         query = {"labelSelector": label_selector}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Selector
@@ -13,11 +14,15 @@ from dra_core.wire.pods import is_deleting
 from dra_operator.cache.cluster import ClusterCache, discard
 from dra_operator.cache.custom_objects import CustomObject
 from dra_operator.cache.store import Change, Stored
-from dra_operator.maintenance.drain import Dependencies, Drain
+from dra_operator.maintenance.dependencies import Dependencies
+from dra_operator.maintenance.drain import Drain
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
+from dra_operator.process.running_requests import RunningRequests
 from dra_operator.process.work_queue import WorkQueue
 
 NAME: Final = "maintenance"
+#: For how many groups of pods all drains together may have requests running.
+_REQUESTS: Final = 32
 
 #: What a maintenance depends on: a kind of thing, and its name.
 _Topic = tuple[str, str]
@@ -33,6 +38,7 @@ class MaintenanceController:
         self._dependencies = dependencies
         self._store = dependencies.store
         self._queue = queue
+        self._running = RunningRequests(dependencies.clock.monotonic, _REQUESTS)
         #: The lock of the store guards these two.
         self._by_topic: dict[_Topic, set[str]] = {}
         self._drains: dict[str, Drain] = {}
@@ -54,7 +60,8 @@ class MaintenanceController:
             if stored is None or is_deleting(stored.data):
                 return None
             if uid not in self._drains:
-                self._drains[uid] = Drain(self._dependencies)
+                wake = partial(self._queue.add, NAME, [uid])
+                self._drains[uid] = Drain(self._dependencies, self._running, wake)
             drain = self._drains[uid]
         return drain.step(stored.data) if self._dependencies.may_write() else 0.0
 

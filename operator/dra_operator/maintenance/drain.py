@@ -3,13 +3,16 @@
 A pod is written to ``status.evicting`` before it is evicted. Another instance can therefore take
 over at any moment without exceeding ``maxTerminating`` or splitting a group (pods that
 share claims and are evicted together).
+
+A step waits only briefly for an answer, and a later step reads it. So an eviction that hangs delays
+neither the status nor the pods of other namespaces.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from concurrent.futures import Future, wait
+from dataclasses import replace
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -27,22 +30,19 @@ from dra_core.errors import ApiError, ApiNotFound, InvalidValue, counted
 from dra_core.model.taints import Effect
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting
-from dra_operator.cache.confirmations import Confirmations, Drained, taints_of
+from dra_operator.cache.confirmations import Drained, taints_of
 from dra_operator.cache.custom_objects import CustomObject
-from dra_operator.cache.store import Store
-from dra_operator.maintenance.budgets import BudgetLocks, exceeded_budget
-from dra_operator.maintenance.client import MaintenanceClient
+from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.maintenance.observed import Observed, allows_evictions, observe
+from dra_operator.maintenance.requests import Answer, GroupRequests
 from dra_operator.maintenance.selection import Selectors
 from dra_operator.maintenance.status import MAX_DETAILS, Report, status
-from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, PodApi
-from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import POLICIES, RULES
 from dra_operator.process.retries import retry_after
+from dra_operator.process.running_requests import SLOW, RunningRequests
 
 _log = structlog.get_logger(__name__)
 
-EVICTION: Final = "DeviceMaintenanceEviction"
 #: How many rules one step writes, and for how many groups it asks whether they may be evicted.
 _RULES_MAX, _CHECKS_MAX = 100, 20
 #: Seconds until a refused eviction is tried again, at least and at most.
@@ -52,6 +52,9 @@ _BUSY: Final = 1.0
 _IDLE: Final = 60.0
 #: Seconds between checks of a missing right, and of a rule that the watch has not brought.
 _RECHECK: Final = 10.0
+#: Seconds for which the status of a dry run waits for answers. ``dra drain`` warns after five.
+_PREVIEW_WAIT: Final = 4.0
+_UNANSWERED: Final = "waiting for the answer to its eviction; an admission webhook may be slow"
 _ENABLE_RULES: Final = (
     "without a taint, new pods would get the same devices. Before Kubernetes 1.37, "
     "DeviceTaintRules need --runtime-config and --feature-gates; dra drain names their values"
@@ -67,48 +70,37 @@ _REFILLED: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Dependencies:
-    client: MaintenanceClient
-    pods: PodApi
-    store: Store
-    #: Returns the reason for each resource that the operator cannot watch.
-    unwatched: Callable[[], Mapping[str, str]]
-    events: EventRecorder
-    metrics: Metrics
-    clock: Clock
-    #: Returns whether this instance leads and its caches are synced.
-    may_write: Callable[[], bool]
-    confirmations: Confirmations
-    #: Returns why the operator may not have pods deleted, or "". Raises ApiError.
-    missing_rights: Callable[[], str] = str
-    budget_locks: BudgetLocks = field(default_factory=BudgetLocks)
-
-
-class _Refusal(NamedTuple):
-    """Why the eviction of a group was refused, and when, in monotonic seconds."""
-
-    reason: str = ""
-    at: float = -math.inf
-    retry_after: float = 0.0
+class _Request(NamedTuple):
+    group: Group
+    answer: Future[Answer]
+    is_dry_run: bool
 
 
 class Drain:
-    """Drains the devices of one DeviceMaintenance."""
+    """Drains the devices of one DeviceMaintenance. ``wake`` asks for a step, from any thread."""
 
     #: As it was last read from the API server, or written.
     _maintenance: Maintenance
 
-    def __init__(self, dependencies: Dependencies) -> None:
+    def __init__(
+        self, dependencies: Dependencies, running: RunningRequests, wake: Callable[[], None]
+    ) -> None:
         self._dependencies = dependencies
+        self._running = running
+        self._wake = wake
+        self._requests = GroupRequests(dependencies, running)
+        #: By key of a group: the request whose answer no step has read yet.
+        self._unread: dict[str, _Request] = {}
         self._selectors = Selectors(())
         #: Monotonic time since which all devices are tainted.
         self._tainted_since: float | None = None
-        #: By group.
-        self._refused: dict[str, _Refusal] = {}
+        #: By key of a group: the last answer, unless it was that of a dry run that has passed.
+        self._answers: dict[str, Answer] = {}
+        #: By key of a group: the dry runs after which the present step may evict.
+        self._passed: dict[str, Answer] = {}
         self._evicted_at = dependencies.clock.monotonic()
-        #: By group of a dry run: when it was checked, and why its eviction would be refused.
-        self._previewed: dict[str, tuple[float, str]] = {}
+        #: By key of a group, if the maintenance is a dry run.
+        self._previewed: dict[str, Answer] = {}
         #: Of the present step: the seconds until the next, and the failures that did not end it.
         self._pause = _IDLE
         self._errors: list[ApiError] = []
@@ -169,7 +161,7 @@ class Drain:
         return replace(done, phase=phase, message=doubt.message)
 
     def _forget_refusals(self) -> None:
-        self._refused.clear()
+        self._answers.clear()
         self._previewed.clear()
         self._evicted_at = self._dependencies.clock.monotonic()
 
@@ -240,9 +232,12 @@ class Drain:
             self._dependencies.client.delete_rule(name)
 
     def _preview(self, seen: Observed) -> Report:
+        shown = sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
+        if seen.evicts:
+            self._check_all([group for group in shown if not self._obstacle(group, seen)])
         details = [
             f"{group}: {self._fate(group, seen) if seen.evicts else 'could finish'}"
-            for group in sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
+            for group in shown
         ]
         devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
         if lost := sum(not pod.controller for pod in seen.pods):
@@ -250,17 +245,25 @@ class Drain:
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
 
     def _fate(self, group: Group, seen: Observed) -> str:
-        fate = self._obstacle(group, seen) or self._recent_check(group) or "would be evicted"
+        answer = self._previewed.get(_key(group), Answer(reason=_UNANSWERED))
+        fate = self._obstacle(group, seen) or self._describe(answer) or "would be evicted"
         return fate + _describe_lost(group)
 
-    def _recent_check(self, group: Group) -> str:
+    def _check_all(self, groups: list[Group]) -> None:
         """Any change in its pools repeats a dry run, which need not ask the server each time."""
         now = self._dependencies.clock.monotonic()
-        recent = {name: item for name, item in self._previewed.items() if now < item[0] + _IDLE}
-        self._previewed = recent
-        if str(group) not in recent:
-            recent[str(group)] = now, self._check(group).reason
-        return recent[str(group)][1]
+        self._previewed = {key: it for key, it in self._previewed.items() if now < it.at + _IDLE}
+        started = []
+        for group in groups:
+            if _key(group) in self._previewed or _key(group) in self._unread:
+                continue
+            if self._running.has_room(group.namespace):
+                started.append(_Request(group, self._requests.check(group), is_dry_run=True))
+            else:
+                self._step_again(_BUSY)
+        self._await(started, _PREVIEW_WAIT)
+        for request in self._answered():
+            self._previewed[_key(request.group)] = request.answer.result()
 
     def _taint(self, seen: Observed, *, overdue: bool) -> list[str]:
         """Delete outdated DeviceTaintRules and create missing ones. Returns error messages.
@@ -285,116 +288,139 @@ class Drain:
         return []
 
     def _drain(self, seen: Observed) -> Report:
-        names = {str(group) for group in seen.groups}
-        self._refused = {name: entry for name, entry in self._refused.items() if name in names}
+        keys = set(map(_key, seen.groups))
+        self._answers = {key: answer for key, answer in self._answers.items() if key in keys}
+        self._passed.clear()
         begun = self._maintenance.status.get("evicting", ())
         evicting: set[str] = {pod.uid for pod in seen.pods if pod.uid in begun}
-        for group in filter(self._is_due, seen.groups):
-            self._evict(group, evicting)
+        self._read_answers(evicting)
+        for group in seen.groups:
+            pods = [pod for pod in group.running if pod.uid in evicting]
+            if pods and self._may_ask(group):
+                answer = self._requests.evict(group, self._maintenance, pods)
+                self._follow(_Request(group, answer, is_dry_run=False), evicting)
         for group in islice(self._evictable(seen, evicting), _CHECKS_MAX):
-            with self._dependencies.budget_locks.attempt(group.running) as is_locked:
-                if is_locked:
-                    self._check_and_evict(group, evicting, seen)
+            self._check_and_evict(group, evicting, seen)
         if any(self._evictable(seen, evicting)):
             self._step_again(_BUSY)
         now = self._dependencies.clock.monotonic()
         for group in seen.groups:
+            if _key(group) in self._unread:
+                continue  # its answer wakes the drain
             has_begun = any(pod.uid in evicting for pod in group.running)
-            if has_begun or not self._is_due(group):
+            if has_begun or not self._may_ask(group):
                 self._step_again(max(_BUSY, self._due_at(group) - now))
         return self._progress(seen, evicting)
 
     def _check_and_evict(self, group: Group, evicting: set[str], seen: Observed) -> None:
-        refusal = self._check(group)
-        if refusal.reason:
-            self._refused[str(group)] = refusal
-            return
-        self._refused.pop(str(group), None)
+        """A dry run keeps a group whole, and the status still while a budget refuses a pod."""
+        key = _key(group)
+        needs_check = len(group.running) > 1 or self._last_answer(group).is_by_budget
+        if needs_check and key not in self._passed:
+            self._follow(_Request(group, self._requests.check(group), is_dry_run=True), evicting)
+            if key not in self._passed:
+                return
+        postponed = self._passed.pop(key, Answer()).postponed
         evicting.update(pod.uid for pod in group.running)
         self._write(self._progress(seen, evicting), seen)
-        self._evict(group, evicting)
+        answer = self._requests.evict_new(group, self._maintenance, postponed)
+        self._follow(_Request(group, answer, is_dry_run=False), evicting)
+
+    def _follow(self, request: _Request, evicting: set[str]) -> None:
+        """Waiting for a quick answer keeps the evictions in their order."""
+        self._await([request], 0.0 if self._running.is_slow(request.group.namespace) else SLOW)
+        self._read_answers(evicting)
+
+    def _await(self, requests: list[_Request], seconds: float) -> None:
+        self._unread |= {_key(request.group): request for request in requests}
+        for late in wait([request.answer for request in requests], seconds).not_done:
+            late.add_done_callback(lambda _: self._wake())
+
+    def _answered(self) -> Iterator[_Request]:
+        for key, request in list(self._unread.items()):
+            if request.answer.done():
+                yield self._unread.pop(key)
+
+    def _read_answers(self, evicting: set[str]) -> None:
+        """A group leaves ``evicting`` only if it is certain that none of its pods was evicted."""
+        for group, future, is_dry_run in self._answered():
+            answer = future.result()
+            if is_dry_run and (answer.postponed or not answer.reason):
+                self._passed[_key(group)] = answer
+                if not answer.reason:
+                    self._answers.pop(_key(group), None)
+                continue
+            self._answers[_key(group)] = answer
+            if answer.has_evicted:
+                self._evicted_at = answer.at
+            if len(answer.spared) == len(group.pods):
+                evicting.difference_update(pod.uid for pod in group.pods)
 
     def _evictable(self, seen: Observed, evicting: set[str]) -> Iterator[Group]:
         """Yields the groups of pods that can be evicted together now, if their budgets allow it.
 
-        Groups whose eviction was refused recently are tried last.
+        Slow namespaces are tried last, and before them the groups that were refused recently.
         """
         deleting = {pod.uid for pod in seen.pods if pod.deleting}
-        for group in sorted(seen.groups, key=self._due_at):
-            if not self._is_due(group):
-                return
+        for group in sorted(seen.groups, key=self._order):
             new = {pod.uid for pod in group.running} - evicting
             fits = len(evicting | deleting | new) <= self._maintenance.max_terminating
-            if new and fits and not self._obstacle(group, seen):
+            if not (new and fits and self._may_ask(group)) or self._obstacle(group, seen):
+                continue
+            if not self._would_crowd_out(group.namespace, seen, evicting):
                 yield group
 
-    def _is_due(self, group: Group) -> bool:
+    def _order(self, group: Group) -> tuple[bool, float]:
+        return self._running.is_slow(group.namespace), self._due_at(group)
+
+    def _would_crowd_out(self, namespace: str, seen: Observed, evicting: set[str]) -> bool:
+        """An unanswered eviction counts for ``maxTerminating``.
+
+        So a slow namespace gets one at a time, while pods of a quick one are still to go.
+        """
+        if not self._running.is_slow(namespace):
+            return False
+        has_begun = False
+        waiting = []
+        for group in seen.groups:
+            if any(pod.uid in evicting for pod in group.running):
+                has_begun = has_begun or group.namespace == namespace
+            elif not self._running.is_slow(group.namespace):
+                waiting.append(group)
+        return has_begun and any(not self._obstacle(group, seen) for group in waiting)
+
+    def _may_ask(self, group: Group) -> bool:
+        if _key(group) in self._unread or not self._running.has_room(group.namespace):
+            return False
         return self._dependencies.clock.monotonic() >= self._due_at(group)
 
     def _due_at(self, group: Group) -> float:
-        """Returns when to retry the group's eviction after it was refused.
+        """Returns when to repeat the group's eviction.
 
         The interval between retries grows with the time since the last successful eviction.
         """
-        refusal = self._refusal_of(group)
-        pause = min(_RETRY + max(0.0, refusal.at - self._evicted_at) // 10, _RETRY_MAX)
-        return refusal.at + max(pause, refusal.retry_after)
+        answer = self._last_answer(group)
+        pause = min(_RETRY + max(0.0, answer.at - self._evicted_at) // 10, _RETRY_MAX)
+        return answer.at + max(pause, answer.retry_after)
 
-    def _refusal_of(self, group: Group) -> _Refusal:
-        return self._refused.get(str(group), _Refusal())
-
-    def _refused_by(self, error: ApiError, advice: str = "") -> _Refusal:
-        now = self._dependencies.clock.monotonic()
-        return _Refusal(_reason(error) + advice, now, retry_after(error))
+    def _last_answer(self, group: Group) -> Answer:
+        return self._answers.get(_key(group), Answer())
 
     def _obstacle(self, group: Group, seen: Observed) -> str:
         return obstacle(group, self._maintenance, seen.devices, seen.rules)
 
-    def _check(self, group: Group) -> _Refusal:
-        """Dry-run the eviction of the group's pods. The reason is "" if it would succeed."""
-        pods = group.running
-        try:
-            if len(pods) > 1 and (reason := exceeded_budget(self._dependencies.client, pods)):
-                return _Refusal(reason, self._dependencies.clock.monotonic())
-            for pod in pods:
-                self._dependencies.pods.evict(pod, dry_run=True)
-        except ApiError as error:
-            is_budget_of_repair = self._maintenance.policy and isinstance(error, EvictionRefused)
-            return self._refused_by(error, _BUDGET_ADVICE if is_budget_of_repair else "")
-        return _Refusal()
+    def _describe(self, answer: Answer) -> str:
+        is_budget_of_repair = self._maintenance.policy and answer.is_by_budget
+        return answer.reason + (_BUDGET_ADVICE if is_budget_of_repair else "")
 
-    def _evict(self, group: Group, evicting: set[str]) -> None:
-        """Evict the group's pods whose UIDs are in ``evicting``. Safe to repeat.
-
-        If all evictions of the group are refused, the UIDs are removed from ``evicting``. After
-        other errors they are kept, because an eviction might have succeeded.
-        """
-        dependencies, refused = self._dependencies, 0
-        for pod in group.running:
-            if pod.uid not in evicting or not dependencies.may_write():
-                continue
-            try:
-                dependencies.pods.evict(pod)
-            except ApiError as error:
-                self._refused[str(group)] = self._refused_by(error)
-                refused += isinstance(error, EvictionRefused)
-                continue
-            self._evicted_at = dependencies.clock.monotonic()
-            name = self._maintenance.name
-            reason = f"DeviceMaintenance {name} drains a device of claim {group.claims[0]}"
-            if self._maintenance.reason:
-                reason += f" ({self._maintenance.reason})"
-            _log.info("pod evicted", pod=str(pod), uid=pod.uid, reason=reason)
-            dependencies.events.record(pod, "Normal", EVICTION, f"evicted because {reason}")
-        if refused == len(group.pods):
-            evicting.difference_update(pod.uid for pod in group.pods)
+    def _why_left(self, group: Group, seen: Observed) -> str:
+        reason = self._obstacle(group, seen) or self._describe(self._last_answer(group))
+        return reason or (_UNANSWERED if _key(group) in self._unread else "")
 
     def _progress(self, seen: Observed, evicting: set[str]) -> Report:
         devices = counted(len(seen.devices), "device")
         details = [
-            f"{group}: {reason}"
-            for group in seen.groups
-            if (reason := self._obstacle(group, seen) or self._refusal_of(group).reason)
+            f"{group}: {reason}" for group in seen.groups if (reason := self._why_left(group, seen))
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
         if self._maintenance.deadline:
@@ -471,9 +497,9 @@ def _describe_lost(group: Group) -> str:
     return f"; no controller recreates {which}" if lost else ""
 
 
-def _reason(error: ApiError) -> str:
-    """Returns the message of the error. For a refused eviction, returns only the reason."""
-    return error.detail if error.status == 429 else str(error)
+def _key(group: Group) -> str:
+    """Stays the same while the pods of the group terminate."""
+    return group.claims[0].uid
 
 
 def _why_spared(group: Group) -> str:

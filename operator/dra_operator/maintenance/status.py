@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final
+from typing import Any, Final
 
 from dra_core.control.maintenance import Maintenance, Phase
 from dra_core.model.usage import Pod
@@ -46,13 +46,20 @@ def status(
         "pods": len(pods),
         "details": [truncate(text) for text in report.details[:MAX_DETAILS]],
         "evicting": sorted(evicting),
-        "evicted": bool(evicting or before.get("evicted")),
+        "evicted": _has_evicted(before, pods, evicting),
         "answered": maintenance.asked,
         "conditions": [condition],
     }
     if maintenance.policy:
         data["evictedPods"] = _evicted_pods(before.get("evictedPods", ()), pods, evicting)
     return data
+
+
+def _has_evicted(before: Mapping[str, Any], pods: Sequence[Pod], evicting: Collection[str]) -> bool:
+    """An eviction that is refused leaves no trace."""
+    running = {pod.uid for pod in pods if not pod.deleting}
+    begun = {*before.get("evicting", ()), *evicting}
+    return bool(before.get("evicted") or begun - running)
 
 
 def _evicted_pods(

@@ -116,6 +116,10 @@ class RuleStatusApi(Protocol):
 Submit = Callable[[Callable[[], None]], None]
 
 
+def run_now(work: Callable[[], None]) -> None:
+    work()
+
+
 @dataclass(frozen=True, slots=True)
 class Dependencies:
     pods: PodApi
@@ -132,3 +136,5 @@ class Dependencies:
     wake: Callable[[], None] = lambda: None
     #: Requests a comparison of the cache with the API server.
     request_resync: Callable[[], None] = lambda: None
+    #: Starts an attempt, without waiting for a free thread. ``submit`` is for Events.
+    start: Submit = run_now

@@ -17,6 +17,10 @@ class Metrics(MetricSet):
         self.evictions = self.gauge(
             "evictions", "Pods with a planned or running eviction, by state.", "state"
         )
+        self.eviction_overdue_seconds = self.gauge(
+            "eviction_overdue_seconds",
+            "The longest time for which a pod has stayed on its device after its eviction was due.",
+        )
         self.eviction_attempts_total = self.counter(
             "eviction_attempts_total", "Attempts to evict a pod, by result.", "result"
         )

@@ -394,7 +394,8 @@ class RepairReconciler:
         """Only if no pod has been evicted, and the source of the fault says that it has gone."""
         repair = self._repair
         drain = Maintenance.read(self._observed.maintenances[repair.name])
-        if drain.status.get("evicted") or drain.is_overdue(self._now):
+        has_begun = drain.status.get("evicted") or drain.status.get("evicting")
+        if has_begun or drain.is_overdue(self._now):
             return None
         if self._card.broken(self._spec) or self._card.has_key_of(self._spec):
             return None

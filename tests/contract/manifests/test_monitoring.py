@@ -35,6 +35,7 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "DeviceRebootsHalted": ("reboots_halted", {}, 0, 1),
     "DeviceRepairsStuck": ("repairs", {"policy": "gpus", "phase": "Recovering"}, 0, 3),
     "DeviceDriverMissing": ("pods_without_driver", {}, 0, 3),
+    "DeviceEvictionsOverdue": ("eviction_overdue_seconds", {}, 200, 400),
     "EvictedPodsStuck": ("pods_stuck", {}, 0, 3),
     "DeviceOperatorBlind": ("unwatched", {"resource": "pods"}, 0, 1),
     "DeviceOperatorDown": ("leading", {}, 1, 0),

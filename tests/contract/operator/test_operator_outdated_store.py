@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from dra_core.control import repair
-from dra_operator.process.resources import CLAIMS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_testing.operator_harness import DRIVER
 from dra_testing.troubled_operator import (
     BUSY,
@@ -203,6 +203,64 @@ def test_the_list_after_an_expired_watch_removes_what_was_deleted(harness):
     harness.wait_status("dev-0", "Done")
     assert len(harness.cluster.api("GET", harness.rules)["items"]) == 1
     assert f'missed_deletions_total{{resource="{CLAIMS}"}} 1' in harness.process.get("/metrics")[1]
+
+
+def says(harness, rule, status, text=""):
+    def probe():
+        condition = harness.condition(rule)
+        assert (condition["status"], text in condition["message"]) == (status, True), condition
+        return True
+
+    return wait_for(f"the condition of {rule} is {status}", probe, LONG)
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.variation
+def test_a_rule_is_in_progress_until_its_pod_has_terminated(harness):
+    """Also for another instance, and for a rule that comes after the eviction."""
+    harness.claim("c", "dev-0")
+    harness.pod("slow", "c", grace=600)
+    harness.start()
+    harness.rule("first")
+    harness.wait_evicted("slow")
+    says(harness, "first", "True")
+    harness.process.stop()
+    harness.start()
+    harness.rule("second")
+    says(harness, "second", "True", "terminating: 1")
+    says(harness, "first", "True", "terminating: 1")
+    writes = harness.calls(lambda call: call.write and call.path.endswith("/status"))
+    assert {call.sent["status"]["conditions"][0]["status"] for call in writes} == {"True"}
+    harness.cluster.api("DELETE", f"/api/v1/namespaces/{harness.name}/pods?gracePeriodSeconds=0")
+    says(harness, "first", "False")
+    says(harness, "second", "False")
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+@pytest.mark.parametrize(
+    ("plural", "fault"), [(CLAIMS, "refused"), (PODS, "refused"), (CLAIMS, "silent")]
+)
+def test_a_rule_is_not_finished_by_a_store_that_lacks_its_pod(harness, plural, fault):
+    def reads_of_the_rule():
+        return harness.calls(lambda call: call.path.endswith(f"/{harness.name}-r"))
+
+    if fault == "silent":
+        harness.silence(plural)
+    harness.start()
+    if fault == "refused":
+        wait_for("all are watched", lambda: harness.proxy.watches() == 5, LONG)
+        harness.proxy.add(lambda call: call.path.endswith(f"/{plural}"), status=503)
+        harness.proxy.cut_watches()
+        wait_for("it knows", lambda: not harness.metric(f'watch_up{{resource="{plural}"}}'), LONG)
+    harness.claim("c", "dev-0")
+    harness.pod("train", "c", grace=600)
+    harness.rule("r")
+    wait_for("it has looked twice", lambda: len(reads_of_the_rule()) > 1, LONG)
+    assert harness.condition("r").get("status") != "False"
+    harness.proxy.clear()
+    says(harness, "r", "True")
 
 
 def test_the_operator_goes_on_after_a_restore_of_etcd(harness, tmp_path):

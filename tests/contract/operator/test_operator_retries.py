@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from dra_core.control.maintenance import PATH
-from dra_operator.process.resources import CLAIMS, PODS
+from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_testing.operator_harness import DRIVER
 from dra_testing.troubled_operator import (
     BUSY,
@@ -16,6 +16,7 @@ from dra_testing.troubled_operator import (
     TroubledOperator,
     control_plane,
     error_event,
+    is_eviction,
     list_of,
     watch_of,
 )
@@ -75,19 +76,43 @@ def test_a_blocked_drain_reads_once_for_each_try_and_heeds_retry_after(harness):
     def is_read(call):
         return call.method == "GET" and call.path.startswith(f"{PATH}/")
 
-    harness.proxy.add(
-        lambda call: call.path.endswith("/eviction"), status=429, headers={"Retry-After": "4"}
-    )
+    harness.proxy.add(is_eviction, status=429, headers={"Retry-After": "4"})
     harness.pod_with("dev-0", "train")
     harness.drain("dev-0")
     harness.start()
-    wait_for("a second try", lambda: len(harness.calls(lambda call: call.dry_run)) >= 2, LONG)
-    first, second = harness.calls(lambda call: call.dry_run)[:2]
+    wait_for("a second try", lambda: len(harness.calls(is_eviction)) >= 2, LONG)
+    first, second = harness.calls(is_eviction)[:2]
     assert second.at - first.at >= 4
     assert len([call for call in harness.calls(is_read) if first.at < call.at < second.at]) <= 3
     harness.proxy.add(is_read, status=429, headers={"Retry-After": "3"})
     refused = lambda: [call for call in harness.calls(is_read) if call.status == 429]  # noqa: E731
     assert min(wait_for("two refused reads", lambda: gaps(refused()), LONG)) >= 3
+
+
+@pytest.mark.variation
+def test_a_401_ends_no_watch(harness):
+    """One watch gets it while another waits for its backoff."""
+    harness.proxy.add(watch_of(PODS), times=2, status=503)
+    harness.proxy.add(watch_of(CLAIMS), times=1, seconds=0.5, status=401)
+    harness.start()
+    harness.pod_with("dev-0", "train")
+    harness.rule("r", device="dev-0")
+    harness.wait_evicted("train")
+    assert harness.metric("watch_starts_total") == 1
+    assert len(harness.calls(watch_of(RULES))) == 1
+    assert not [record for record in harness.process.records() if record.get("level") == "error"]
+
+
+@pytest.mark.variation
+def test_a_test_rule_that_a_policy_refuses_brings_the_advice_to_set_the_mode(harness):
+    harness.proxy.add(lambda call: call.write and call.path.endswith(f"/{RULES}"), status=422)
+    harness.pod_with("dev-0", "train")
+    harness.rule("r")
+    harness.start("--mode=auto")
+    selected = harness.process.wait_for("mode selected", timeout=LONG)
+    assert (selected["level"], selected["mode"]) == ("warning", "observe")
+    assert "--mode=evict" in selected["hint"]
+    wait_for("the pod is overdue", lambda: harness.metric("eviction_overdue_seconds") > 0)
 
 
 def cut_in_mid_line():

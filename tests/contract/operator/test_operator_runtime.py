@@ -81,3 +81,4 @@ def test_the_documented_controller_runs_beside_one_that_fails(tmp_path: Path) ->
         for series in ("rules_held_total", 'eviction_attempts_total{result="evicted"}'):
             assert value(operator, series) == 0, "present before the first increment"
         assert operator.get("/healthz")[0] == 200
+        assert not operator.events("clock differs from that of the API server")

@@ -16,7 +16,7 @@ from dra_core.control.repair import Policy
 from dra_core.control.repair_pods import role_of, variable
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_operator.cache.pools import devices_of
-from dra_operator.maintenance import drain
+from dra_operator.maintenance import dependencies
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
@@ -98,7 +98,8 @@ class CardWorld(World):
             delete_rule=lambda name: self.rules.pop(name, None),
         )
         parts = self.store, dict, self.events, self.metrics, self, lambda: True, self.confirmations
-        self.drainer = MaintenanceController(drain.Dependencies(client, self, *parts), self.queue)
+        needed = dependencies.Dependencies(client, self, *parts)
+        self.drainer = MaintenanceController(needed, self.queue)
 
     def run(self, seconds, job=lambda _: "Succeeded", *, start=True):
         """``job`` returns how a running pod ends, or None. Without ``start``, pods stay pending."""

@@ -159,6 +159,22 @@ class EvictionHarness(NamespaceHarness):
         current = self.read_claim(name) | {"status": made["status"]}
         return self.cluster.api("PUT", f"{self._claims}/{name}/status", current)
 
+    def claim_to_attach(self, name, device):
+        """As the scheduler leaves it while its pod waits for the binding condition."""
+        made = self.cluster.api("POST", self._claims, pods.claim(name, pods.request("r", "any")))
+        result = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device}
+        result["bindingConditions"] = ["example.com/Attached"]
+        result["bindingFailureConditions"] = ["example.com/Failed"]
+        node = {"key": "metadata.name", "operator": "In", "values": [NODE]}
+        allocation = {
+            "devices": {"results": [result]},
+            "nodeSelector": {"nodeSelectorTerms": [{"matchFields": [node]}]},
+            "allocationTimestamp": made["metadata"]["creationTimestamp"],
+        }
+        self.cluster.api(
+            "PUT", f"{self._claims}/{name}/status", made | {"status": {"allocation": allocation}}
+        )
+
     def pod_with(self, device: str, name: str, **result: Any) -> None:
         """A running pod, and a claim with the same name."""
         self.claim(name, device, **result)

@@ -5,7 +5,7 @@ import json
 import threading
 
 from dra_core.control.maintenance import KIND, PATH
-from dra_testing import operator_harness, pods
+from dra_testing import operator_harness
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.operator_harness import DRIVER, EvictionHarness
 from testcluster import fixtures
@@ -36,6 +36,10 @@ def list_of(plural):
     return lambda call: call.method == "GET" and not call.watch and call.path.endswith(f"/{plural}")
 
 
+def is_eviction(call):
+    return call.path.endswith("/eviction")
+
+
 def error_event(code):
     status = {"kind": "Status", "code": code, "message": "by the fault proxy"}
     return json.dumps({"type": "ERROR", "object": status}).encode() + b"\n"
@@ -50,12 +54,14 @@ class TroubledOperator(EvictionHarness):
         self._stack = contextlib.ExitStack()
         self._stack.callback(self.proxy.close)
         self.process = None
+        #: Ends the waiting of :meth:`hold`.
+        self.released = threading.Event()
         self.slice("s", *({"name": f"dev-{number}"} for number in range(20)))
 
-    def start(self, *flags, wait=True):
+    def start(self, *flags, wait=True, **options):
         flags = "--mode=evict", "--no-leader-election", "--pool-share=1", *flags
         self.process = self._stack.enter_context(
-            self.operator(*flags, account=self.proxy.kubeconfig)
+            self.operator(*flags, account=self.proxy.kubeconfig, **options)
         )
         if wait:
             self.process.wait_for("caches synced", timeout=LONG)
@@ -69,21 +75,22 @@ class TroubledOperator(EvictionHarness):
         )
         return released
 
-    def claim_to_attach(self, name, device):
-        """As the scheduler leaves it while its pod waits for the binding condition."""
-        made = self.cluster.api("POST", self._claims, pods.claim(name, pods.request("r", "any")))
-        result = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device}
-        result["bindingConditions"] = ["example.com/Attached"]
-        result["bindingFailureConditions"] = ["example.com/Failed"]
-        node = {"key": "metadata.name", "operator": "In", "values": [operator_harness.NODE]}
-        allocation = {
-            "devices": {"results": [result]},
-            "nodeSelector": {"nodeSelectorTerms": [{"matchFields": [node]}]},
-            "allocationTimestamp": made["metadata"]["creationTimestamp"],
-        }
-        self.cluster.api(
-            "PUT", f"{self._claims}/{name}/status", made | {"status": {"allocation": allocation}}
+    def hold(self, match, **then):
+        """These requests hang until ``released`` is set."""
+        return self.proxy.add(match, act=lambda _: self.released.wait(5 * LONG), **then)
+
+    def neighbour(self):
+        """Another namespace, with a pool of its own."""
+        return self._stack.enter_context(
+            contextlib.closing(EvictionHarness(self.cluster, self.folder))
         )
+
+    def metric(self, series):
+        lines = (line.rpartition(" ") for line in self.process.get("/metrics")[1].splitlines())
+        return float({name: number for name, _, number in lines}[f"dra_operator_{series}"])
+
+    def attachments(self, state):
+        return self.metric(f'attachments{{driver="{DRIVER}",state="{state}"}}')
 
     def calls(self, match):
         return list(filter(match, list(self.proxy.calls)))
@@ -123,6 +130,7 @@ class TroubledOperator(EvictionHarness):
         wait_for("the claim is gone", lambda: self.cluster.client.call("GET", path).code == 404)
 
     def close(self):
+        self.released.set()
         self._stack.close()
         self.cluster.api("DELETE", PATH)
         super().close()

@@ -30,7 +30,7 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.confirmations import Confirmations
 from dra_operator.cache.store import Store
 from dra_operator.maintenance.controller import MaintenanceController
-from dra_operator.maintenance.drain import Dependencies
+from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
 from dra_operator.process.retries import BACKOFF

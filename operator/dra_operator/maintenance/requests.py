@@ -1,0 +1,169 @@
+"""Sends the evictions of a drain in other threads, since a webhook can hold one for long.
+
+Nothing here decides which group is evicted: that is :mod:`.drain`, which reads the answers.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass, replace
+from http import HTTPStatus
+from typing import Final
+
+import structlog
+
+from dra_core.control.maintenance import Group, Maintenance
+from dra_core.errors import ApiError
+from dra_core.model.usage import Pod
+from dra_operator.maintenance.budgets import exceeded_budget
+from dra_operator.maintenance.dependencies import Dependencies
+from dra_operator.process.interfaces import EvictionRefused
+from dra_operator.process.retries import retry_after
+from dra_operator.process.running_requests import RunningRequests
+
+_log = structlog.get_logger(__name__)
+
+EVICTION: Final = "DeviceMaintenanceEviction"
+#: Part of the API server's error if a PodDisruptionBudget refuses an eviction.
+_BUDGET: Final = "disruption budget"
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """What has come of the requests for one group. ``at`` is in monotonic seconds."""
+
+    at: float = -math.inf
+    #: Why a pod is not evicted; "" if none was refused.
+    reason: str = ""
+    retry_after: float = 0.0
+    is_by_budget: bool = False
+    #: Of an eviction: whether a pod was evicted, and the pods that certainly were not.
+    has_evicted: bool = False
+    spared: tuple[Pod, ...] = ()
+    #: Of a dry run that only a webhook has refused, with 429: those pods. Such a webhook may move
+    #: the workload first, as that of KubeVirt does, and a dry run would never make it begin.
+    postponed: tuple[Pod, ...] = ()
+
+
+class GroupRequests:
+    def __init__(self, dependencies: Dependencies, running: RunningRequests) -> None:
+        self._dependencies = dependencies
+        self._running = running
+
+    def check(self, group: Group) -> Future[Answer]:
+        """Start a dry run of the eviction of the group."""
+        return self._start(group, lambda: self._check(group.running))
+
+    def evict_new(
+        self, group: Group, maintenance: Maintenance, postponed: Sequence[Pod]
+    ) -> Future[Answer]:
+        """Start to evict a group of which no pod has been evicted: all pods, or none."""
+        return self._start(group, lambda: self._evict_new(group, maintenance, postponed))
+
+    def evict(self, group: Group, maintenance: Maintenance, pods: Sequence[Pod]) -> Future[Answer]:
+        """Start to evict these pods of a group whose eviction has begun. Safe to repeat."""
+        return self._start(group, lambda: self._evict(pods, _why(group, maintenance)))
+
+    def _start(self, group: Group, ask: Callable[[], Answer]) -> Future[Answer]:
+        future: Future[Answer] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(ask())
+            except Exception as error:  # noqa: BLE001 - the step that reads the answer gets it
+                future.set_exception(error)
+
+        self._dependencies.start(self._running.counted(group.namespace, run))
+        return future
+
+    def _check(self, pods: Sequence[Pod]) -> Answer:
+        answer = self._check_budgets(pods)
+        if answer.reason:
+            return answer
+        for pod in pods:
+            try:
+                self._dependencies.pods.evict(pod, dry_run=True)
+            except ApiError as error:
+                if not _is_postponed(error):
+                    return self._refusal(error)
+                answer = replace(self._refusal(error), postponed=(*answer.postponed, pod))
+        return answer
+
+    def _check_budgets(self, pods: Sequence[Pod]) -> Answer:
+        try:
+            reason = exceeded_budget(self._dependencies.client, pods) if len(pods) > 1 else ""
+        except ApiError as error:
+            return self._refusal(error)
+        return Answer(self._dependencies.clock.monotonic(), reason)
+
+    def _evict_new(
+        self, group: Group, maintenance: Maintenance, postponed: Sequence[Pod]
+    ) -> Answer:
+        pods = tuple(group.running)
+        why = _why(group, maintenance)
+        with self._dependencies.budget_locks.attempt(pods) as is_locked:
+            if not is_locked:
+                return Answer(self._dependencies.clock.monotonic(), spared=pods)
+            answer = self._check_budgets(pods)  # another group may have used them since
+            if answer.reason:
+                return replace(answer, spared=pods)
+            if not postponed:
+                return self._evict(pods, why)
+            answer = self._evict(postponed, why)
+            if len(answer.spared) == len(postponed):
+                return replace(answer, spared=pods)
+            uids = {pod.uid for pod in postponed}
+            others = self._evict([pod for pod in pods if pod.uid not in uids], why)
+            return others if others.reason else answer
+
+    def _evict(self, pods: Sequence[Pod], why: str) -> Answer:
+        dependencies = self._dependencies
+        refusal = Answer()
+        spared = []
+        has_evicted = False
+        for pod in pods:
+            if not dependencies.may_write():
+                break
+            try:
+                dependencies.pods.evict(pod)
+            except ApiError as error:
+                refusal = self._refusal(error)
+                if self._has_spared(pod, error):
+                    spared.append(pod)
+                continue
+            has_evicted = True
+            _log.info("pod evicted", pod=str(pod), uid=pod.uid, reason=why)
+            dependencies.events.record(pod, "Normal", EVICTION, f"evicted because {why}")
+        now = dependencies.clock.monotonic()
+        return replace(refusal, at=now, has_evicted=has_evicted, spared=tuple(spared))
+
+    def _has_spared(self, pod: Pod, error: ApiError) -> bool:
+        """A request without an answer may still succeed. After most answers, only the pod tells."""
+        if isinstance(error, EvictionRefused):
+            return True
+        if not error.status:
+            return False
+        try:
+            return self._dependencies.client.is_running(pod)
+        except ApiError:
+            return False
+
+    def _refusal(self, error: ApiError) -> Answer:
+        is_refused = error.status == HTTPStatus.TOO_MANY_REQUESTS
+        return Answer(
+            at=self._dependencies.clock.monotonic(),
+            reason=error.detail if is_refused else str(error),
+            retry_after=retry_after(error),
+            is_by_budget=isinstance(error, EvictionRefused) and not _is_postponed(error),
+        )
+
+
+def _is_postponed(error: ApiError) -> bool:
+    return error.status == HTTPStatus.TOO_MANY_REQUESTS and _BUDGET not in error.detail
+
+
+def _why(group: Group, maintenance: Maintenance) -> str:
+    text = f"DeviceMaintenance {maintenance.name} drains a device of claim {group.claims[0]}"
+    return f"{text} ({maintenance.reason})" if maintenance.reason else text
