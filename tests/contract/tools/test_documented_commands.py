@@ -24,10 +24,11 @@ PAGES = [
     "docs/build/binding.md",
     "docs/build/node-resources.md",
 ]
+KOPF = "docs/build/kopf.md"
 #: The other pages are slow: they start sandboxes for features that have tests of their own.
 MARKS = {"README.md": pytest.mark.variation, "docs/use/lint.md": (), "docs/use/cel.md": ()}
 #: Their commands push an image and change a real cluster.
-NOT_RUN = {"Install in a cluster"}
+NOT_RUN = {"Install in a cluster", "Run it in kind"}
 #: Other pages extend the driver of the README.
 SAVE_MY_DRIVER = next(s for s in sessions.steps(ROOT / "README.md") if s.section == "A driver")
 
@@ -65,7 +66,7 @@ def test_the_sections_that_need_python_alone(page, short_path):
 
 
 @pytest.mark.go
-@pytest.mark.parametrize("page", [page for page in PAGES if sections_with_kubectl(page)])
+@pytest.mark.parametrize("page", [page for page in [*PAGES, KOPF] if sections_with_kubectl(page)])
 def test_all_sections_with_kubectl(page, short_path):
     try:
         kubectl = build.ensure("kube-1.37", Progress()) / "kubectl"
@@ -86,8 +87,6 @@ def test_a_page_that_shows_another_result_fails(text, short_path):
 def test_kopf_handlers_stay_away_from_the_cluster_of_the_shell(dra_sandbox, short_path):
     dra_sandbox.apply(pods.claim("of-the-shell", pods.request("r", "any")))
     before = dra_sandbox.objects("resourceclaims")
-    page = short_path / "page.md"
-    export = f"```sh\nexport KUBECONFIG={dra_sandbox.kubeconfig}\n```\n"
-    page.write_text(export + (ROOT / "docs/build/kopf.md").read_text())
-    follow(list(sessions.steps(page)), short_path)
+    export = sessions.Step("", f"export KUBECONFIG={dra_sandbox.kubeconfig}")
+    follow([export, *steps_without_kubectl(KOPF)], short_path)
     assert dra_sandbox.objects("resourceclaims") == before
