@@ -194,7 +194,7 @@ class PublisherHarness:
             raise self.claim_error
         return self._claims().get(claim, ())
 
-    def start(self) -> None:
+    def start(self, **options: Any) -> None:
         def clock() -> float:
             return self.now
 
@@ -216,6 +216,7 @@ class PublisherHarness:
             changed_at=self._discovery.changed_at,
             holds_lock=lambda: next(self.lock_checks, self.holds_lock),
             clock=clock,
+            **options,
         )
         self.relist()
 

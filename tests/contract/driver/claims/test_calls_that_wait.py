@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import sys
+import threading
 import time
 
 import grpc
@@ -97,6 +98,20 @@ def test_the_kubelet_learns_in_time_that_the_server_is_busy(node):
         began = time.monotonic()
         assert node.unprepare(claim) == ""
         assert time.monotonic() - began < 30
+
+
+def test_a_call_that_the_kubelet_gives_up_during_the_read_prepares_nothing(node):
+    is_read, has_hung_up = threading.Event(), threading.Event()
+    with node.outage() as proxy:
+        proxy.clear()
+        driver = node.start()
+        proxy.add(reads_a_claim, act=lambda _: is_read.set() or has_hung_up.wait(60))
+        with node.harness.kubelet().preparing(node.claim("plain-0")):
+            assert is_read.wait(60)
+        node.harness.kubelet().unprepare()  # by now the driver has seen the end of the call
+        has_hung_up.set()
+        assert "skipped" in driver.wait_for("claim operation failed")["error"]
+    assert node.harness.calls() == []
 
 
 def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped(node):

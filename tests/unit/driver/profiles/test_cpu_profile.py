@@ -95,6 +95,32 @@ def test_the_topology_is_that_of_the_machine(tmp_path: Path) -> None:
     assert "socket" not in device.attributes
 
 
+@pytest.mark.parametrize(
+    ("nodes", "expected"),
+    [("1", None), ("01", "pci0000:00"), ("001", ("pci0000:00", "pci0000:10"))],
+)
+def test_the_pcie_roots_are_those_of_the_numa_node(tmp_path, nodes, expected):
+    """``nodes`` has the NUMA node of the device below each root."""
+    online = tmp_path / "devices" / "system" / "cpu" / "online"
+    online.parent.mkdir(parents=True)
+    online.write_text("0-3\n")
+    (tmp_path / "bus/pci/devices").mkdir(parents=True)
+    for number, node in enumerate(nodes):
+        folder = tmp_path / f"devices/pci0000:{number}0/0000:{number}0:01.0"
+        folder.mkdir(parents=True)
+        (folder / "numa_node").write_text(f"{node}\n")
+        (tmp_path / "bus/pci/devices" / folder.name).symlink_to(folder)
+    (pool,) = profile(sysfs=str(tmp_path), pcie="yes").pools()
+    assert pool.devices[0].attributes.get("resource.kubernetes.io/pcieRoot") == expected
+
+
+@pytest.mark.parametrize(("cpus", "has_range"), [(1, False), (2, True)])
+def test_a_claim_can_ask_for_each_whole_number_of_cpus(cpus, has_range):
+    (pool,) = profile(topology=f"1x{cpus}").pools()
+    policy = wire.device_to_json(pool.devices[0])["capacity"]["cpus"]["requestPolicy"]
+    assert ("validRange" in policy, "validValues" in policy) == (has_range, not has_range)
+
+
 def test_no_cpu_at_all_is_a_failed_discovery(tmp_path: Path) -> None:
     with pytest.raises(PreparationFailed, match="check that sysfs is mounted there"):
         profile(sysfs=str(tmp_path)).pools()
