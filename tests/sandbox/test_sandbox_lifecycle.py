@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from dra_cli.app import main as dra
 from dra_core.errors import InvalidValue
 from dra_sandbox import sandbox
 from dra_sandbox.sandbox import Sandbox, SandboxFailed, folder_of
@@ -25,6 +26,18 @@ def test_a_second_start_leaves_the_running_sandbox_alone(
         assert found is not None
         assert found.url == first.url
     assert Sandbox.find("twice") is None
+
+
+@pytest.mark.variation
+@pytest.mark.parametrize("nodes", [["n"], []])
+def test_down_tells_a_shell_that_names_the_sandbox_how_to_leave_it(
+    nodes, short_path, monkeypatch, capsys
+):
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    with Sandbox.start("mine", nodes=nodes) as started:
+        monkeypatch.setenv("KUBECONFIG", str(started.kubeconfig))
+        assert dra(["sandbox", "down", "--name=mine"]) == 0
+    assert "run: unset KUBECONFIG DRA_DRIVER_NODE_NAME " in capsys.readouterr().err
 
 
 def test_without_its_extra_it_names_the_package_to_install(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,6 +16,8 @@ from dra_core.errors import InvalidValue
 if TYPE_CHECKING:
     from dra_sandbox.sandbox import Sandbox
 
+#: What `up` sets in a shell.
+_VARIABLES = ("KUBECONFIG", "DRA_DRIVER_NODE_NAME", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR")
 _NAME = click.option("--name", default="main", show_default=True, help="Name of the sandbox.")
 
 
@@ -97,10 +100,12 @@ def down(name: str) -> int:
         found.stop()
     for warning in left:
         terminal.notice(str(warning.message))
-    if left:
-        return 1
-    terminal.line(f"sandbox {name!r} stopped")
-    return 0
+    if not left:
+        terminal.line(f"sandbox {name!r} stopped")
+    if os.environ.get("KUBECONFIG") == str(found.kubeconfig):
+        variables = " ".join(_VARIABLES)
+        terminal.notice(f"this shell still names it; for your own cluster run: unset {variables}")
+    return 1 if left else 0
 
 
 @sandbox.command()
@@ -125,10 +130,9 @@ def _print_settings(found: Sandbox) -> None:
     terminal.line(
         f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}"
     )
-    terminal.line(f"export KUBECONFIG={found.kubeconfig}")
-    terminal.line(f"export DRA_DRIVER_NODE_NAME={node}")
-    terminal.line(f"export DRA_DRIVER_KUBELET_ROOT={folders.kubelet_root}")
-    terminal.line(f"export DRA_DRIVER_CDI_DIR={folders.cdi}")
+    values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi)
+    for name, value in zip(_VARIABLES, values, strict=True):
+        terminal.line(f"export {name}={value}")
 
 
 @click.command()
@@ -154,8 +158,9 @@ def demo(
 ) -> int:
     """Run a half-minute demo of DRA with simulated devices.
 
-    The demo allocates GPUs and CPUs to pods, changes a pool, repairs a device, evicts a pod by a
-    DeviceTaintRule, drains a device, and attaches a remote device to a node.
+    The demo allocates GPUs and CPUs to pods, explains a pending pod, changes a pool, repairs a
+    device, evicts a pod by a DeviceTaintRule, drains a device, and attaches a remote device to a
+    node.
     """
     from dra_sandbox import demo as shown  # noqa: PLC0415
 

@@ -6,6 +6,9 @@ demo fails at the first step in which a component does not work.
 
 from __future__ import annotations
 
+import shlex
+import shutil
+import sys
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final
@@ -36,7 +39,10 @@ def run(
     For the arguments, see :meth:`Sandbox.start`.
     """
     output = StepPrinter(total=story.STEPS + 1)
-    with output.step("Start a Kubernetes cluster with two simulated nodes"):
+    with output.step(
+        "Start a Kubernetes cluster with two simulated nodes",
+        "This sandbox needs no root: it simulates containers, but drivers and operator are real.",
+    ):
         sandbox = Sandbox.start(
             "demo",
             keep=keep,
@@ -56,6 +62,20 @@ def run(
             output.write("\nThe cluster is still running. To use it with kubectl:")
             output.write(f"  export KUBECONFIG={sandbox.kubeconfig}")
             output.write(f"Logs of all programs: {sandbox.folder}/*.log")
-            output.write("To stop it: dra sandbox down --name demo")
+            output.write(f"To stop it: {_dra()} sandbox down --name demo")
         else:
             sandbox.stop()
+    if keep:
+        output.write(f"Next, see who has which device:\n  {_dra()} devices")
+    else:
+        output.write("docs/start/getting-started.md has the first steps to type yourself.")
+        output.write(f"To write a driver: {_dra()} new-driver acme")
+        output.write(f"Next, keep this cluster and look around in it:\n  {_dra()} demo --keep")
+
+
+def _dra() -> str:
+    """How the user calls it: `make demo` does not put it into the PATH."""
+    program = Path(sys.executable).with_name("dra")
+    if shutil.which("dra") or not program.exists():
+        return "dra"
+    return shlex.quote(str(program))

@@ -22,6 +22,7 @@ class Cluster:
         self._api = ApiClient.connect(kubeconfig)
         self._output = output
         self.kubeconfig = kubeconfig
+        self.namespace = namespace
         self.pods_path = f"/api/v1/namespaces/{namespace}/pods"
         self._claims_path = f"{_DRA}/namespaces/{namespace}/resourceclaims"
         self._earlier_events = {event["metadata"]["uid"] for event in self.list(_EVENTS)}
@@ -58,6 +59,18 @@ class Cluster:
 
     def pod(self, name: str) -> JSON:
         return self._api.request("GET", f"{self.pods_path}/{name}")
+
+    def claim_of(self, pod: str) -> JSON:
+        """Returns the claim that Kubernetes has made for a pod from its template."""
+        (generated,) = self.pod(pod)["status"]["resourceClaimStatuses"]
+        return self._api.request("GET", f"{self._claims_path}/{generated['resourceClaimName']}")
+
+    def why_unschedulable(self, pod: str) -> str:
+        """Returns the scheduler's message; empty until it has tried the pod."""
+        for condition in (self.pod(pod).get("status") or {}).get("conditions") or []:
+            if condition["type"] == "PodScheduled" and condition["status"] == "False":
+                return str(condition.get("message") or condition["reason"])
+        return ""
 
     def claimed_cpu(self, pod: str) -> str:
         """Returns the cpu that the scheduler has counted against the node for a pod's claims."""

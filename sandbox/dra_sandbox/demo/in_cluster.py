@@ -128,7 +128,9 @@ class ChartEnvironment:
         pod = self._driver_pods().get(node)
         if pod is None:
             raise StepFailed(f"node {node} has no pod of the driver {_DRIVER}")
-        self._exec(pod, f"mkdir -p {_FAULTS} && echo {shlex.quote(message)} >{_FAULTS}/{name}")
+        script = f"mkdir -p {_FAULTS} && echo {shlex.quote(message)} >{_FAULTS}/{name}"
+        self._output.write(f"In pod {pod}:\n$ {script}")
+        self._exec(pod, script)
 
     def mend_gpu(self) -> None:
         for pod in self._driver_pods().values():
@@ -217,7 +219,7 @@ def run(
     try:
         Story(environment, cluster, output).run()
     finally:
-        with output.step("Remove what the demo has created"):
+        with output.step("Remove what the demo has created", "Then it can run again."):
             environment.remove_all()
 
 
@@ -230,7 +232,8 @@ def main(kubeconfig: str, chart: str) -> int:
         return 1
     except KeyboardInterrupt:
         return 130
-    output.write(f"\nDemo completed in {output.elapsed:.0f} s.")
+    output.write(f"\nDemo completed in {output.elapsed:.0f} s. Next, apply a claim yourself:")
+    output.write("  kubectl apply -k manifests/examples/two-pods")
     return 0
 
 

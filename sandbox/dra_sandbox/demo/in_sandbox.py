@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import signal
 from collections.abc import Collection
 from pathlib import Path
@@ -36,15 +37,18 @@ class SandboxEnvironment:
             flags += [f"--attacher={FABRIC}=fabric", f"--attacher-option={FABRIC}:url={url}"]
         if "driver" not in self._without:
             self._write_gpu_config(count=2)
+            command = f"dra-driver --profile gpu --config {self._gpu_config}"
+            self._output.write(f"$ {command}   # on each node; likewise cpu and fabric")
             for node in self._sandbox.nodes:
                 self._sandbox.run_driver(node, "gpu", config=self._gpu_config)
                 self._sandbox.run_driver(node, "cpu", CPU_OPTIONS)
         if "operator" not in self._without:
+            self._output.write(f"$ dra-operator {flags[0]} …")
             self._sandbox.run("operator", "dra_operator", *flags)
         return set(self._sandbox.nodes)
 
     def _start_fabric(self) -> str:
-        self._sandbox.run("fabric", "dra_sandbox.fabric", "--listen=127.0.0.1:0", "--latency=2")
+        self._sandbox.run("fabric", "dra_sandbox.fabric", "--listen=127.0.0.1:0", "--latency=1")
         listening = self._output.wait(
             "the fabric manager",
             lambda: re.search(r"listening on (\S+)", self._sandbox.log("fabric")),
@@ -74,6 +78,9 @@ class SandboxEnvironment:
 
     def set_gpu_count(self, count: int) -> None:
         self._write_gpu_config(count)
+        self._output.write(
+            f"{self._gpu_config.name} now has count: {count}; the drivers get SIGHUP"
+        )
         for node in self._sandbox.nodes:
             self._sandbox.signal_program(f"gpu-driver-{node}", signal.SIGHUP)
 
@@ -83,6 +90,7 @@ class SandboxEnvironment:
     def break_gpu(self, node: str, name: str, message: str) -> None:
         self._fault = self._sandbox.node(node).plugins / GPU / "gpu-faults" / name
         self._fault.parent.mkdir()
+        self._output.write(f"$ echo {shlex.quote(message)} >{self._fault}")
         self._fault.write_text(message)
 
     def mend_gpu(self) -> None:

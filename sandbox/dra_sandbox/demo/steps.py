@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import sys
+import textwrap
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, TypeVar
+
+import yaml
 
 from dra_core.errors import DraError
 from dra_sandbox.timeouts import IdleTimeout
@@ -14,6 +17,7 @@ from dra_sandbox.timeouts import IdleTimeout
 #: Seconds between checks of what a step waits for, and between messages about the wait.
 _POLL: Final = 0.1
 _REPORT_INTERVAL: Final = 5.0
+_WIDTH: Final = 100
 
 T = TypeVar("T")
 
@@ -37,10 +41,12 @@ class StepPrinter:
         self.pids: Callable[[], Iterable[int]] = tuple
 
     @contextmanager
-    def step(self, title: str) -> Iterator[None]:
+    def step(self, title: str, why: str = "") -> Iterator[None]:
         """Print the heading of a step. Errors in the ``with`` block get its title as a prefix."""
         self._number += 1
         self.write(f"\n== {self._number}/{self._total} {title}  [{self.elapsed:.0f} s]")
+        if why:
+            self.write(textwrap.fill(why, _WIDTH, initial_indent="   ", subsequent_indent="   "))
         try:
             yield
         except self._expected as error:
@@ -53,6 +59,10 @@ class StepPrinter:
     def write(self, text: str) -> None:
         sys.stdout.write(text + "\n")
         sys.stdout.flush()
+
+    def write_yaml(self, value: object) -> None:
+        text = yaml.safe_dump(value, sort_keys=False, width=_WIDTH)
+        self.write(textwrap.indent(text, "  ").rstrip())
 
     def write_table(self, header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
         lines = [list(header), *map(list, rows)]

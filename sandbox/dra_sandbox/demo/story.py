@@ -9,13 +9,15 @@ from functools import partial
 from importlib import resources
 from typing import Final, Protocol
 
+import yaml
+
 from dra_core.control import maintenance, repair
 from dra_core.quantity import Quantity
 from dra_sandbox.demo.cluster import SLICES, Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_service.kube.client import JSON
 
-STEPS: Final = 10
+STEPS: Final = 11
 GPU: Final = "gpu.example.com"
 CPU: Final = "cpu.example.com"
 FABRIC: Final = "fabric.example.com"
@@ -66,25 +68,69 @@ class Story:
     def run(self) -> None:
         """Raises StepFailed at the first step whose title does not come true."""
         step = self._output.step
-        with step("Start a DRA driver on each node; it publishes simulated GPUs"):
+        with step(
+            "Start a DRA driver on each node; it publishes simulated GPUs",
+            "The scheduler knows only those devices that a driver lists in a ResourceSlice.",
+        ):
             self._publish()
-        with step("Create two pods that request one GPU each; the driver prepares their claims"):
+        with step(
+            "Create two pods that request one GPU each; the driver prepares their claims",
+            "A ResourceClaim says what a pod needs; the scheduler writes its choice into the "
+            "claim's status, and the kubelet asks the driver to make that device ready.",
+        ):
             self._prepare()
-        with step("Each node gets two more GPUs; the generation of its pool rises"):
+        with step(
+            "A pod asks for a larger GPU than any node has; dra explain tells why it is pending",
+            "A pod waits until a node has devices for all its claims; dra explain names the "
+            "selector that fails, and tries what would fit.",
+        ):
+            self._explain()
+        with step(
+            "Each node gets two more GPUs; the generation of its pool rises",
+            "The scheduler uses only the slices of a pool's highest generation, so it never mixes "
+            "old and new ones.",
+        ):
             self._grow_pools()
-        with step("A claim takes CPUs from the node's allocatable"):
+        with step(
+            "A claim takes CPUs from the node's allocatable",
+            "Without a mapping, the scheduler would give the same CPUs to a claim and to the "
+            "requests of other containers.",
+        ):
             self._claim_cpus()
-        with step(f"GPU {self._gpu} hangs; its pod's status says so, and it gets a taint"):
+        with step(
+            f"GPU {self._gpu} hangs; its pod's status says so, and it gets a taint",
+            "Only the driver sees the fault: it tells the kubelet, and its taint keeps new pods "
+            "away from this one GPU.",
+        ):
             self._hang()
-        with step("A policy drains the GPU, repairs and tests it with pods, and returns it"):
+        with step(
+            "A policy drains the GPU, repairs and tests it with pods, and returns it",
+            "Kubernetes repairs no device, so dragoman's operator does, while the node's other "
+            "GPUs stay in service.",
+        ):
             self._repair()
-        with step(f"A DeviceTaintRule taints GPU {self._gpu}; the operator evicts its pod"):
+        with step(
+            f"A DeviceTaintRule taints GPU {self._gpu}; the operator evicts its pod",
+            "With a rule, an administrator taints a device without its driver; the effect "
+            "NoExecute also removes the pods that have it.",
+        ):
             self._evict()
-        with step(f"Drain GPU {self._gpu} for maintenance; its pod moves, too"):
+        with step(
+            f"Drain GPU {self._gpu} for maintenance; its pod moves, too",
+            "Planned work can wait, so a drain respects PodDisruptionBudgets, and tells when the "
+            "device is free.",
+        ):
             self._drain()
-        with step("A pod waits for a binding condition: its device must first be attached"):
+        with step(
+            "A pod waits for a binding condition: its device must first be attached",
+            "This device is in no node yet, so the scheduler allocates it, but holds the pod back "
+            "until the condition is true.",
+        ):
             self._wait_for_binding()
-        with step(f"The device of {FABRIC} is attached; the pod starts"):
+        with step(
+            f"The device of {FABRIC} is attached; the pod starts",
+            "The operator has set the condition in the claim, so the scheduler binds the pod.",
+        ):
             self._start_attached()
 
     def _publish(self) -> None:
@@ -95,10 +141,21 @@ class Story:
         self._cluster.print_table(SLICES)
 
     def _prepare(self) -> None:
+        self._output.write(f"The demo's manifests are in {resources.files(__package__)}")
         self._apply("gpu.yaml")
         self._wait_for_gpu_pods()
+        self._print_allocation(self._pod)
         self._cluster.print_table(self._cluster.pods_path)
         self._check_container(self._pod, self._gpu)
+
+    def _explain(self) -> None:
+        self._apply("pending.yaml")
+        message = self._output.wait(
+            "the scheduler's answer", lambda: self._cluster.why_unschedulable("picky")
+        )
+        self._output.write(f"Status of pod picky: {message}")
+        if self._dra("explain", "pod/picky", f"--namespace={self._cluster.namespace}"):
+            raise StepFailed("dra explain failed for pod 'picky'")
 
     def _grow_pools(self) -> None:
         before = self._cluster.pools(self._driver)
@@ -153,11 +210,16 @@ class Story:
 
     def _repair(self) -> None:
         self._apply("repair.yaml", NAMESPACE=self._environment.repair_namespace)
+        previous = ""
         for reason in ("RepairDraining", "RepairRunning", "RepairTesting", "RepairSucceeded"):
             event = self._output.wait(
                 f"the Event {reason}", partial(self._cluster.events, reason, POLICY)
             )
-            self._output.write(f"Event {reason} for policy {event}")
+            if event == previous:
+                self._output.write(f"Event {reason}")
+            else:
+                self._output.write(f"Event {reason} for policy {event}")
+            previous = event
             if reason == "RepairRunning":
                 self._environment.mend_gpu()  # what the command of a real repair pod would do
         self._cluster.print_table(repair.PATH)
@@ -174,11 +236,8 @@ class Story:
         self._wait_for_gpu_pods(unused=self._gpu)
 
     def _drain(self) -> None:
-        arguments = ["drain", f"{self._driver}/{self._gpu}", f"--name={MAINTENANCE}"]
-        self._output.write(f"$ kubectl dra {' '.join(arguments)}")
-        arguments += [f"--kubeconfig={self._cluster.kubeconfig}", "--timeout=5m"]
-        command = [sys.executable, "-m", "dra_cli", *arguments]
-        if subprocess.call(command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT):
+        device = f"{self._driver}/{self._gpu}"
+        if self._dra("drain", device, f"--name={MAINTENANCE}", "--timeout=5m"):
             raise StepFailed(f"dra drain failed for GPU {self._gpu}")
         self._cluster.print_table(maintenance.PATH)
         self._wait_for_gpu_pods(unused=self._gpu)
@@ -206,6 +265,13 @@ class Story:
     def _start_attached(self) -> None:
         self._check_container("remote", self._wait_for_pod("remote"))
 
+    def _dra(self, *arguments: str) -> int:
+        """Shows and runs a command. Returns its exit status."""
+        self._output.write(f"$ kubectl dra {' '.join(arguments)}")
+        command = [sys.executable, "-m", "dra_cli", *arguments]
+        command.append(f"--kubeconfig={self._cluster.kubeconfig}")
+        return subprocess.call(command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT)
+
     def _apply(self, name: str, **values: str) -> None:
         manifest = resources.files(__package__).joinpath(name).read_text()
         manifest = manifest.replace(GPU, self._driver)
@@ -213,6 +279,21 @@ class Story:
             manifest = manifest.replace(f"${key}", value)
         self._output.write(f"$ kubectl apply --server-side -f {name}")
         self._output.write(self._environment.apply(manifest).rstrip())
+        for item in yaml.safe_load_all(manifest):
+            if item["kind"] in ("ResourceClaim", "ResourceClaimTemplate"):
+                self._output.write(f"The {item['kind']} {item['metadata']['name']} in that file:")
+                self._output.write_yaml({"spec": item["spec"]})
+
+    def _print_allocation(self, pod: str) -> None:
+        claim = self._cluster.claim_of(pod)
+        name = claim["metadata"]["name"]
+        self._output.write(f"Each pod gets a ResourceClaim from the template. That of {pod}:")
+        self._output.write(f"$ kubectl get resourceclaim {name} -o yaml   # shortened")
+        status = {
+            "allocation": {"devices": claim["status"]["allocation"]["devices"]},
+            "reservedFor": claim["status"]["reservedFor"],
+        }
+        self._output.write_yaml({"kind": "ResourceClaim", "status": status})
 
     def _wait_for_gpu_pods(self, unused: str = "") -> None:
         """Wait until the first pod has been replaced, and no pod has the GPU ``unused``."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -58,6 +59,12 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path) -> None:
     assert "NoExecute of DeviceTaintRule overheated-gpu" in output
     assert "fabric.example.com/Attached=True" in output
     assert "Demo completed" in output
+    assert re.search(r"one-gpu in that file:\n(  .*\n)+ +deviceClassName: gpu.example.com", output)
+    assert re.search(r"allocation:\n(  .*\n)+ +device: gpu-\d\n", output)
+    assert re.search(r"dra explain pod/picky.*\n(.+\n)*.*80Gi", output)
+    steps = re.findall(r"^== (\d+)/(\d+) .*\n   [A-Z]", output, re.MULTILINE)
+    assert steps == [(str(n), "12") for n in range(1, 13)], "each step says why it happens"
+    assert output.endswith("dra demo --keep\n")
     assert not list(short_path.iterdir())
 
 
