@@ -44,7 +44,8 @@ COPY . /source/
 RUN set -eu; \
     umask 022; \
     cd /source; \
-    PYTHONPATH=/hatchling python3 -P -m hatchling build --target wheel --directory /dist; \
+    # Without the hook that adds the manifests.
+    PYTHONPATH=/hatchling python3 -P -m hatchling build --target wheel --no-hooks --directory /dist; \
     /opt/dragoman/bin/python3 /pip.whl/pip install --quiet --no-compile --no-index --no-deps /dist/*.whl; \
     /opt/dragoman/bin/python3 /pip.whl/pip check; \
     # Process 1 of a container has to reap every process that has lost its parent, and the kernel

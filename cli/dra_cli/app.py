@@ -48,6 +48,7 @@ _TASKS = {
         "repair": ("repair", "Start the repair of a card, and list past repairs"),
     },
     "Run a driver": {
+        "manifests": ("manifests", "Write the chart, examples and Dockerfile to a folder"),
         "host": ("host", "Offer host devices to pods: /dev/fuse, GPUs, USB sticks"),
         "state": ("state", "Inspect and repair a driver's records of prepared claims"),
     },

@@ -1,58 +1,19 @@
 #!/usr/bin/env bash
 # The driver in a kind cluster: kind.sh check | up | demo | down. See README.md in this folder.
 #
-# Settings, from the environment: KIND_CLUSTER (dragoman), KIND_IMAGE (a node image; the one in
-# cluster.yaml), IMAGE (localhost/dragoman:dev), EXAMPLE (none: the demo), CONTAINER_TOOL (docker, or else
-# podman), VENV (.venv).
+# Settings, from the environment: those of common.sh, IMAGE (localhost/dragoman:dev), EXAMPLE (none: the demo),
+# VENV (.venv).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-cluster=${KIND_CLUSTER:-dragoman}
+manifests=manifests
+without_docker="make demo"
+. manifests/kind/common.sh
+
 image=${IMAGE:-localhost/dragoman:dev}
 example=manifests/examples/${EXAMPLE:-}
-tool=${CONTAINER_TOOL:-docker}
-if [ -z "${CONTAINER_TOOL:-}" ] && ! command -v docker >/dev/null && command -v podman >/dev/null; then
-  tool=podman
-fi
 
-say() { printf '\n== %s\n' "$*"; }
-fail() { echo "kind.sh: $*" >&2; exit 2; }
-
-case "${tool##*/}" in
-  docker) ;;
-  podman) export KIND_EXPERIMENTAL_PROVIDER=podman ;;
-  *) fail "CONTAINER_TOOL=$tool cannot run the nodes of kind; use docker or podman" ;;
-esac
-
-need() {
-  local lacking=()
-  for program in "$@"; do
-    command -v "$program" >/dev/null || lacking+=("$program")
-  done
-  [ ${#lacking[@]} -eq 0 ] || fail "${lacking[*]} not found in PATH; without Docker run: make demo"
-  "$tool" info >/dev/null 2>&1 ||
-    fail "the container engine is not running ($tool info failed); without Docker run: make demo"
-}
-
-kube() { kubectl --context "kind-$cluster" "$@"; }
-
-helm_in_cluster() { helm --kube-context "kind-$cluster" -n dragoman-system "$@"; }
-
-exists() { kind get clusters 2>/dev/null | grep -qxF -- "$cluster"; }
-
-check() {
-  need "$tool" kind kubectl helm
-  local pattern='v0\.([0-9]+)\.[0-9]+'
-  if [[ $(kind version) =~ $pattern ]] && [ "${BASH_REMATCH[1]}" -lt 33 ]; then
-    fail "kind ${BASH_REMATCH[0]} is too old for nodes of Kubernetes 1.37; install v0.33.0 or newer"
-  fi
-  # The first form is Docker's and the second is podman's, which may also be installed as `docker`.
-  pattern='"name=rootless"|"rootless": *true'
-  if [[ $("$tool" info --format '{{json .}}') =~ $pattern ]]; then
-    fail "$tool is rootless, so containers cannot get the device files of simulated GPUs. Use an engine that runs as root" \
-      "(podman: sudo make kind-up, or podman machine set --rootful); without one run: make demo"
-  fi
-}
+helm_in_cluster() { helm_in dragoman-system "$@"; }
 
 check_operator_may_evict() {
   local config
@@ -62,38 +23,58 @@ check_operator_may_evict() {
       "so the operator must not. Delete it with: make kind-down KIND_CLUSTER=$cluster; or set another KIND_CLUSTER"
 }
 
-make_scratch() {
-  scratch=$(mktemp -d)
-  trap 'rm -rf "$scratch"' EXIT
-}
-
 up() {
   check
-  local is_new=true
   if exists; then
-    is_new=false
     say "cluster $cluster already exists"
+    connect
     check_operator_may_evict
+    build_image "$image"
+  else
+    build_image "$image"
+    create_cluster
+    connect
   fi
-  say "image $image"
-  "$tool" build --tag "$image" .
-  if $is_new; then
-    say "cluster $cluster"
-    kind create cluster --name "$cluster" --config manifests/kind/cluster.yaml --wait 120s \
-      ${KIND_IMAGE:+--image "$KIND_IMAGE"}
-  fi
-  say "load image $image"
-  make_scratch
-  # Docker from a snap has a /tmp of its own, so the shell writes the file.
-  "$tool" save "$image" >"$scratch/image.tar"
-  kind load image-archive "$scratch/image.tar" --name "$cluster"
+  load_image
   say "install drivers and operator"
   install_releases
+  move_tag
   say "context kind-$cluster is ready; manifests/kind/README.md has a first pod"
 }
 
+# Gives the new image its plain name on the nodes, by which overlays and the user's releases ask for it.
+move_tag() {
+  local nodes node old new has_moved=false
+  nodes=$(kind get nodes --name "$cluster")
+  for node in $nodes; do
+    old=$(image_on_node "$node" "$image")
+    new=$(image_on_node "$node" "$built")
+    [ "${old#* }" != "${new#* }" ] || continue
+    new=${new%% *}
+    node_images "$node" tag --force "$new" "${new%-*}" >/dev/null
+    has_moved=true
+  done
+  if $has_moved; then restart_users_of_tag; fi
+}
+
+restart_users_of_tag() {
+  local objects kind namespace name owner images
+  local columns=:.kind,:.metadata.namespace,:.metadata.name,:.metadata.ownerReferences[0].kind,:.spec..image
+  objects=$(kube get daemonsets,deployments,statefulsets,pods --all-namespaces --no-headers -o "custom-columns=$columns")
+  while read -r kind namespace name owner images; do
+    [[ ,$images, == *,"$image",* ]] || continue
+    if [ "$kind" != Pod ]; then
+      say "restart $kind $namespace/$name, which has image $image"
+      kube -n "$namespace" rollout restart "$kind/$name"
+      # A workload of the user may be broken for reasons of its own.
+      kube -n "$namespace" rollout status "$kind/$name" "--timeout=${patience}s" || true
+    elif [[ ! $owner =~ ^(DaemonSet|ReplicaSet|StatefulSet)$ ]]; then
+      say "pod $namespace/$name keeps the earlier image $image until you create it again"
+    fi
+  done <<<"$objects"
+}
+
 install_releases() {
-  image_id=$("$tool" image inspect --format '{{.Id}}' "$image")
   releases=$(helm_in_cluster list --short)
   install_release dragoman manifests/kind/values.yaml
   local installed=dragoman drivers file name
@@ -107,8 +88,7 @@ install_releases() {
     install_release "dragoman-$name" "$file"
     installed+=",dragoman-$name"
   done
-  kube -n dragoman-system rollout status daemonsets,deployments --timeout=180s \
-    --selector "app.kubernetes.io/instance in ($installed)"
+  wait_for_rollout dragoman-system "app.kubernetes.io/instance in ($installed)" "${built##*:}"
 }
 
 has_release() { grep -qxF -- "$1" <<<"$releases"; }
@@ -125,15 +105,16 @@ install_release() {
     fi
   fi
   echo "release $1"
-  # The image keeps its name when its content changes. The annotation then replaces the pods.
+  local tag=${built##*:}
   helm_in_cluster upgrade --install "$1" manifests/chart --create-namespace "${values[@]}" \
-    --set-string "image.repository=${image%:*},image.tag=${image##*:},image.digest=" \
-    --set-string "driver.podAnnotations.image-id=$image_id,operator.podAnnotations.image-id=$image_id" >/dev/null
+    --set-string "image.repository=${built%:*},image.tag=$tag,image.digest=" \
+    --set-string "driver.podAnnotations.image-id=$tag,operator.podAnnotations.image-id=$tag" >/dev/null
 }
 
 demo() {
   need "$tool" kind kubectl
   exists || fail "cluster $cluster does not exist; run: make kind-up"
+  connect
   if [ -n "${EXAMPLE:-}" ]; then run_example; else run_story; fi
 }
 
@@ -142,9 +123,7 @@ run_story() {
   local python=${VENV:-.venv}/bin/python
   [ -x "$python" ] || fail "$python does not exist; run: make venv"
   check_operator_may_evict
-  make_scratch
-  (umask 077 && kind get kubeconfig --name "$cluster" >"$scratch/kubeconfig")
-  PYTHONSAFEPATH=1 "$python" -m dra_sandbox.demo.in_cluster "$scratch/kubeconfig" manifests/chart
+  PYTHONSAFEPATH=1 "$python" -m dra_sandbox.demo.in_cluster "$KUBECONFIG" manifests/chart
 }
 
 # Prints the commands in the example's README that match a pattern.
@@ -179,11 +158,10 @@ run_example() {
   kube get resourceslices
   say "example $example"
   namespace=dragoman-example-$$
-  make_scratch
   cp "$example/example.yaml" "$scratch"
   printf 'namespace: %s\nresources: [example.yaml]\n' "$namespace" >"$scratch/kustomization.yaml"
   kube create namespace "$namespace" --save-config
-  trap 'rm -rf "$scratch"; kube delete namespace "$namespace"' EXIT
+  trap 'kube delete namespace "$namespace" || true; rm -rf "$scratch"' EXIT
   # Kubernetes refuses pods until it has created this account.
   kube -n "$namespace" wait --for=create serviceaccount/default --timeout=180s >/dev/null
   kube apply -k "$scratch"

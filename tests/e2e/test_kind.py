@@ -1,18 +1,25 @@
-"""``make kind-up kind-demo kind-down``, and what only a cluster with two nodes can show."""
+"""``make kind`` of a new driver, ``make kind-up kind-demo kind-down``, and what needs two nodes.
+
+All tests share one cluster. A new driver creates it, with a package that came from a wheel.
+``make kind-up`` and the demo then run in the folder that a package from a git URL has written.
+"""
 
 from __future__ import annotations
 
 import json
 import os
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from dra_testing import installed_package
 from dra_testing.examples import Example
 from dra_testing.pods import Namespace, claim, pod, request, template
 from testcluster import fixtures, kind
@@ -77,12 +84,12 @@ class Kind:
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Kind]:
+def machine() -> Iterator[Kind]:
+    """It has the programs, and no cluster yet."""
     try:
         with kind.variables(fixtures.unique_name("k"), Progress()) as variables:
             made = Kind(variables)
             try:
-                made.run("make", "kind-up")
                 yield made
             finally:
                 made.run("make", "kind-down")
@@ -91,6 +98,102 @@ def cluster() -> Iterator[Kind]:
             assert made.run("docker", "ps", "--all", "--quiet", containers) == ""
     except Unavailable as reason:
         pytest.skip(str(reason))
+
+
+def add_wheels(folder: Path) -> None:
+    """What ``make wheels`` does in a written folder: the engine may have no network."""
+    wheels = REPOSITORY / "requirements" / "wheels"
+    if wheels.exists():
+        shutil.copytree(wheels, folder / "requirements" / "wheels")
+
+
+class Project:
+    """What ``dra new-driver acme`` writes."""
+
+    def __init__(self, machine: Kind, dra: Path, folder: Path) -> None:
+        self._machine = machine
+        self.folder = folder
+        machine.run(str(dra), "new-driver", "acme", f"--directory={folder}")
+        add_wheels(folder / "dragoman")
+
+    def make_kind(self, **options: Any) -> str:
+        return self._machine.run("make", "-C", str(self.folder), "kind", **options)
+
+    def edit(self, old: str, new: str) -> None:
+        file = self.folder / "acme_driver" / "driver.py"
+        assert old in file.read_text()
+        file.write_text(file.read_text().replace(old, new))
+
+
+@pytest.fixture(scope="module")
+def first_run(machine: Kind, tmp_path_factory) -> str:
+    """What the three commands print. Their driver stays in the cluster."""
+    folder = tmp_path_factory.mktemp("from-wheel")
+    dra = installed_package.install(installed_package.wheel(folder / "dist"), folder / "venv")
+    printed = Project(machine, dra, folder / "acme").make_kind()
+    machine.kubectl("delete", "-f", str(folder / "acme" / "example.yaml"))
+    return printed
+
+
+@pytest.fixture(scope="module")
+def dra_from_git(tmp_path_factory) -> Path:
+    folder = tmp_path_factory.mktemp("from-git")
+    return installed_package.install(installed_package.git_url(folder / "git"), folder / "venv")
+
+
+@pytest.fixture(scope="module")
+def written_folder(machine: Kind, dra_from_git: Path, tmp_path_factory) -> Path:
+    folder = tmp_path_factory.mktemp("written")
+    machine.run(str(dra_from_git), "manifests", str(folder))
+    add_wheels(folder)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def cluster(machine: Kind, first_run: str, written_folder: Path) -> Kind:
+    machine.run("make", "-C", str(written_folder), "kind-up")
+    return machine
+
+
+def test_three_commands_run_a_new_driver(machine: Kind, first_run: str) -> None:
+    assert re.search(r"logs acme-user\nACME_(\d)_SPEED=High\n/dev/acme\1\n", first_run), first_run
+    assert re.search(r"set up acme-\d for claim acme-fast", first_run), first_run
+    wrong = claim("wrong", request("device", "acme.example.com"))
+    opaque = {"driver": "acme.example.com", "parameters": {"speed": "Warp"}}
+    wrong["spec"]["devices"]["config"] = [{"opaque": opaque}]
+    refusal = machine.kubectl("create", "-f-", input=json.dumps(wrong), check=False)
+    assert "speed must be one of Low, High" in refusal
+
+
+@pytest.mark.usefixtures("default_namespace")
+def test_make_kind_brings_in_edits_and_restarts_no_workload(cluster, dra_from_git, tmp_path):
+    project = Project(cluster, dra_from_git, tmp_path / "acme")
+    cluster.kubectl("apply", "-f", str(project.folder / "example.yaml"))
+    cluster.kubectl("wait", "--for=condition=Ready", "pod/acme-user", "--timeout=180s")
+    container = ("get", "pod/acme-user", "-o=jsonpath={..containerID}")
+    before = cluster.kubectl(*container)
+
+    project.edit("import logging", "import lodging")
+    printed = project.make_kind(check=False)
+    assert "No module named 'lodging'" in printed, printed
+    assert "does not start on" in printed
+
+    project.edit("import lodging", "import logging")
+    project.edit('"A1"', '"B2"')
+    # Neither would lead to the cluster.
+    printed = project.make_kind(KUBECONFIG=os.devnull, HELM_KUBECONTEXT="another")
+    assert "the nodes already have image" in printed
+    models = "-o=jsonpath={.items[*].spec.devices[*].attributes.model.string}"
+    published = ("get", "resourceslices", "--field-selector=spec.driver=acme.example.com", models)
+    wait_for("the edit is published", lambda: cluster.kubectl(*published) == "B2 B2 B2 B2", 60.0)
+    assert cluster.kubectl(*container) == before
+
+    # The image for other clusters has the code in it.
+    image = f"localhost/acme-driver:{cluster.name}"
+    cluster.run("docker", "build", f"--tag={image}", str(project.folder))
+    version = cluster.run("docker", "run", "--rm", "--network=none", image, "--version")
+    cluster.run("docker", "rmi", image)
+    assert version.startswith("acme-driver, version 0.1.0 ")
 
 
 def test_the_doctor_finds_no_problem(cluster: Kind) -> None:
@@ -103,13 +206,25 @@ def test_the_doctor_finds_no_problem(cluster: Kind) -> None:
 
 
 @pytest.mark.usefixtures("default_namespace")
-def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind) -> None:
-    page = (MANIFESTS / "kind/README.md").read_text()
+def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind, written_folder: Path) -> None:
+    page = (written_folder / "manifests/kind/README.md").read_text()
     (commands,) = (block for block in page.split("\n\n") if block.startswith("    make venv-run"))
     # Its first line would hide the dra that runs in the network namespace of the test's Docker.
-    printed = cluster.run("bash", "-ec", commands.partition("\n")[2])
+    printed = cluster.run("bash", "-ec", f"cd {written_folder}\n" + commands.partition("\n")[2])
     holders = re.findall(r"gpu-\d .*(pod-\d)", printed)
     assert sorted(holders) == ["pod-1", "pod-2"], printed
+    (command,) = re.findall(r"^    (kubectl logs .*)", page, re.MULTILINE)
+    log = cluster.run("bash", "-ec", command.replace("=dragoman-worker", f"={cluster.name}-worker"))
+    assert "claim operation completed" in log
+
+
+def test_the_commands_of_the_example_ports_can_be_pasted_together(cluster: Kind) -> None:
+    page = (MANIFESTS / "examples/ports/README.md").read_text()
+    commands = re.findall(r"^    (kubectl .*)", page, re.MULTILINE)
+    printed = cluster.run("bash", "-ec", "; echo; ".join(commands))
+    assert "network" in printed.splitlines()
+    left = cluster.kubectl("get", "resourceslices,deviceclasses,namespaces,clusterroles", "-o=name")
+    assert not re.findall(r"\S*(?:ports\.example|dragoman-\S*publisher)\S*", left)
 
 
 def apply_examples(cluster: Kind, *names: str) -> None:
@@ -165,14 +280,16 @@ def work_of_the_user(cluster: Kind) -> dict[str, Any]:
         "objects": [(item["metadata"]["uid"], item["spec"]) for item in items],
         "containers": cluster.kubectl("get", "pods", "-o=jsonpath={..containerID}"),
         "releases": cluster.helm("list", "--short"),
-        "values": re.sub("image-id: .*", "", cluster.helm("get", "values", "dragoman")),
+        "values": cluster.helm("get", "values", "dragoman"),
         "slices": cluster.slices(),
     }
 
 
 @pytest.mark.usefixtures("default_namespace")
 @pytest.mark.parametrize("attempt", ["first", pytest.param("again", marks=pytest.mark.versions)])
-def test_the_demo_shows_all_steps_and_removes_only_its_objects(cluster: Kind, attempt: str) -> None:
+def test_the_demo_shows_all_steps_and_removes_only_its_objects(
+    cluster: Kind, written_folder: Path, dra_from_git: Path, attempt: str
+) -> None:
     # The demo has a template one-gpu, too, and pods whose names begin with train.
     cluster.kubectl("apply", "-k", "manifests/examples/two-pods")
     quick_end = '--overrides={"spec": {"terminationGracePeriodSeconds": 1}}'
@@ -182,11 +299,14 @@ def test_the_demo_shows_all_steps_and_removes_only_its_objects(cluster: Kind, at
     cluster.helm("upgrade", "dragoman", "manifests/chart", "--reset-then-reuse-values", values)
     cluster.kubectl("wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s")
     before = work_of_the_user(cluster)
-    printed = cluster.run("make", "kind-demo")
+    installed = ("--assume-old=venv-run", f"VENV={dra_from_git.parents[1]}")
+    printed = cluster.run("make", "-C", str(written_folder), *installed, "kind-demo")
+    assert "the nodes already have image" in printed
     assert work_of_the_user(cluster) == before
     for node in cluster.nodes:
         assert f"Pool {node}: 8 -> 10 devices, generation" in printed
     assert "its 3 simulated CPUs take 300m" in printed
+    assert re.search(r"dra explain pod/picky.*\n(.+\n)*.*80Gi", printed)
     assert "Event RepairSucceeded" in printed
     assert re.search("Event from dragoman-operator .* DeviceTaintRule overheated-gpu", printed)
     assert "Pod remote has no node yet" in printed

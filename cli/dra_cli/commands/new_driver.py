@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
-import importlib.metadata
-import json
 import re
 import shlex
-import shutil
 from pathlib import Path
 from typing import Final
-from urllib.parse import urlsplit
-from urllib.request import url2pathname
 
 import click
 
 from dra_cli import terminal
+from dra_cli.outputs import new_folder, own_source
 from dra_core import names
-from dra_core.errors import InvalidValue, StorageError
+from dra_core.errors import InvalidValue
 
 _TEMPLATES: Final = Path(__file__).parents[1] / "outputs" / "driver_project"
 #: Leaves room for the endings of the names that Helm and the chart make of it.
@@ -43,7 +38,7 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
     """Write the project of a new DRA driver.
 
     It has a driver with simulated devices, tests that need no cluster, a Dockerfile, and values for
-    the Helm chart of dragoman.
+    the Helm chart of dragoman. In the project, make kind runs the driver in a kind cluster.
     """
     if len(name) > _NAME_MAX or not re.fullmatch(r"[a-z][a-z0-9]*(-[a-z0-9]+)*", name):
         raise InvalidValue(
@@ -63,37 +58,31 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
         "CLASS": f"{name.title().replace('-', '')}Driver",
         "VARIABLE": name.upper().replace("-", "_"),
     }
-    try:
-        if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-            raise InvalidValue(f"{folder} exists and is not empty; choose another --directory")
-        _write(folder, words)
-        has_wheel = _copy_wheel(folder / "wheels")
-    except OSError as error:
-        raise StorageError(f"cannot write {error.filename or folder}: {error.strerror}") from error
-    terminal.lines([f"Wrote the driver {driver} to {folder}. Next:", ""])
-    terminal.line(f"    cd {shlex.quote(str(folder))} && pip install -e '.[test]' && pytest")
-    if not has_wheel:
-        wheels = folder / "wheels"
-        terminal.lines(["", f"To build its image, put the wheel of dragoman into {wheels}."])
+    files = _project(words)
+    if own_source.is_available():  # otherwise the project's Makefile fetches it
+        files |= {f"dragoman/{path}": content for path, content in own_source.files().items()}
+    new_folder.write(folder, files, option="--directory")
+    terminal.lines(
+        [
+            f"Wrote the driver {driver} to {folder}. Next:",
+            "",
+            f"    cd {shlex.quote(str(folder))}",
+            "    make kind    # run it in a kind cluster; again after each edit",
+            "",
+            "Its tests need no cluster, but an environment with dragoman, such as:",
+            "",
+            "    python3 -m venv .venv && . .venv/bin/activate",
+            "    pip install -e '.[test]' ./dragoman && pytest",
+        ]
+    )
 
 
-def _write(folder: Path, words: dict[str, str]) -> None:
+def _project(words: dict[str, str]) -> dict[str, bytes]:
+    """Returns the content of each file by its path."""
+    files = {}
     for template in sorted(_TEMPLATES.rglob("*.in")):
         path = template.relative_to(_TEMPLATES).as_posix().removesuffix(".in")
-        target = folder / path.replace("dot-", ".").replace("package/", f"{words['PACKAGE']}/")
-        target.parent.mkdir(parents=True, exist_ok=True)
+        path = path.replace("dot-", ".").replace("package/", f"{words['PACKAGE']}/")
         text = re.sub(r"@([A-Z]+)@", lambda found: words[found[1]], template.read_text("utf-8"))
-        target.write_text(text, "utf-8", newline="\n")
-
-
-def _copy_wheel(folder: Path) -> bool:
-    """Copy the wheel from which dragoman was installed, if that file still exists."""
-    folder.mkdir()
-    with contextlib.suppress(importlib.metadata.PackageNotFoundError, ValueError):
-        origin = importlib.metadata.distribution("dragoman").read_text("direct_url.json")
-        url = urlsplit(json.loads(origin or "{}").get("url", ""))
-        wheel = Path(url2pathname(url.path))
-        if url.scheme == "file" and wheel.suffix == ".whl" and wheel.is_file():
-            shutil.copyfile(wheel, folder / wheel.name)
-            return True
-    return False
+        files[path] = text.encode()
+    return files

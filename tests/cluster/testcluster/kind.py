@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -33,6 +34,7 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
     with docker_engine.running(name, progress) as engine:
         with progress.step("kind: loading its images"):
             engine("docker", "load", f"--input={images}")
+            _add_pip_to_base(engine)
         wrappers = engine.run / "bin"
         wrappers.mkdir()
         inside = " ".join(engine.inside)
@@ -49,6 +51,18 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
             "KUBECONFIG": str(engine.run / "kubeconfig" / "kind"),
             "KUBECACHEDIR": str(engine.run / "kubectl-cache"),
         }
+
+
+def _add_pip_to_base(engine: docker_engine.Engine) -> None:
+    """Our Debian stands in for Docker's image of Python, which has pip. There is no index here."""
+    context = engine.run / "base"
+    (pip,) = (driver_image.ROOT / "requirements" / "wheels").glob("pip-*.whl")
+    shutil.unpack_archive(pip, context / "usr/lib/python3/dist-packages", "zip")
+    (context / "etc").mkdir()
+    (context / "etc" / "pip.conf").write_text("[global]\nno-index = true\n")
+    base = driver_image.default_base()
+    (context / "Dockerfile").write_text(f"FROM {base}\nCOPY . /\n")
+    engine("docker", "build", f"--tag={base}", str(context))
 
 
 def _installed() -> bool:

@@ -469,7 +469,7 @@ class TestCalls:
             (
                 "dra ",
                 {"cel", "demo", "devices", "doctor", "explain", "host", "lint", "sandbox", "state"}
-                | {"drain", "undrain", "version", "simulate", "snapshot", "repair"}
+                | {"drain", "undrain", "version", "simulate", "snapshot", "repair", "manifests"}
                 | {"cordon", "uncordon", "help", "completion", "new-driver", "conformance"},
             ),
             ("dra cel --d", {"--derived", "--device"}),

@@ -4,6 +4,8 @@
 """
 
 import os
+import re
+import shutil
 import subprocess
 import sys
 
@@ -85,9 +87,14 @@ def project(tmp_path):
 
 
 def test_the_project_has_its_names_everywhere(project, monkeypatch):
+    assert (project / "dragoman/manifests/chart/Chart.yaml").is_file()
+    shutil.rmtree(project / "dragoman")
+    planned = subprocess.check_output(["make", "--dry-run", "kind"], cwd=project, text=True)
+    assert "dra manifests dragoman" in planned, "a clone of the project lacks that folder"
+    assert "own-driver.sh my-chip my_chip_driver" in planned
     files = {str(p.relative_to(project)): p.read_text() for p in project.rglob("*") if p.is_file()}
     assert {".dockerignore", "Dockerfile", "my_chip_driver/driver.py", "values.yaml"} < set(files)
-    assert not [name for name, text in files.items() if "@" in text.replace("@dataclass", "")]
+    assert not [name for name, text in files.items() if re.search("@[A-Z]", text)]
     monkeypatch.syspath_prepend(project)
     profile = "--profile=my_chip_driver:MyChipDriver"
     assert dra(["lint", "--strict", str(project / "example.yaml"), profile]) == 0

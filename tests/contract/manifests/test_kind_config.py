@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -18,13 +17,13 @@ from typing import Any
 import pytest
 import yaml
 
+from dra_testing.kind_programs import FakePrograms, pods
 from testcluster import versions
 
 ROOT = Path(__file__).resolve().parents[3]
 CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
 GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
-# The only other programs in PATH.
-TOOLS = ("basename", "bash", "cp", "dirname", "grep", "mktemp", "rm", "sed")
+EXISTS = "[[ $2 != clusters ]] || echo dragoman"
 DRIVERS = ("cores", "cpu", "demo", "fabric", "net", "overhead")
 
 
@@ -95,52 +94,9 @@ def test_gates_are_those_of_the_test_cluster() -> None:
     assert config["featureGates"] == dict.fromkeys(versions.find(found[1]).gates, True)
 
 
-class FakePrograms:
-    """A PATH with programs that record their arguments."""
-
-    def __init__(self, folder: Path) -> None:
-        self._bin = folder / "bin"
-        self._bin.mkdir()
-        self._calls = folder / "calls"
-        self._tree = folder / "tree"
-        for name in ("kind", "examples"):
-            shutil.copytree(ROOT / "manifests" / name, self._tree / "manifests" / name)
-        for tool in TOOLS:
-            found = next(p for d in ("/usr/bin", "/bin") if (p := Path(d) / tool).exists())
-            (self._bin / tool).symlink_to(found)
-
-    def add(self, name: str, code: str = "") -> None:
-        """``code`` is a shell script that runs after the call is recorded."""
-        program = self._bin / name
-        program.write_text(f'#!/bin/bash\necho "{name} $*" >> {self._calls}\n{code}\n')
-        program.chmod(0o755)
-
-    def run(self, *words: str, **environment: str) -> subprocess.CompletedProcess[str]:
-        self._calls.write_text("")
-        return subprocess.run(
-            ["/bin/bash", str(self._tree / "manifests" / "kind" / "kind.sh"), *words],
-            env={"PATH": str(self._bin), **environment},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-
-    def calls(self) -> list[str]:
-        text = re.sub(r"\S+/tmp\.\w+", "SCRATCH", self._calls.read_text())
-        return re.sub(r"dragoman-example-\d+", "OWN", text).splitlines()
-
-    def values_files(self) -> dict[str, list[str]]:
-        """By release that was installed or upgraded. Helm lets the last file win."""
-        upgrades = re.findall(r"upgrade --install (\S+) (.*)", "\n".join(self.calls()))
-        return {release: re.findall(r"--values (\S+)", flags) for release, flags in upgrades}
-
-
 @pytest.fixture
 def programs(tmp_path: Path) -> FakePrograms:
     made = FakePrograms(tmp_path)
-    made.add("docker")
-    made.add("kind")
-    made.add("helm")
     made.add("kubectl", 'case "$*" in *"get pods -o name") echo pod/pod-1;; esac')
     return made
 
@@ -148,32 +104,77 @@ def programs(tmp_path: Path) -> FakePrograms:
 def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> None:
     done = programs.run("up")
     assert done.returncode == 0, done.stderr
-    calls = programs.calls()
-    assert calls[:8] == [
-        "docker info",
-        "kind version",
-        "docker info --format {{json .}}",
-        "kind get clusters",
+    image = f"localhost/dragoman:{programs.value('image.tag')}"
+    steps = [
         "docker build --tag localhost/dragoman:dev .",
         "kind create cluster --name dragoman --config manifests/kind/cluster.yaml --wait 120s",
-        "docker save localhost/dragoman:dev",
-        "kind load image-archive SCRATCH/image.tar --name dragoman",
+        f"docker save {image}",
+        "kind load image-archive SCRATCH/image.tar --name dragoman --nodes control-plane,worker",
     ]
+    assert [call for call in programs.calls() if call in steps] == steps
     releases = {"dragoman": ["manifests/kind/values.yaml"]}
     releases |= {f"dragoman-{name}": [f"manifests/kind/drivers/{name}.yaml"] for name in DRIVERS}
     assert programs.values_files() == releases
-    assert all("context kind-dragoman " in call for call in calls[9:])
-    assert "image.repository=localhost/dragoman,image.tag=dev" in calls[-2]
-    assert "rollout status daemonsets,deployments" in calls[-1]
-    assert calls[-1].endswith(f"instance in ({','.join(releases)})")
+    assert programs.value("image.repository") == "localhost/dragoman"
+    assert programs.calls("rollout status daemonsets,deployments", f"in ({','.join(releases)})")
 
 
-def test_another_image_of_the_same_name_changes_the_pods(programs: FakePrograms) -> None:
-    programs.add("docker", '[ "$1" != image ] || echo sha256:1')
+@pytest.mark.variation
+def test_each_content_has_its_tag_and_is_loaded_once(programs):
+    """With one tag for all, ``helm rollback`` would keep the new code."""
+    tags, loads = [], []
+    for content in ("a", "b", "a"):
+        assert programs.run("up", CONTENT=content).returncode == 0
+        tags.append(programs.value("image.tag"))
+        loads.append(len(programs.calls("kind load")))
+        images = (programs.state / "worker").read_text().splitlines()
+        assert f"localhost/dragoman:dev manifest sha256:{content}" in images
+    assert tags[0] == tags[2] != tags[1]
+    assert loads == [1, 1, 0]
+    (programs.state / "worker").write_text("")
+    programs.run("up", CONTENT="a")
+    assert programs.calls("kind load")[0].endswith("--nodes worker")
+
+
+@pytest.mark.variation
+def test_a_change_restarts_the_other_workloads_of_the_image_or_names_them(programs):
+    objects = (
+        "DaemonSet dragoman-system host-driver <none> localhost/dragoman:dev",
+        "Deployment team publisher <none> busybox,localhost/dragoman:dev",
+        "Deployment team other <none> localhost/dragoman:dev-1",
+        "Pod team publisher-1 ReplicaSet busybox,localhost/dragoman:dev",
+        "Pod team alone <none> localhost/dragoman:dev",
+    )
+    listing = "\n".join(objects)
+    programs.add("kubectl", f'[[ $4 != *,statefulsets,* ]] || echo "{listing}"')
+    done = programs.run("up")
+    restarted = [call.split()[-1] for call in programs.calls("rollout restart")]
+    assert restarted == ["DaemonSet/host-driver", "Deployment/publisher"]
+    assert re.findall(r"pod (\S+) keeps the earlier image", done.stdout) == ["team/alone"]
     assert programs.run("up").returncode == 0
-    upgrade = next(call for call in programs.calls() if "--install dragoman " in call)
-    for program in ("driver", "operator"):
-        assert f"{program}.podAnnotations.image-id=sha256:1" in upgrade
+    assert programs.calls("rollout restart") == []
+
+
+def test_a_driver_that_does_not_start_ends_up_with_its_log(programs):
+    failing = pods("NEW dragoman-driver-x|worker|false|2|CrashLoopBackOff|")
+    code = "case $5 in rollout) echo Waiting;; logs) echo SyntaxError;; esac"
+    programs.add("kubectl", code + failing)
+    done = programs.run("up")
+    assert done.returncode == 1
+    assert "SyntaxError" in done.stderr
+    assert "-n dragoman-system logs dragoman-driver-x" in done.stderr
+    assert programs.calls("images tag") == [], "other workloads keep the image that works"
+
+
+def test_the_settings_of_the_shell_lead_to_no_other_cluster(programs):
+    note = 'echo "$(cat "$KUBECONFIG")$HELM_KUBEAPISERVER" >>"$STATE/reached"'
+    programs.add("helm", note)
+    programs.add("kubectl", note)
+    (programs.state / "mine").write_text("production")
+    shell = {"KUBECONFIG": str(programs.state / "mine"), "HELM_KUBEAPISERVER": "production"}
+    assert programs.run("up", KIND_CLUSTER="other", **shell).returncode == 0
+    reached = (programs.state / "reached").read_text().splitlines()
+    assert set(reached) == {"the kubeconfig of other"}
 
 
 @pytest.mark.parametrize(
@@ -230,7 +231,7 @@ def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: Fak
     (made,) = [call for call in programs.calls() if call.startswith("kind create")]
     assert "--name other" in made
     assert made.endswith("--image kindest/node:v1.38.0")
-    programs.add("kind", "[ $1 = get ] && printf 'another\\ndragoman\\n' || true")
+    programs.add("kind", "[[ $2 != clusters ]] || printf 'another\\ndragoman\\n'")
     programs.add("kubectl", "echo 'value: *,-device-taint-eviction-controller'")
     assert programs.run("up").returncode == 0
     assert not [call for call in programs.calls() if call.startswith("kind create")]
@@ -238,7 +239,7 @@ def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: Fak
 
 @pytest.mark.parametrize("command", ["up", "demo"])
 def test_a_cluster_of_an_earlier_release_is_refused_and_left_alone(programs, command):
-    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kind", EXISTS)
     done = programs.run(command, VENV=sys.prefix)
     assert done.returncode == 2
     assert "from an earlier release" in done.stderr
@@ -250,7 +251,7 @@ def test_a_cluster_of_an_earlier_release_is_refused_and_left_alone(programs, com
     ("version", "status"), [("0.9.0", 2), ("0.31.0", 2), ("0.33.0", 0), ("1.0.0", 0)]
 )
 def test_an_old_kind_is_refused_before_the_build(programs, version, status):
-    programs.add("kind", f"echo kind v{version} go1.26.0 linux/amd64")
+    programs.add("kind", f"[ $1 != version ] || echo kind v{version} go1.26.0 linux/amd64")
     done = programs.run("up")
     assert done.returncode == status
     if status:
@@ -263,20 +264,20 @@ def test_podman_takes_the_place_of_docker(programs, tmp_path, variables):
     if not variables:
         (tmp_path / "bin" / "docker").unlink()
     programs.add("podman")
-    programs.add("kind", '[ "$KIND_EXPERIMENTAL_PROVIDER" = podman ]')
+    programs.add("kind", '[ "$KIND_EXPERIMENTAL_PROVIDER" = podman ] || exit 1')
     assert programs.run("up", **variables).returncode == 0
-    assert "podman save localhost/dragoman:dev" in programs.calls()
+    assert programs.calls("podman save localhost/dragoman:dev")
     assert not [call for call in programs.calls() if call.startswith("docker")]
     assert programs.run("down", **variables).returncode == 0
     assert "use docker or podman" in programs.run("up", CONTAINER_TOOL="buildah").stderr
 
 
 def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> None:
-    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kind", EXISTS)
     done = programs.run("demo", EXAMPLE="two-pods")
     assert done.returncode == 0, done.stderr
     words = [call.removeprefix("kubectl --context kind-dragoman ") for call in programs.calls()]
-    assert words[4:] == [
+    assert words[5:] == [
         "get resourceslices",
         "create namespace OWN --save-config",
         "-n OWN wait --for=create serviceaccount/default --timeout=180s",
@@ -299,7 +300,7 @@ def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> No
     ],
 )
 def test_an_example_is_refused_without_the_options_that_it_needs(programs, flags, status):
-    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kind", EXISTS)
     arguments = json.dumps(["--profile=gpu", *flags])
     programs.add("kubectl", f"[ \"$4\" != daemonsets ] || echo '{arguments}'")
     done = programs.run("demo", EXAMPLE="partitions")
@@ -310,13 +311,13 @@ def test_an_example_is_refused_without_the_options_that_it_needs(programs, flags
 
 
 def test_an_example_needs_no_pods(programs: FakePrograms) -> None:
-    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kind", EXISTS)
     programs.add("kubectl", 'case "$*" in *=Ready*) exit 1;; esac')
     assert programs.run("demo", EXAMPLE="two-pods").returncode == 0
 
 
 def test_the_example_is_deleted_if_its_pods_never_run(programs: FakePrograms) -> None:
-    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kind", EXISTS)
     programs.add(
         "kubectl", 'case "$*" in *=Ready*) exit 1;; *"get pods -o name") echo pod/pod-1;; esac'
     )

@@ -152,6 +152,11 @@ def test_it_runs_the_demo_in_an_empty_environment(origin, dist, index, tmp_path,
         assert here(programs / name, "--version").endswith(f", version {VERSION}\n")
     assert "explain" in here(programs / "dragoman", "--help"), "this imports every command"
 
+    here(programs / "dra", "new-driver", "acme")
+    written = tmp_path / "acme" / "dragoman"
+    for name in ("Dockerfile", "manifests/kind/own-driver.sh", "core/dra_core/__init__.py"):
+        assert (written / name).read_bytes() == (dist.parent / name).read_bytes()
+
 
 def test_actionlint_accepts_the_workflows():
     run("make", "workflows", cwd=ROOT)

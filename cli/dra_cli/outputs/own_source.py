@@ -1,0 +1,61 @@
+"""The files with which dragoman is built and installed, laid out as in its repository.
+
+A wheel has them in the folder ``shipped`` beside this module, except for the Python packages, which
+are taken from where they are installed. So it does not matter how dragoman was installed.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+from typing import Final
+
+from dra_core.errors import StorageError
+
+_SHIPPED: Final = Path(__file__).with_name("shipped")
+_SITE_PACKAGES: Final = Path(__file__).parents[2]
+_CHECKOUT: Final = Path(__file__).parents[3]
+
+
+def is_available() -> bool:
+    """False in dragoman's container image, which has the programs alone."""
+    return _SHIPPED.is_dir() or (_CHECKOUT / "manifests" / "chart").is_dir()
+
+
+def files() -> dict[str, bytes]:
+    """Returns the content of each file by its path. Raises StorageError."""
+    if not is_available():
+        raise StorageError(
+            "this installation of dragoman has no manifests, as in its container image; "
+            "install the package with pip"
+        )
+    try:
+        return {path: file.read_bytes() for path, file in _locations().items()}
+    except OSError as error:
+        raise StorageError(
+            f"cannot read {error.filename}: {error.strerror}; install dragoman again"
+        ) from error
+
+
+def _locations() -> dict[str, Path]:
+    is_wheel = _SHIPPED.is_dir()
+    root = _SHIPPED if is_wheel else _CHECKOUT
+    project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))
+    wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
+    found: dict[str, Path] = {}
+    for name in wheel["hooks"]["custom"]["files"]:
+        found |= _below(root / name, name)
+    for name in wheel["packages"]:
+        package = _SITE_PACKAGES / Path(name).name if is_wheel else root / name
+        found |= _below(package, name)
+    return found
+
+
+def _below(source: Path, name: str) -> dict[str, Path]:
+    if not source.is_dir():
+        return {name: source}
+    found: dict[str, Path] = {}
+    for entry in sorted(source.iterdir()):
+        if entry.name != "__pycache__" and entry != _SHIPPED:
+            found |= _below(entry, f"{name}/{entry.name}")
+    return found

@@ -1,0 +1,67 @@
+"""``dra manifests``. ``test_dist.py`` and ``test_kind.py`` run it from a wheel and a git URL."""
+
+import errno
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from dra_cli.app import main as dra
+from dra_docs import ROOT
+from dra_testing import installed_package
+
+
+def content(folder):
+    files = (path for path in folder.rglob("*") if path.is_file())
+    return {
+        str(file.relative_to(folder)): (file.read_bytes(), os.access(file, os.X_OK))
+        for file in files
+    }
+
+
+@pytest.mark.variation
+def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert not dra(["manifests"])
+    folder = tmp_path / "dragoman"
+    assert content(folder / "manifests") == content(ROOT / "manifests")
+    assert not list(folder.rglob("__pycache__"))
+    assert (folder / "driver/dra_driver/profiles/gpu.py").is_file()
+    targets = ("kind-up", "kind-demo", "install", "wheels", "image", "demo")
+    planned = subprocess.run(
+        ["make", "--dry-run", *targets], cwd=folder, capture_output=True, text=True, check=False
+    )
+    assert planned.returncode == 0, planned.stderr
+    scripts = {word for word in planned.stdout.split() if word.endswith(".sh")}
+    assert len(scripts) == 3
+    assert all(os.access(folder / script, os.X_OK) for script in scripts)
+
+
+@pytest.mark.parametrize("target", ["mine", "mine/Dockerfile"])
+def test_it_overwrites_nothing(target, tmp_path, capsys):
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine" / "Dockerfile").write_text("mine")
+    assert dra(["manifests", str(tmp_path / target)]) == 2
+    assert "exists and is not empty; choose another DIRECTORY" in capsys.readouterr().err
+    assert content(tmp_path) == {"mine/Dockerfile": (b"mine", False)}
+
+
+def test_a_full_disk_leaves_no_half_folder(tmp_path, monkeypatch, capsys):
+    def write_bytes(path, _):
+        if path.name == "values.yaml":
+            raise OSError(errno.ENOSPC, "No space left on device", str(path))
+
+    monkeypatch.setattr(Path, "write_bytes", write_bytes)
+    assert dra(["manifests", str(tmp_path)]) == 2
+    assert "values.yaml: No space left on device" in capsys.readouterr().err
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.variation
+def test_a_wheel_writes_the_same_as_the_checkout_and_the_folder_can_be_installed(tmp_path):
+    assert not dra(["manifests", str(tmp_path / "first")])
+    expected = content(tmp_path / "first")
+    installed = installed_package.install(str(tmp_path / "first"), tmp_path / "venv")
+    subprocess.run([installed, "manifests", tmp_path / "second"], check=True, capture_output=True)
+    assert content(tmp_path / "second") == expected
