@@ -145,13 +145,24 @@ show_warnings() {
     -o 'jsonpath={range .items[*]}{.reason}: {.message}{"\n"}{end}'
 }
 
-# Takes a namespace, a pod, and what is wrong with it.
+# Takes a namespace and a pod. Its container may just have started again, and have logged nothing yet.
+log_of_crash() {
+  local log
+  log=$(kube -n "$1" logs "$2" --tail=20 --previous 2>/dev/null) || log=
+  # The kubelet removes that container once the next one has ended, too.
+  if [[ -z $log || $log == "unable to retrieve container logs"* ]]; then
+    log=$(kube -n "$1" logs "$2" --tail=20 2>&1) || true
+  fi
+  echo "$log"
+}
+
+# Takes a namespace, a pod, what is wrong with it, and the end of its log.
 fail_with_log() {
   {
     say "pod $2 $3"
     show_warnings "$1" "$2" || true
     say "the last lines of its log"
-    kube -n "$1" logs "$2" --tail=20 || true
+    echo "$4"
     echo "${0##*/}: pod $2 $3; its whole log: kubectl --context kind-$cluster -n $1 logs $2"
   } >&2
   exit 1
@@ -163,11 +174,11 @@ fail_if_crashing() {
   while IFS='|' read -r name node ready restarts waits ended; do
     case $waits in
       '' | ContainerCreating | PodInitializing) ;;
-      *) fail_with_log "$1" "$name" "does not start on $node ($waits)" ;;
+      *) fail_with_log "$1" "$name" "does not start on $node ($waits)" "$(log_of_crash "$1" "$name")" ;;
     esac
     # Unknown: its node was restarted.
     if [ -n "$ended" ] && [ "$ended" != Unknown ] && [ "$restarts" != 0 ]; then
-      fail_with_log "$1" "$name" "does not start on $node ($ended)"
+      fail_with_log "$1" "$name" "does not start on $node ($ended)" "$(log_of_crash "$1" "$name")"
     fi
   done < <(pods_of_revision "$@")
 }
@@ -185,7 +196,7 @@ wait_for_rollout() {
     fail_if_crashing "$@"
     if [ "$SECONDS" -ge "$deadline" ]; then
       pod=$(unready_pod "$@")
-      [ -z "$pod" ] || fail_with_log "$1" "$pod" "is not ready after $patience s"
+      [ -z "$pod" ] || fail_with_log "$1" "$pod" "is not ready after $patience s" "$(kube -n "$1" logs "$pod" --tail=20 2>&1)"
       echo "$status" >&2
       echo "${0##*/}: no rollout after $patience s; see: kubectl --context kind-$cluster -n $1 get events" >&2
       exit 1

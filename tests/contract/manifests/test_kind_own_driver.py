@@ -83,6 +83,19 @@ def test_a_driver_that_does_not_start_ends_it_with_its_log(programs, pod):
 
 
 @pytest.mark.variation
+@pytest.mark.parametrize(
+    ("previous", "current"),
+    [("SyntaxError", ""), ("unable to retrieve container logs for containerd://1", "SyntaxError")],
+    ids=["it has just started again", "the earlier container is gone"],
+)
+def test_the_log_is_that_of_a_container_that_has_ended(programs, previous, current):
+    answers = f'*--previous) echo "{previous}";; *logs*) echo "{current}";; *rollout*) echo Waiting'
+    crashing = pods("NEW bad|worker|false|1|CrashLoopBackOff|")
+    programs.add("kubectl", f'case "$*" in {answers};; esac\n{crashing}')
+    assert "last lines of its log\nSyntaxError\n" in make_kind(programs).stderr
+
+
+@pytest.mark.variation
 def test_a_driver_that_is_never_ready_ends_it_with_its_log(programs):
     common = programs.tree / "manifests" / "kind" / "common.sh"
     common.write_text(common.read_text().replace("patience=180", "patience=0"))
