@@ -13,6 +13,13 @@ from testcluster.polling import wait_for
 pytestmark = pytest.mark.node
 
 SECTIONS = "Write a handler", "Run it in kind"
+VALUES = f"--values={ROOT}/manifests/kind/values.yaml"
+DEPLOYMENT = "deployment/dragoman-operator"
+
+
+def operator_container(cluster):
+    deployment = cluster.kubectl_json("-n", NAMESPACE, "get", DEPLOYMENT)
+    return deployment["spec"]["template"]["spec"]["containers"][0]
 
 
 def test_the_handler_of_the_page_runs_in_the_operators_pods(pytestconfig, tmp_path):
@@ -20,10 +27,9 @@ def test_the_handler_of_the_page_runs_in_the_operators_pods(pytestconfig, tmp_pa
     controllers = "*,-device-taint-eviction-controller"
     with running(pytestconfig, node=True, controllers=controllers) as cluster:
         cluster.node.import_image(image)
-        helm.install(cluster, f"--values={ROOT}/manifests/kind/values.yaml")
+        helm.install(cluster, VALUES)
         installation.wait_ready(cluster)
-        deployment = cluster.kubectl_json("-n", NAMESPACE, "get", "deployment/dragoman-operator")
-        (container,) = deployment["spec"]["template"]["spec"]["containers"]
+        container = operator_container(cluster)
         page = ROOT / "docs/build/kopf.md"
         for argument in container["args"]:
             flag, _, value = argument.removeprefix("--").partition("=")
@@ -51,3 +57,7 @@ def test_the_handler_of_the_page_runs_in_the_operators_pods(pytestconfig, tmp_pa
         logs = cluster.kubectl("-n", NAMESPACE, "logs", "--tail=-1", selector)
         assert logs.count("new claim c") == 1
         assert not [text for text in ("forbidden", "Traceback") if text in logs], logs
+
+        cluster.kubectl("-n", NAMESPACE, "delete", DEPLOYMENT)
+        helm.install(cluster, VALUES)
+        assert operator_container(cluster) == container

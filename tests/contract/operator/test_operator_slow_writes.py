@@ -181,6 +181,24 @@ def test_a_namespace_whose_evictions_hang_leaves_threads_to_others(harness):
 
 @pytest.mark.sandbox
 @pytest.mark.variation
+def test_a_namespace_whose_evictions_hang_gives_up_the_share_of_its_pool(harness):
+    """One pod may go at a time, and the younger ones come first."""
+    other = harness.neighbour()
+    other.pod_with("dev-9", "quick", pool=harness.name)
+    created = other.pods()["quick"]["metadata"]["creationTimestamp"]
+    wait_for("the next second", lambda: time.strftime("%FT%TZ", time.gmtime()) > created)
+    for number in range(3):
+        harness.pod_with(f"dev-{number}", f"held-{number}")
+    harness.proxy.add(evictions_in(harness), seconds=2, status=500)
+    harness.start("--pool-share=0")
+    harness.rule("r")
+    wait_for("the other pod is evicted", lambda: not other.remaining(), LONG)
+    first_two = harness.calls(is_eviction)[:2]
+    assert any(map(evictions_in(other), first_two))
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
 def test_a_namespace_whose_claims_hang_leaves_threads_to_others(harness):
     other = harness.neighbour()
     for number in range(17):
@@ -228,6 +246,37 @@ def test_a_late_answer_attaches_no_device_for_a_deleted_claim(harness):
     assert harness.process.wait_for("device detached", timeout=LONG)["claim"].endswith("/gone")
     wait_for("it is forgotten", lambda: not harness.attachments("detaching"))
     assert not harness.attachments("ready")
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_a_late_read_before_a_detach_brings_back_no_deleted_claim(harness):
+    """The claim is allocated again just before the read, and is gone when the answer comes."""
+    path = f"{GROUP}/namespaces/{harness.name}/resourceclaims/c"
+    answers = []
+
+    def allocate(_):
+        harness.cluster.api("PATCH", f"{path}/status", {"status": {"allocation": allocation}})
+        wait_for("the watch has told it", lambda: harness.attachments("pending"), LONG)
+
+    def late(answer):
+        harness.delete_claim("c")
+        wait_for("the watch has told it", lambda: harness.attachments("detaching"), LONG)
+        answers.append(answer)
+        return answer
+
+    harness.start(ATTACHER)
+    harness.claim_to_attach("c", "dev-0")
+    harness.process.wait_for("device attached", timeout=LONG)
+    allocation = harness.read_claim("c")["status"]["allocation"]
+    harness.proxy.add(lambda call: call.path == path, times=1, act=allocate, rewrite=late)
+    harness.cluster.api(
+        "PATCH", f"{path}/status", {"status": {"allocation": None, "devices": None}}
+    )
+    wait_for("the read is answered", lambda: answers, LONG)
+    wait_for("the step has ended", lambda: not harness.attachments("detaching"), LONG)
+    assert not harness.attachments("pending") + harness.attachments("ready")
+    assert len(harness.process.events("attachment started")) == 1
 
 
 @pytest.mark.sandbox

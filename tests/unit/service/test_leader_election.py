@@ -103,6 +103,7 @@ def test_a_suspended_leader_loses_leadership_before_another_one_gets_it(
     assert spans["a"] <= 10.0
     assert 3.0 <= spans[""] <= 10.0
     assert spans["b"] > 0.0
+    assert values(a.metrics)["leading"] == 0.0, "before its request has ended"
     a.election.renew()
     assert [a.is_leader, b.is_leader] == [False, True]
 
