@@ -26,6 +26,7 @@ from dra_core.pools.taints import (
     pool_taints,
     rule_taint,
     selects,
+    single_device,
     tolerates,
     toleration_seconds,
     unsupported_fields,
@@ -155,6 +156,20 @@ DEVICE = DeviceId(DriverName("a.example.com"), PoolName("p"), DeviceName("d"))
 )
 def test_the_selector_of_a_rule(selector: DeviceTaintSelector | None, selected: bool) -> None:
     assert selects(RuleSpec(TAINT, selector), DEVICE) is selected
+
+
+@pytest.mark.parametrize(
+    ("selector", "device"),
+    [
+        (DeviceTaintSelector("a.example.com", "p", "d"), DEVICE),
+        (None, None),
+        (DeviceTaintSelector(pool="p", device="d"), None),
+        (DeviceTaintSelector(driver="a.example.com", device="d"), None),
+        (DeviceTaintSelector(driver="a.example.com", pool="p"), None),
+    ],
+)
+def test_a_rule_names_a_single_device_only_by_all_three_names(selector, device):
+    assert single_device(RuleSpec(TAINT, selector)) == device
 
 
 def test_a_rule_with_unknown_fields_selects_nothing() -> None:

@@ -250,13 +250,21 @@ def foreign(writer: str, at: datetime = T0 - timedelta(minutes=1)) -> RuleCondit
 
 
 @pytest.mark.parametrize(
-    ("found", "off"), [(foreign("kubectl"), True), (foreign(""), True), (foreign(IN_TREE), False)]
+    ("found", "off", "owner"),
+    [
+        (foreign("kubectl"), True, "kubectl"),
+        (foreign(""), True, "an unknown field manager"),
+        (foreign(IN_TREE), False, "the device taint eviction controller"),
+    ],
 )
-def test_conditions_of_other_field_managers_are_kept(found: RuleCondition, off: bool) -> None:
+def test_conditions_of_other_field_managers_are_kept(found, off, owner):
     harness = Harness()
     harness.in_tree_evictor_is_off = off
     harness.stored["r"] = found
-    harness.run(30)
+    with structlog.testing.capture_logs() as logs:
+        harness.run(30)
+    (warning,) = logs
+    assert warning["reason"].startswith(f"the condition belongs to {owner}")
     assert harness.writes == []
     assert harness.stored["r"] == found
 
