@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dra_core.control.eviction import combine, decide
+from dra_core.control.eviction import combine, decide, outlasts
 from dra_core.model.claims import AllocationResult, Consumer
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceToleration
@@ -197,3 +197,12 @@ def test_a_pod_without_tainted_devices_is_not_evicted() -> None:
     assert combine(pod, []).evict_at is None
     (decision,) = decide(a_claim(), [pod], lambda _: [])
     assert combine(pod, [decision]) == decision
+
+
+@pytest.mark.parametrize(
+    ("generated", "owner", "is_kept"),
+    [(False, None, True), (True, None, False), (True, "Pod", False), (True, "PodGroup", True)],
+)
+def test_which_claims_outlast_their_pod(generated, owner, is_kept):
+    claim = a_claim(controller=Controller("", owner, "web", "u1") if owner else None)
+    assert outlasts(claim, a_pod(claims=(PodClaim("c", generated),))) is is_kept

@@ -120,8 +120,10 @@ def test_a_device_whose_claim_was_deleted_during_a_restart_is_detached() -> None
     harness.run(10)
     harness.server.delete_claim(uid)
     harness.restart()
+    harness.events.clear()
     harness.run(1)
     assert harness.fabric.items == []
+    assert reasons(harness) == ["DeviceDetached"]
 
 
 def test_attachments_of_other_clusters_and_namespaces_are_kept() -> None:
@@ -196,6 +198,17 @@ def test_the_device_is_tainted_before_the_failure_is_reported() -> None:
     harness.server.allocate("c", result("gpu-0"))
     harness.run(1)
     assert seen == [1]
+
+
+def test_a_failure_that_cannot_be_written_is_written_later():
+    harness, uid = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.server.before_apply = Mock(side_effect=ApiUnavailable("503"))
+    harness.run(2)
+    assert harness.server.status(uid, GPU, FAILED) == ""
+    harness.server.before_apply = Mock()
+    harness.run(20)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
 
 
 def test_a_device_is_tainted_longer_after_each_failure() -> None:
@@ -459,8 +472,11 @@ def test_a_missing_permission_does_not_cause_many_requests() -> None:
     tries: list[float] = []
     harness.server.before_apply = lambda: tries.append(harness.clock.seconds)
     harness.server.allocate("a", result("gpu-0"))
-    harness.run(300)
+    with structlog.testing.capture_logs() as logs:
+        harness.run(300)
     assert len(tries) < 40
+    (missing,) = (line for line in logs if line["event"] == "missing RBAC permission")
+    assert "resourceclaims/status" in missing["permission"]
     harness.server.forbidden = False
     harness.run(40)
     assert "DeviceAttached" in reasons(harness)

@@ -258,6 +258,27 @@ def test_deleting_a_rule_in_time_cancels_the_eviction_with_an_event() -> None:
     assert harness.events == [("u1", CANCELLED)]
 
 
+def test_mode_observe_cancels_a_scheduled_eviction_without_an_event():
+    harness = Harness()
+    harness.mode = Mode.OBSERVE
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
+    harness.run(30)
+    harness.store.remove(RULES, ["r1"])
+    assert (harness.metrics["evictions_cancelled_total"], harness.events) == (1, [])
+
+
+def test_a_scheduled_eviction_follows_the_changes_of_its_pod():
+    harness = Harness()
+    evicted = []
+    harness.evict = evicted.append
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
+    harness.run(30)
+    adopted = a_pod(controller="ReplicaSet")
+    harness.update(adopted)
+    harness.run(31)
+    assert evicted == [adopted]
+
+
 def test_a_second_taint_can_evict_earlier() -> None:
     harness = Harness()
     harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
