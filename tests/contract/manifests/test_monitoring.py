@@ -40,6 +40,7 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "DeviceOperatorBlind": ("unwatched", {"resource": "pods"}, 0, 1),
     "DeviceOperatorDown": ("leading", {}, 1, 0),
 }
+FAILING_WATCH = {"DeviceOperatorBlind": ("watch_up", {"resource": "resourceclaims"}, 1, 0)}
 
 
 def test_every_metric_is_exported() -> None:
@@ -93,9 +94,9 @@ def test_prometheus_reads_the_queries_of_the_dashboard(promtool: str, tmp_path: 
 def test_alerts_are_silent_in_a_healthy_cluster_and_fire_in_an_ill_one(
     promtool: str, tmp_path: Path
 ) -> None:
-    def case(*, ill: bool) -> dict[str, Any]:
+    def case(causes, *, ill: bool) -> dict[str, Any]:
         series, expected = [], []
-        for alert, (metric, labels, *values) in CAUSES.items():
+        for alert, (metric, labels, *values) in causes.items():
             shown = ",".join(f'{name}="{value}"' for name, value in labels.items())
             series.append(
                 {"series": f"dra_operator_{metric}{{{shown}}}", "values": f"{values[ill]}x90"}
@@ -106,7 +107,8 @@ def test_alerts_are_silent_in_a_healthy_cluster_and_fire_in_an_ill_one(
 
     assert CAUSES.keys() == ALERTS.keys()
     (tmp_path / "alerts.yaml").write_text(json.dumps(RULES))
-    tests = {"rule_files": ["alerts.yaml"], "tests": [case(ill=False), case(ill=True)]}
+    cases = [case(causes, ill=ill) for causes in (CAUSES, FAILING_WATCH) for ill in (False, True)]
+    tests = {"rule_files": ["alerts.yaml"], "tests": cases}
     (tmp_path / "tests.yaml").write_text(json.dumps(tests))
     command = [promtool, "test", "rules", str(tmp_path / "tests.yaml")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
