@@ -118,7 +118,10 @@ class VendorDriver:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Any:  # some devices return something invalid
+        """Fails while the folder has a file ``unplugged``."""
         self._record("prepare", claim.reference.uid)
+        if (self._folder / "unplugged").exists():
+            raise api.DeviceAbsent("the device is unplugged")
         answers = [self._edits(claim, result) for result in results]
         return None if None in answers else [edits for edits in answers if edits != "drop"]
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from dra_core.claims import records
+from dra_core.claims import cdi, records
 from dra_testing.driver_harness import VENDOR, Result, open_gate
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
@@ -274,6 +274,24 @@ def test_a_failed_repeated_prepare_keeps_the_devices_of_a_running_pod(node):
     gate.unlink()
     gate.write_text("it still does not")
     assert "it still does not" in node.prepare(claim), "the old edits are no answer"
+
+
+def test_no_container_starts_with_an_absent_device_until_it_is_prepared_again(node):
+    driver = node.start()
+    claim = node.claim("plain-0")
+    assert node.prepare(claim) == ""
+    (node.harness.folder / "unplugged").touch()
+    (node.harness.folder / "suffix").write_text(" in another slot")
+    driver.signal(signal.SIGHUP)
+    driver.wait_for("claim operation failed")
+    assert cdi.is_blocked(json.loads(node.harness.cdi_file(claim[2]).read_text()))
+
+    driver.stop()
+    (node.harness.folder / "suffix").unlink()
+    (node.harness.folder / "unplugged").unlink()
+    node.start()
+    assert node.prepare(claim) == ""
+    assert node.devices_in_cdi_file(claim) == ["plain-0"]
 
 
 def test_the_status_of_a_claim_follows_what_prepare_returns(node):

@@ -240,10 +240,11 @@ def test_after_the_highest_generation_the_pool_starts_again(
     assert cluster.generations() == ({MAX_GENERATION} if generation < MAX_GENERATION else {1})
 
 
-def test_leftovers_of_older_generations_are_removed(cluster: Cluster) -> None:
+@pytest.mark.parametrize("old", ["00009-old", "00000-old"], ids=["other index", "same index"])
+def test_leftovers_of_older_generations_are_removed(cluster: Cluster, old: str) -> None:
     cluster.converge(devices(1))
-    cluster.slices["00009-old"] = PublishedSlice("00009-old", POOL, 0, 3, devices(9))
-    assert cluster.converge(devices(1)) == [Delete("00009-old")]
+    cluster.slices[old] = PublishedSlice(old, POOL, 0, 3, devices(9))
+    assert cluster.converge(devices(1)) == [Delete(old)]
 
 
 def test_slices_have_all_devices_in_order() -> None:
