@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from dataclasses import replace
 from datetime import datetime
+from itertools import pairwise
 from typing import Any
 from unittest import mock
 from unittest.mock import Mock
@@ -111,6 +112,7 @@ def test_the_device_is_detached_when_the_claim_is_deallocated_or_gone() -> None:
     harness.run(1)
     assert harness.fabric.items == []
     assert reasons(harness).count("DeviceDetached") == 2
+    assert harness.metrics[f"detached_total/{DRIVER}"] == 2
     harness.run(2)
     assert not any(n for name, n in harness.metrics.items() if name.startswith("attachments/"))
 
@@ -149,7 +151,8 @@ def test_a_device_that_cannot_be_attached_is_tainted_reported_and_detached() -> 
     assert harness.fabric.items == []
     (taint,) = harness.server.rules.values()
     assert taint.device == GPU
-    assert "DeviceAttachFailed" in reasons(harness)
+    assert reasons(harness) == ["DeviceAttaching", "DeviceTainted", "DeviceAttachFailed"]
+    assert harness.metrics[f"attachments_finished_total/{DRIVER}/PortDown"] == 1
     calls = len(harness.fabric.calls)
     harness.run(50)
     assert len(harness.fabric.calls) == calls, "a failed allocation is not retried"
@@ -223,6 +226,72 @@ def test_a_device_is_tainted_longer_after_each_failure() -> None:
         harness.run(100)
         lengths.append((taint.until - harness.clock.now()).total_seconds() + 100 + 1)
     assert [round(length) for length in lengths] == [10, 20, 35, 35]
+
+    harness.fabric.broken.clear()
+    harness.server.allocate("c", result("gpu-0"))
+    harness.run(10)
+    harness.server.deallocate(uid)
+    harness.run(5)
+    harness.fabric.broken.add(GPU)
+    harness.server.allocate("c", result("gpu-0"))
+    harness.run(1)
+    (taint,) = harness.server.rules.values()
+    assert (taint.until - harness.clock.now()).total_seconds() <= 10, "a success starts anew"
+
+
+def test_the_pauses_after_failed_calls_double_until_the_fabric_answers():
+    harness = SimulationHarness(Limits(list_interval=600.0))
+    harness.run(1)
+    harness.fabric.faults.extend(["lose", "lose", "lose", "", "lose"])
+    harness.server.allocate("c", result("gpu-0"))
+    harness.run(30)
+    tries = [at for at, verb, _ in harness.fabric.calls if verb == "attach"]
+    assert [later - earlier for earlier, later in pairwise(tries[:6])] == [1, 2, 4, 1, 1]
+
+
+def test_a_failure_of_an_earlier_allocation_does_not_count_for_the_next():
+    harness, uid = with_claim()
+
+    def move():
+        harness.fabric.while_attaching = Mock()
+        harness.fabric.faults.append("fail")
+        harness.server.allocate("c", result("gpu-0"), node="node-2")
+        harness.deliver()
+
+    harness.fabric.while_attaching = move
+    harness.run(30)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.fabric.attached(GPU) == [(uid, "node-2")]
+    assert not harness.server.rules
+
+
+def test_a_claim_that_is_allocated_again_during_the_detach_gets_its_device():
+    harness, uid = with_claim()
+    harness.run(10)
+    detach = harness.fabric.detach
+
+    def allocate_and_detach(*arguments):
+        harness.fabric.detach = detach
+        harness.server.allocate("c", result("gpu-0"))
+        harness.deliver()
+        return detach(*arguments)
+
+    harness.fabric.detach = allocate_and_detach
+    harness.server.deallocate(uid)
+    harness.run(10)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+
+
+def test_allocations_that_are_withdrawn_while_attaching_have_an_event():
+    harness, uid = with_claim()
+    harness.fabric.latency = 100.0
+    for expected in (0, 1):
+        harness.run(5)
+        harness.server.deallocate(uid)
+        harness.run(5)
+        assert reasons(harness).count("DeviceAllocationWithdrawn") == expected
+        harness.server.allocate("c", result("gpu-0"))
 
 
 @pytest.mark.parametrize("served", [True, False])
@@ -443,10 +512,15 @@ def test_no_device_is_detached_while_the_api_server_is_unavailable() -> None:
 def test_a_lost_attachment_is_restored_and_reported() -> None:
     harness, uid = with_claim()
     harness.run(10)
-    harness.fabric.items.clear()
+    for losses in (1, 2):
+        harness.fabric.items.clear()
+        harness.run(60)
+        assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+        assert reasons(harness).count("DeviceAttachmentLost") == losses
+    harness.fabric.calls.clear()
+    harness.server.touch(uid)
     harness.run(60)
-    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
-    assert reasons(harness).count("DeviceAttachmentLost") == 1
+    assert harness.fabric.calls == []
 
 
 def test_a_device_is_tainted_if_a_node_agent_reports_a_failure() -> None:
@@ -458,7 +532,9 @@ def test_a_device_is_tainted_if_a_node_agent_reports_a_failure() -> None:
     harness.run(1)
     harness.server.set(uid, GPU, "example.com/agent-failed", "True")
     harness.run(10)
-    assert len(harness.server.rules) == 1
+    harness.server.set(uid, GPU, EXTERNAL, "False")
+    harness.run(1)
+    assert len(harness.server.rules) == reasons(harness).count("DeviceTainted") == 1
     assert harness.server.status(uid, GPU, READY) == "False"
     assert harness.server.status(uid, GPU, FAILED) == ""
     harness.server.deallocate(uid)

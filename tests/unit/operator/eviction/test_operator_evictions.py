@@ -258,13 +258,44 @@ def test_deleting_a_rule_in_time_cancels_the_eviction_with_an_event() -> None:
     assert harness.events == [("u1", CANCELLED)]
 
 
-def test_mode_observe_cancels_a_scheduled_eviction_without_an_event():
+@pytest.mark.parametrize(("mode", "leading"), [(Mode.OBSERVE, True), (Mode.EVICT, False)])
+def test_who_does_not_evict_cancels_an_eviction_without_an_event(mode, leading):
     harness = Harness()
-    harness.mode = Mode.OBSERVE
+    harness.mode, harness.leading = mode, leading
     harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
     harness.run(30)
     harness.store.remove(RULES, ["r1"])
     assert (harness.metrics["evictions_cancelled_total"], harness.events) == (1, [])
+
+
+def test_a_rule_that_is_deleted_during_a_refused_attempt_cancels_the_eviction():
+    harness = tainted("u1")
+
+    def delete_rule_and_refuse():
+        harness.store.remove(RULES, ["r1"])
+        assert harness.events == [], "the attempt may still succeed"
+        return ApiUnavailable("503")
+
+    harness.errors["evict"] = delete_rule_and_refuse
+    harness.run(100)
+    assert (harness.times(), harness.events) == ([0.0], [("u1", CANCELLED)])
+
+
+@pytest.mark.parametrize(
+    ("change", "at"),
+    [(a_claim("u1", toleration=for_seconds(20)), 20.0), (a_rule(since=-20.0), 40.0)],
+    ids=["toleration", "taint"],
+)
+def test_a_change_moves_a_scheduled_eviction_and_wakes_the_controller(change, at):
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
+    harness.run(10)
+    with structlog.testing.capture_logs() as logs:
+        harness.update(change)
+    assert harness.woken
+    assert [line["event"] for line in logs] == ["eviction scheduled"]
+    harness.run(100)
+    assert harness.times() == [at]
 
 
 def test_a_scheduled_eviction_follows_the_changes_of_its_pod():
@@ -320,9 +351,13 @@ def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
     harness = Harness()
     shared(harness, "u1", "u2", "u3")
     harness.update(a_rule(since=10.0))
+    harness.run(1)
     harness.update(a_pod("u1", deleting=True))
     harness.remove_pods("u2")
+    progress = harness.controller.progress("r1")
+    assert (progress.pending, progress.terminating) == (1, 1)
     harness.run(100)
+    assert not harness.metrics.get("controller_errors_total/evictions")
     assert harness.evicted == ["u3"]
     assert harness.events == [("u3", EVICTED)]
 
@@ -361,6 +396,7 @@ def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
     harness.run(500)
     assert (harness.calls, harness.events) == ([], [])
     assert harness.metrics["evictions_observed_total"] == 2
+    assert harness.metrics["evictions_cancelled_total"] == 0
 
 
 def test_an_observed_eviction_is_overdue_while_nobody_else_evicts_the_pod() -> None:
@@ -379,6 +415,7 @@ def test_only_the_leader_evicts_and_a_new_leader_continues() -> None:
     harness.leading = False
     harness.run(100)
     assert harness.calls == []
+    assert not harness.controller.is_overdue(), "that is about the evictor of Kubernetes"
     harness.leading = True
     harness.run(1)
     assert harness.evicted == ["u1"]
@@ -667,9 +704,14 @@ def test_metrics_show_the_states_of_evictions() -> None:
     harness.controller.run_due()
     assert harness.metrics["evictions/terminating"] == 1
     assert harness.metrics["evictions/due"] == 1
-    harness.remove_pods("u1")
+    assert harness.metrics["eviction_attempts_total/evicted"] == 1
+    assert harness.metrics["eviction_attempts_total/blocked"] == 0, "exported from the start"
+    assert harness.metrics["eviction_overdue_seconds"] == pytest.approx(2, abs=1)
+    harness.update(a_pod("u1", finished=True))
     harness.run(2)
+    harness.controller.run_due()
     assert harness.metrics["pods_terminated_total"] == 1
+    assert harness.metrics["eviction_overdue_seconds"] == 0
 
 
 def test_a_rule_for_too_many_pods_is_held_until_it_is_confirmed() -> None:
@@ -832,6 +874,7 @@ def test_a_replacement_that_gets_the_same_device_is_not_evicted(
     harness.run(60)
     assert harness.evicted == ["old-1", "old-2", "bare"]
     assert harness.events.count(("new", BLOCKED)) == 1
+    assert harness.metrics["pods_not_evicted_total"] >= 1
     assert advice in harness.controller.progress("r1").advice
     harness.store.remove(RULES, ["r1"])
     harness.run(120)
@@ -986,7 +1029,7 @@ def test_the_reason_why_a_pod_is_not_evicted_is_logged_once() -> None:
     assert harness.evicted == []
 
 
-def test_the_reason_is_logged_again_after_the_eviction_was_scheduled_and_cancelled() -> None:
+def test_the_reason_is_logged_again_after_a_cancelled_eviction_and_for_a_new_taint() -> None:
     harness = Harness()
     harness.mode = None
     with structlog.testing.capture_logs() as logs:
@@ -994,7 +1037,10 @@ def test_the_reason_is_logged_again_after_the_eviction_was_scheduled_and_cancell
         harness.update(a_claim("u1"))
         harness.update(a_claim("u1", toleration=for_seconds(None)))
         harness.update(a_pod(priority=1))
-    assert [uid for uid, _ in logged_reasons(logs)] == ["u1", "u1"]
+        harness.store.remove(RULES, ["r1"])
+        harness.update(a_rule())
+        harness.update(a_pod(deleting=True))
+    assert [uid for uid, _ in logged_reasons(logs)] == ["u1"] * 3
 
 
 # -- missing drivers
