@@ -171,7 +171,11 @@ def test_a_running_prepare_ends_although_its_socket_was_removed(
         harness.service().unlink()
         wait_for("the socket is created again", harness.service().is_socket)
         driver.signal(signal.SIGTERM)
-        wait_for("the driver stops", lambda: not harness.registration().exists())
+        other = ("default", "claim", "some-uid")
+        wait_for(
+            "new calls are rejected",
+            lambda: "the driver is stopping" in harness.kubelet().unprepare(other)[other[2]].error,
+        )
         open_gate(gate)
         assert running.result(20)[claim[2]].error == ""
     assert driver.process.wait(20) == 0
