@@ -74,18 +74,6 @@ def test_after_a_reboot_only_devices_of_this_node_are_prepared(node):
     assert node.prepare(network) == ""
 
 
-def test_the_kubelet_cannot_prepare_a_claim_of_another_node(node):
-    node.start()
-    claim, device = node.claim(), [Result("plain-0", VENDOR, pool="rack")]
-    node.claims.allocate(claim, device, node=node.harness.node)
-    assert node.prepare(claim) == ""
-    node.claims.allocate(claim, device, node="other")
-
-    assert f"is allocated on another node than {node.harness.node}" in node.prepare(claim)
-
-    assert node.harness.calls() == [f"prepare {claim[2]}"]
-
-
 def test_a_claim_without_a_record_gets_no_device_of_another_claim(node):
     """It was allocated anew, but its CDI file is from the allocation before."""
     moved, other = node.claim("plain-0"), node.claim("part-whole")

@@ -55,6 +55,27 @@ def test_a_device_of_another_claim_is_refused_until_that_is_unprepared(node: Nod
     assert node.prepare(second) == ""
 
 
+def test_the_driver_gets_no_invalid_uid_and_undoes_an_unknown_claim_once(node):
+    node.start()
+    for call in (node.prepare, node.unprepare):
+        assert "claim UID" in call(("default", "c", "../other"))
+    for _ in range(2):
+        assert node.unprepare(("default", "c", "unknown")) == ""
+    assert node.harness.calls() == ["unprepare unknown"]
+
+
+def test_the_kubelet_cannot_prepare_a_claim_of_another_node(node):
+    node.start()
+    claim, device = node.claim(), [Result("plain-0", VENDOR, pool="rack")]
+    node.claims.allocate(claim, device, node=node.harness.node)
+    assert node.prepare(claim) == ""
+    node.claims.allocate(claim, device, node="other")
+
+    assert f"is allocated on another node than {node.harness.node}" in node.prepare(claim)
+
+    assert node.harness.calls() == [f"prepare {claim[2]}"]
+
+
 def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
     node.start()
     gate = node.harness.gate("a")

@@ -151,6 +151,11 @@ GROUP = (Consumer("podgroups", "g", "u-g", api_group="scheduling.k8s.io"),)
             a_claim(reserved_for=(Consumer("podgroups", "g", "u-g", api_group="example.com"),)),
             "is not in status.reservedFor",
         ),
+        (
+            a_pod(uid="u9", group="g"),
+            a_claim(reserved_for=(replace(GROUP[0], resource="workloads"),)),
+            "is not in status.reservedFor",
+        ),
     ],
 )
 def test_which_pods_are_evicted(pod: Pod, claim: ClaimInUse, why: str) -> None:

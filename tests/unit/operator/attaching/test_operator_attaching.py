@@ -345,6 +345,7 @@ def test_a_device_is_not_ready_until_it_is_verified() -> None:
     harness.run(60)
     assert harness.server.status(uid, GPU, READY) == "False"
     assert harness.server.reason(uid, GPU, READY) == "NotVerified"
+    assert "link is not up" in str(harness.server.claims[uid].conditions)
     harness.fabric.unverified = False
     harness.run(20)
     assert harness.server.status(uid, GPU, READY) == "True"
