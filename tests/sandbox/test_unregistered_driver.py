@@ -60,7 +60,8 @@ def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_dri
     wait_for("the slice shows it", lambda: "gpu-1" not in taints())
     Kubelet(Path(), *short_path.glob("plugins_registry/*.sock")).notify(registered=True)
     wait_for("all are offered", lambda: taints() == {"gpu-0": [], "gpu-1": []})
-    assert "not-registered" not in findings()
+    # A withdrawal that was under way may still be published, and is undone with the next check.
+    wait_for("the finding is gone", lambda: "not-registered" not in findings())
 
 
 @pytest.mark.variation
