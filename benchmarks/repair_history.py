@@ -8,12 +8,12 @@ import gpu_fleet
 from gpu_fleet import JSON, GpuFleet
 
 from dra_core import times
-from dra_core.control import device_repair
-from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair_progress import Cause, Repair, maintenance_name
-from dra_core.control.repair_states import Phase
 from dra_core.model.devices import DeviceId
+from dra_core.repair import device_repair
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.repair_progress import Cause, Repair, maintenance_name
+from dra_core.repair.repair_states import Phase
 from dra_operator.repair import record_status
 
 

@@ -12,7 +12,8 @@ import gpu_fleet
 import repair_history
 from gpu_fleet import GpuFleet
 
-from dra_core.control import device_repair, maintenance, repair
+from dra_core.control import maintenance
+from dra_core.repair import device_repair, repair_policy
 from dra_testing import operator_harness, process_figures
 from dra_testing.operator_harness import GROUP, Operator
 from testcluster.cluster import Cluster
@@ -76,7 +77,7 @@ class Scenario:
         names = ("namespace", "devicerepairpolicy", "devicerepair", "repair-admission", "rbac")
         parts = (manifests.with_name("operator-repair") / f"{name}.yaml" for name in names)
         self._cluster.apply(manifests / "devicemaintenance.yaml", *parts)
-        for path in (maintenance.PATH, repair.PATH, device_repair.PATH):
+        for path in (maintenance.PATH, repair_policy.PATH, device_repair.PATH):
             wait_for(path, partial(self._cluster.api, "GET", path), forgiving=(ApiError,))
 
     def operator(self, name: str) -> Operator:
@@ -88,7 +89,7 @@ class Scenario:
         wait("the devices are counted", lambda: metric(leader, "devices{"))
         without_policy = _mean_cost(leader, partial(self._cordon, card=1))
         self._delete_cordons()
-        self._cluster.api("POST", repair.PATH, POLICY)
+        self._cluster.api("POST", repair_policy.PATH, POLICY)
         wait("the policy has a status", self._status)
         beside_policy = _mean_cost(leader, partial(self._cordon, card=2))
         self._delete_cordons()
@@ -98,7 +99,7 @@ class Scenario:
 
     def clear(self) -> None:
         """Undo :meth:`measure_cordons`, while no operator runs."""
-        self._cluster.api("DELETE", repair.PATH)
+        self._cluster.api("DELETE", repair_policy.PATH)
         self._cluster.api("DELETE", device_repair.PATH)
         self._delete_cordons()
         for node in range(CORDONS + 1):
@@ -165,7 +166,7 @@ class Scenario:
         self._cluster.api("DELETE", f"{GROUP}/devicetaintrules")
 
     def _status(self) -> gpu_fleet.JSON:
-        return dict(self._cluster.api("GET", f"{repair.PATH}/{_POLICY}")["status"])
+        return dict(self._cluster.api("GET", f"{repair_policy.PATH}/{_POLICY}")["status"])
 
     def _count_cordoned(self) -> int:
         return sum(map(_is_done, self._cluster.api("GET", maintenance.PATH)["items"]))

@@ -13,7 +13,7 @@ from replay_server import ReplayServer
 from scale_repairs import metric, wait
 from served_clusters import Served, parse_time
 
-from dra_core.control import repair
+from dra_core.repair import repair_policy
 from dra_testing import operator_harness, process_figures
 from dra_testing.operator_harness import Operator
 from testcluster.errors import ApiError
@@ -44,8 +44,11 @@ def measure(served: Served, progress: Progress) -> Iterator[Figure]:
             _wait_until_counted(operator, served)
             counted = process_figures.processor(operator.pid)
         with progress.step("the first step of a policy"):
-            served.api.ok("POST", repair.PATH, scale_repairs.POLICY)
-            wait("a status", lambda: served.api.ok("GET", repair.PATH)["items"][0].get("status"))
+            served.api.ok("POST", repair_policy.PATH, scale_repairs.POLICY)
+            wait(
+                "a status",
+                lambda: served.api.ok("GET", repair_policy.PATH)["items"][0].get("status"),
+            )
             stepped = process_figures.processor(operator.pid)
         yield "start, s", synced
         yield "  without the fixed cost / json.loads", (synced - fixed) / reference
@@ -69,7 +72,7 @@ def _install(served: Served) -> None:
         if item and item["kind"] == "CustomResourceDefinition":
             # A sandbox has them already.
             served.api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", item)
-    wait_for("the CRDs", partial(served.api.ok, "GET", repair.PATH), forgiving=(ApiError,))
+    wait_for("the CRDs", partial(served.api.ok, "GET", repair_policy.PATH), forgiving=(ApiError,))
 
 
 def _operator(served: Served, name: str, *flags: str) -> Operator:

@@ -26,8 +26,8 @@ import structlog
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
-from dra_core.control.repair_progress import Repair  # noqa: E402
-from dra_core.control.repair_waits import waits_for  # noqa: E402
+from dra_core.repair.repair_progress import Repair  # noqa: E402
+from dra_core.repair.repair_waits import waits_for  # noqa: E402
 from dra_operator.repair.fleet import Fleet  # noqa: E402
 from dra_operator.repair.status import Plan  # noqa: E402
 from dra_testing.card_world import Card  # noqa: E402

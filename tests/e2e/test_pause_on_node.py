@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_core.control import repair
 from dra_core.quantity import Quantity
+from dra_core.repair import repair_policy
 from dra_testing import operator_harness, pods
 from dra_testing.command_line import dra
 from dra_testing.earlier_release import unpack_or_skip
@@ -69,11 +69,13 @@ class Node:
         when = {"taints": [{"key": f"{DRIVER}/unhealthy"}], "latch": True, "for": "0s"}
         test = {"template": "nvidia-test", "deviceClassName": DRIVER}
         spec = {"when": when, "repair": {"template": "nvidia-reset"}, "test": test} | spec
-        self.apply({**repair.KIND, "metadata": {"name": "gpus"}, "spec": spec | {"attempts": 1}})
+        self.apply(
+            {**repair_policy.KIND, "metadata": {"name": "gpus"}, "spec": spec | {"attempts": 1}}
+        )
 
     def wait_phase(self, device, phase, text=""):
         def probe():
-            status = self.cluster.api("GET", f"{repair.PATH}/gpus")["status"]
+            status = self.cluster.api("GET", f"{repair_policy.PATH}/gpus")["status"]
             found = [r for r in status["repairs"] if (r["device"], r["phase"]) == (device, phase)]
             assert found, status
             assert text in found[0].get("message", ""), status
@@ -201,7 +203,9 @@ def test_the_reset_is_refused_without_the_pause_and_works_with_it(node):
         node.wait_phase("gpu-1", "Failed", "exit code 255: The following GPUs could not be reset")
         (node.faults / "gpu-1").unlink()
         node.policy(pauseClients=True, dryRun=True)
-        wait_for("its status", lambda: "daemonSets" in str(node.cluster.api("GET", repair.PATH)))
+        wait_for(
+            "its status", lambda: "daemonSets" in str(node.cluster.api("GET", repair_policy.PATH))
+        )
         done = node.dra("start", uuid, "--ignore-dry-run", "--timeout=6m")
     assert done.status == 0, done.out + done.err
     assert all(f"/{name}-" in done.err for name in ("agent", "exporter", DAEMONSET))

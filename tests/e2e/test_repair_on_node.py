@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from dra_core.control.repair import KIND
+from dra_core.repair.repair_policy import KIND
 from dra_testing.command_line import doctor
 from dra_testing.nvidia_world import RECIPES
 from dra_testing.pods import IMAGE, Namespace, pod, request, template

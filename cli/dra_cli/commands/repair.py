@@ -19,13 +19,13 @@ from dra_cli.inputs.connection import connect, server_options
 from dra_cli.inputs.repair_targets import Target
 from dra_cli.outputs import repair_history
 from dra_core import times
-from dra_core.control import device_repair
-from dra_core.control.device_repair import PATH, PENDING, DeviceRepair, Outcome
 from dra_core.control.maintenance import REASON_MAX
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import maintenance_name
-from dra_core.control.repair_states import Mode, Trigger
 from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable, InvalidValue, listed
+from dra_core.repair import device_repair
+from dra_core.repair.device_repair import PATH, PENDING, DeviceRepair, Outcome
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_progress import maintenance_name
+from dra_core.repair.repair_states import Mode, Trigger
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of
 

@@ -25,9 +25,9 @@ from dra_cli.commands.undrain_split import hand_over
 from dra_cli.inputs import completions
 from dra_cli.inputs.holdings import Holdings
 from dra_core.control.maintenance import PATH, Maintenance, Selector
-from dra_core.control.repair_progress import repair_name
 from dra_core.errors import ApiNotFound, InvalidValue, listed
 from dra_core.model.devices import DeviceId
+from dra_core.repair.repair_progress import repair_name
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control import repair
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
+from dra_core.repair import repair_policy
 from dra_core.wire import JSON
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_service.kube.snapshots import CORE, RESOURCES, Notice
@@ -80,7 +80,7 @@ def follow(
         ("DeviceTaintRule", rules),
         ("ResourceClaim", claims),
         ("Pod", [f"{CORE}/pods", f"{CORE}/namespaces/{namespace}/pods"]),
-        ("DeviceRepairPolicy", [repair.PATH]),
+        ("DeviceRepairPolicy", [repair_policy.PATH]),
     ):
         seen = cluster.seen.pop(kind, [])
         reader = partial(_follow, client, kind, paths, seen, events, contact=contact)

@@ -10,14 +10,14 @@ from dra_cli.inputs.named_devices import NamedDevices, is_card_of
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control import device_repair, pauses, repair
-from dra_core.control.device_repair import DeviceRepair, Outcome
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair import Policy, Spec
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, listed
 from dra_core.model.devices import DeviceId
 from dra_core.pools import hardware
 from dra_core.pools.cards import Card
+from dra_core.repair import device_repair, pauses, repair_policy
+from dra_core.repair.device_repair import DeviceRepair, Outcome
+from dra_core.repair.repair_policy import Policy, Spec
 from dra_core.wire import JSON
 from dra_service.kube.snapshots import CORE, list_objects
 
@@ -65,7 +65,7 @@ def find(  # noqa: PLR0917 - the words of the command line
 
 def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[PublishedDevice]) -> Policy:
     """Of several that select the card, the one that holds it is meant."""
-    every = [Policy.read(item) for item in _list(client, repair.PATH, "DeviceRepairPolicy")]
+    every = [Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")]
     found = [item for item in every if name in ("", item.name) and _selects(item, devices)]
     pool = dict.fromkeys(card.devices, card)
     holding = [item for item in found if any(r.is_out and r.among(pool) for r in item.repairs)]

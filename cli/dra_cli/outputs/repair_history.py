@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dra_core import times
-from dra_core.control import device_repair, repair_waits
-from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
 from dra_core.errors import listed
+from dra_core.repair import device_repair, repair_waits
+from dra_core.repair.device_repair import PENDING, DeviceRepair, Outcome, State
 from dra_core.wire import JSON
 
 

@@ -11,8 +11,8 @@ from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import driver_pods, rejections, repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
-from dra_core.control.repair_pods import REPAIR_LABEL
 from dra_core.errors import listed
+from dra_core.repair.repair_pods import REPAIR_LABEL
 from dra_core.wire import JSON
 from dra_core.wire.pods import node_of
 

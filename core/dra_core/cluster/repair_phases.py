@@ -7,12 +7,12 @@ from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.repair_pods import REPAIR_LABEL, ROLE_LABEL, Role
-from dra_core.control.repair_progress import Repair
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.cards import cards
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.repair_pods import REPAIR_LABEL, ROLE_LABEL, Role
+from dra_core.repair.repair_progress import Repair
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, node_of
 

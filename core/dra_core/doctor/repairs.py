@@ -7,11 +7,11 @@ from typing import Final
 
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import key_of
-from dra_core.control import repair_steps, repair_waits
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, PolicyPhase
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
+from dra_core.repair import repair_steps, repair_waits
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase, PolicyPhase
 from dra_core.wire.pods import condition_of, status_of
 
 _PHASES: Final[Mapping[str, Code]] = {

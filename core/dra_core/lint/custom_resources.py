@@ -58,10 +58,10 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
             (e.field, ErrorType.INVALID.value, e.detail) for e in card_mistakes(obj["spec"])
         )
     if kind == _REPAIR and not found:
-        from dra_core.control import repair  # noqa: PLC0415 - see above
+        from dra_core.repair import repair_policy  # noqa: PLC0415 - see above
 
         try:
-            repair.Spec.read({"metadata": {}, "spec": obj["spec"]})
+            repair_policy.Spec.read({"metadata": {}, "spec": obj["spec"]})
         except InvalidField as error:
             yield error.field, ErrorType.INVALID.value, error.detail
 
@@ -69,9 +69,9 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
 def warnings(obj: Mapping[str, Any], kind: str) -> Iterator[Error]:
     """For an object without errors."""
     if kind == _REPAIR:
-        from dra_core.control import repair, repair_sources  # noqa: PLC0415 - see above
+        from dra_core.repair import repair_policy, repair_sources  # noqa: PLC0415 - see above
 
-        taints = repair.Spec.read({"metadata": {}, "spec": obj["spec"]}).taints
+        taints = repair_policy.Spec.read({"metadata": {}, "spec": obj["spec"]}).taints
         yield from ((at, Code.STAR_IN_KEY, t) for at, t in repair_sources.keys_with_star(taints))
         for at, text in repair_sources.items_without_effects(taints):
             yield at, Code.MATCHES_EFFECT_NONE, text

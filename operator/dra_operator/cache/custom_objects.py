@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Self
 
-from dra_core.control.repair import Policy
+from dra_core.repair.repair_policy import Policy
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting
 from dra_operator.cache.discovery import resource_version

@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from dra_core.control import repair
 from dra_core.control.maintenance import PATH, Maintenance
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.usage import Pod
+from dra_core.repair import repair_policy
 from dra_core.wire.pods import is_deleting
 from dra_operator.process.resources import (
     RULES,
@@ -29,7 +29,7 @@ class MaintenanceClient:
         return self._api.request("GET", f"{PATH}/{name}")
 
     def read_policy(self, name: str) -> JSON:
-        return self._api.request("GET", f"{repair.PATH}/{name}")
+        return self._api.request("GET", f"{repair_policy.PATH}/{name}")
 
     def write_status(self, maintenance: Maintenance, status: JSON) -> Maintenance:
         """Patch the status. Raises ApiConflict if the DeviceMaintenance changed after the read."""

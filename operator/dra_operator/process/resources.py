@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core.control import maintenance, repair
+from dra_core.control import maintenance
 from dra_core.errors import ApiNotFound
+from dra_core.repair import repair_policy
 
 PODS: Final = "pods"
 CLAIMS: Final = "resourceclaims"
 SLICES: Final = "resourceslices"
 RULES: Final = "devicetaintrules"
 MAINTENANCES: Final = maintenance.PLURAL
-POLICIES: Final = repair.PLURAL
+POLICIES: Final = repair_policy.PLURAL
 #: For lists of large objects, such as slices with dynamic MIG.
 SMALL_PAGES: Final = {"limit": "50"}
 

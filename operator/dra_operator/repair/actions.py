@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from dra_core.control import pauses
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_steps import Wait
+from dra_core.repair import pauses
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_steps import Wait
 from dra_core.wire import JSON
 from dra_operator.cache.confirmations import Drained
 from dra_operator.repair.client import RepairClient

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 
-from dra_core.control import repair_steps
-from dra_core.control.device_repair import BOOT_LABEL, RETRY_LABEL, DeviceRepair, Outcome
-from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import POLICY_LABEL, Selector
-from dra_core.control.repair import Policy
-from dra_core.control.repair_progress import Cause, Reboot, Repair, repair_name
-from dra_core.control.repair_states import Phase, Reason, Trigger
+from dra_core.repair import repair_steps
+from dra_core.repair.device_repair import BOOT_LABEL, RETRY_LABEL, DeviceRepair, Outcome
+from dra_core.repair.latches import cordon_kind
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_progress import Cause, Reboot, Repair, repair_name
+from dra_core.repair.repair_states import Phase, Reason, Trigger
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_operator.repair import record_status

@@ -8,12 +8,12 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.control.repair_sources import AlertPattern
-from dra_core.control.repair_states import Remedy
-from dra_core.control.repair_steps import Wait
 from dra_core.errors import counted, listed, printable, shorten
 from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card, spelling
+from dra_core.repair.repair_sources import AlertPattern
+from dra_core.repair.repair_states import Remedy
+from dra_core.repair.repair_steps import Wait
 from dra_operator.repair.faults import Symptom
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.prometheus import Alert, Answer

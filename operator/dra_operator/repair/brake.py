@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Mode, Phase
-from dra_core.control.repair_waits import is_broken
+from dra_core.repair.repair_policy import Spec
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Mode, Phase
+from dra_core.repair.repair_waits import is_broken
 
 
 class Count(NamedTuple):

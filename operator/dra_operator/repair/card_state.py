@@ -11,15 +11,15 @@ from typing import Final
 from dra_core import times
 from dra_core.control import maintenance
 from dra_core.control.eviction import SCHEDULER_DELAY
-from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Group, Maintenance, Selector
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Repair, repair_name
-from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint, Effect
 from dra_core.pools.cards import Card, spelling
 from dra_core.pools.taints import EffectiveTaint, single_device
+from dra_core.repair.latches import cordon_kind
+from dra_core.repair.repair_policy import Spec
+from dra_core.repair.repair_progress import Repair, repair_name
+from dra_core.repair.repair_steps import Wait
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_core.wire.pods import is_deleting

@@ -8,12 +8,13 @@ from typing import cast
 from urllib.parse import quote
 
 from dra_core import wire
-from dra_core.control import device_repair, maintenance
-from dra_core.control.device_repair import DeviceRepair
-from dra_core.control.repair import LABEL, PATH, Policy
+from dra_core.control import maintenance
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.requests import DeviceClass
 from dra_core.model.usage import ClaimInUse
+from dra_core.repair import device_repair
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.repair_policy import LABEL, PATH, Policy
 from dra_core.wire import reduced
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.process.resources import SLICES, SMALL_PAGES, PathResolver, collection

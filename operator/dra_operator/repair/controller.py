@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from dra_core.control import device_repair
 from dra_core.model.usage import Pod
+from dra_core.repair import device_repair
 from dra_operator.cache.custom_objects import CustomObject
 from dra_operator.cache.store import Change
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from dra_core import times
-from dra_core.control import latches
-from dra_core.control.latches import Latch
 from dra_core.control.maintenance import POLICY_LABEL, Selector
-from dra_core.control.repair import Policy
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, Reason, Remedy
 from dra_core.errors import counted, shorten
+from dra_core.repair import latches
+from dra_core.repair.latches import Latch
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase, Reason, Remedy
 from dra_core.wire.metadata import label_of
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.observed import Observed

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dra_core import times
-from dra_core.control.repair import DAY
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
-from dra_core.control.repair_waits import Awaited, waits_for
+from dra_core.repair.repair_policy import DAY
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
+from dra_core.repair.repair_waits import Awaited, waits_for
 from dra_operator.repair import lost_cards, retries
 from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed

@@ -9,11 +9,11 @@ from typing import NamedTuple, Self
 
 from dra_core import times
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Cause, Repair
-from dra_core.control.repair_states import Phase, Remedy
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
+from dra_core.repair.repair_policy import Spec
+from dra_core.repair.repair_progress import Cause, Repair
+from dra_core.repair.repair_states import Phase, Remedy
 from dra_operator.repair.fleet import Fleet
 
 

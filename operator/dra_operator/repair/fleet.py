@@ -8,12 +8,12 @@ from functools import cached_property
 from weakref import WeakKeyDictionary
 
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Repair
 from dra_core.model.devices import DeviceId
 from dra_core.names import DriverName, PoolName
 from dra_core.pools import hardware
 from dra_core.pools.cards import Card, spelling
+from dra_core.repair.repair_policy import Spec
+from dra_core.repair.repair_progress import Repair
 from dra_operator.cache.matching import Matcher
 from dra_operator.cache.pools import Pool, StoredPool
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from datetime import datetime
 
-from dra_core.control.repair_states import Phase, Reason
-from dra_core.control.repair_waits import waits_for
+from dra_core.repair.repair_states import Phase, Reason
+from dra_core.repair.repair_waits import waits_for
 from dra_operator.process.metrics import Metrics
 from dra_operator.repair.status import Plan
 

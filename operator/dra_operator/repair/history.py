@@ -9,12 +9,12 @@ from typing import Final
 import structlog
 
 from dra_core import times
-from dra_core.control import device_repair, repair_pods
-from dra_core.control.device_repair import CARD_LABEL, STATE_LABEL, DeviceRepair, Outcome, State
 from dra_core.control.maintenance import POLICY_LABEL
-from dra_core.control.repair import DAY
-from dra_core.control.repair_progress import Repair, repair_name
 from dra_core.errors import ApiConflict, ApiError
+from dra_core.repair import device_repair, repair_pods
+from dra_core.repair.device_repair import CARD_LABEL, STATE_LABEL, DeviceRepair, Outcome, State
+from dra_core.repair.repair_policy import DAY
+from dra_core.repair.repair_progress import Repair, repair_name
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_operator.repair import record_status

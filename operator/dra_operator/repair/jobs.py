@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from dra_core.allocation.allocator.devices import PublishedDevice
-from dra_core.control import repair_pods
-from dra_core.control.repair import Job
 from dra_core.errors import InvalidValue
 from dra_core.model.requests import DeviceClass
+from dra_core.repair import repair_pods
+from dra_core.repair.repair_policy import Job
 from dra_core.wire import JSON
 from dra_operator.cache.pools import StoredPool
 from dra_operator.repair.actions import CreatePod

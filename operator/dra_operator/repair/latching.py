@@ -1,4 +1,4 @@
-"""Finds the faults that one policy has on record: see :mod:`dra_core.control.latches`."""
+"""Finds the faults that one policy has on record: see :mod:`dra_core.repair.latches`."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from datetime import datetime
 from typing import NamedTuple
 
 from dra_core import times
-from dra_core.control import latches
-from dra_core.control.latches import LATCHES_MAX, Latch
 from dra_core.control.maintenance import POLICY_LABEL, Selector
-from dra_core.control.repair import NODE_GRACE, Policy, Spec
-from dra_core.control.repair_progress import maintenance_name
-from dra_core.control.repair_states import Remedy
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.cards import spelling
+from dra_core.repair import latches
+from dra_core.repair.latches import LATCHES_MAX, Latch
+from dra_core.repair.repair_policy import NODE_GRACE, Policy, Spec
+from dra_core.repair.repair_progress import maintenance_name
+from dra_core.repair.repair_states import Remedy
 from dra_core.wire import JSON
 from dra_core.wire.metadata import label_of
 from dra_core.wire.pods import is_deleting

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Reason, Remedy
 from dra_core.model.devices import DeviceId
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Reason, Remedy
 from dra_operator.repair.observed import Observed
 
 

@@ -10,12 +10,12 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import Final
 
-from dra_core.control import device_repair
-from dra_core.control.device_repair import DeviceRepair
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, Remedy, Trigger
 from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card, spelling
+from dra_core.repair import device_repair
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase, Remedy, Trigger
 from dra_operator.process.interfaces import Clock
 from dra_operator.repair.faults import Symptom
 from dra_operator.repair.fleet import Fleet

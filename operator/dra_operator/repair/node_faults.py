@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from dra_core.control.latches import Latch
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Remedy
+from dra_core.repair.latches import Latch
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Remedy
 from dra_operator.repair.faults import Fault, Symptom
 from dra_operator.repair.fleet import Fleet
 

@@ -8,12 +8,12 @@ from datetime import datetime
 from typing import Any, Final, Generic, Self, TypeVar
 
 from dra_core import times
-from dra_core.control import pauses
-from dra_core.control.repair_states import REBOOT_CONDITION
 from dra_core.errors import ApiForbidden, InvalidValue, counted
 from dra_core.model.claims import AllocationResult
 from dra_core.model.taints import DeviceTaint
 from dra_core.quantity import Quantity
+from dra_core.repair import pauses
+from dra_core.repair.repair_states import REBOOT_CONDITION
 from dra_core.wire import JSON
 from dra_core.wire.metadata import label_of
 from dra_core.wire.pods import (

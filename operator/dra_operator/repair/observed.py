@@ -8,15 +8,15 @@ from datetime import datetime
 from typing import Generic, TypeVar
 
 from dra_core import times
-from dra_core.control import repair_pods
-from dra_core.control.device_repair import DeviceRepair
-from dra_core.control.repair import Policy, Spec
-from dra_core.control.repair_progress import Repair
 from dra_core.errors import ApiError
 from dra_core.model.devices import DeviceId
 from dra_core.model.requests import DeviceClass
 from dra_core.model.usage import ClaimInUse
 from dra_core.pools.taints import EffectiveTaint
+from dra_core.repair import repair_pods
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.repair_policy import Policy, Spec
+from dra_core.repair.repair_progress import Repair
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended
 from dra_operator.cache.pools import Pool, PoolState

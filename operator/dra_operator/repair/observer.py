@@ -8,14 +8,14 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache, partial
 
-from dra_core.control.device_repair import DeviceRepair
-from dra_core.control.latches import Latch
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.repair import Policy, Spec
-from dra_core.control.repair_progress import PodProgress, Repair, Restart
-from dra_core.control.repair_states import Phase
 from dra_core.errors import InvalidObject, InvalidValue
 from dra_core.model.devices import DeviceId
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.latches import Latch
+from dra_core.repair.repair_policy import Policy, Spec
+from dra_core.repair.repair_progress import PodProgress, Repair, Restart
+from dra_core.repair.repair_states import Phase
 from dra_core.wire import JSON, reduced
 from dra_core.wire.versions import to_v1
 from dra_operator.cache.custom_objects import CustomObject, policies_of

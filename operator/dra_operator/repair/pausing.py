@@ -1,6 +1,6 @@
 """Takes a card's clients off its node for a reset, and lets them back.
 
-:mod:`dra_core.control.pauses` has the pods that keep them off. The pause is stored first, and ends
+:mod:`dra_core.repair.pauses` has the pods that keep them off. The pause is stored first, and ends
 when its repair leaves the pod of the phase Repairing, for whatever reason.
 """
 
@@ -10,16 +10,16 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from dra_core import times
-from dra_core.control import pauses, repair_pods, repair_steps
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.repair import Job
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import Pause, Repair
-from dra_core.control.repair_states import Phase, Reason
-from dra_core.control.repair_steps import Wait
 from dra_core.errors import counted
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.taints import tolerates
+from dra_core.repair import pauses, repair_pods, repair_steps
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_policy import Job
+from dra_core.repair.repair_progress import Pause, Repair
+from dra_core.repair.repair_states import Phase, Reason
+from dra_core.repair.repair_steps import Wait
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, has_ended, is_deleting, phase_of
 from dra_operator.repair import pod_results, restarts

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from dra_core.control import pauses, repair_pods, repair_sources
-from dra_core.control.mass_faults import MassFault
-from dra_core.control.repair import LABEL, RETURNED_MAX
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
+from dra_core.repair import pauses, repair_pods, repair_sources
+from dra_core.repair.mass_faults import MassFault
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_policy import LABEL, RETURNED_MAX
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
 from dra_core.wire.metadata import label_of
 from dra_operator.repair import adoption, cordons, escalation, pod_results, restarts
 from dra_operator.repair.actions import CreatePod, Step

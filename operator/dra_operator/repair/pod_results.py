@@ -6,9 +6,9 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.control import repair_pods
 from dra_core.errors import printable
 from dra_core.model.health import HEALTHY, UNHEALTHY
+from dra_core.repair import repair_pods
 from dra_core.wire import JSON, reduced
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import (

@@ -6,11 +6,11 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import times
-from dra_core.control import repair_steps
-from dra_core.control.repair import Job, Spec
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Mode, Phase, Reason, Remedy
-from dra_core.control.repair_steps import PodEnd, Wait
+from dra_core.repair import repair_steps
+from dra_core.repair.repair_policy import Job, Spec
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Mode, Phase, Reason, Remedy
+from dra_core.repair.repair_steps import PodEnd, Wait
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of

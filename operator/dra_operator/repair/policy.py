@@ -14,11 +14,11 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.control.repair import Policy
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
-from dra_core.control.repair_steps import Wait
 from dra_core.errors import ApiError, ApiNotFound, InvalidValue
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
+from dra_core.repair.repair_steps import Wait
 from dra_core.wire.pods import is_deleting
 from dra_operator.repair import actions, planning
 from dra_operator.repair.actions import CreatePod, Step

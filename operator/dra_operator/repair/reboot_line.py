@@ -13,10 +13,10 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from dra_core import times
-from dra_core.control.repair import DAY, Policy
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
 from dra_core.errors import counted, listed
+from dra_core.repair.repair_policy import DAY, Policy
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
 from dra_operator.repair.nodes import NodeState
 
 #: How many nodes beyond ``maxNodes`` may be down or cordoned after our requests.

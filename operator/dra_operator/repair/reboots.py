@@ -11,9 +11,9 @@ from datetime import datetime
 import structlog
 
 from dra_core import times
-from dra_core.control.repair import Policy
-from dra_core.control.repair_states import REBOOT_CONDITION
 from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_states import REBOOT_CONDITION
 from dra_core.wire.metadata import next_condition
 from dra_operator.cache.custom_objects import CustomObject, policies_of
 from dra_operator.repair import reboot_line

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from dra_core import times
-from dra_core.control import mass_faults
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
+from dra_core.repair import mass_faults
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
 from dra_operator.repair.faults import Fault
 from dra_operator.repair.fleet import Fleet
 

@@ -1,8 +1,8 @@
-"""Takes one repair through the phases of :mod:`dra_core.control.repair_states`.
+"""Takes one repair through the phases of :mod:`dra_core.repair.repair_states`.
 
 Each step does only what the *stored* repair stands for, and can be repeated. So another instance
 can continue at any moment, and nothing is done that the brake has not counted. This module
-finds what is to be done; :mod:`dra_core.control.repair_steps` says which phase follows.
+finds what is to be done; :mod:`dra_core.repair.repair_steps` says which phase follows.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import times
-from dra_core.control import repair_steps
 from dra_core.control.maintenance import Maintenance, Selector
-from dra_core.control.repair import NODE_GRACE, maintenance_of, supplement_of
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Mode, Phase, Reason, Remedy, Trigger
-from dra_core.control.repair_steps import Wait
 from dra_core.errors import ApiError, InvalidValue
 from dra_core.model.health import HEALTHY
+from dra_core.repair import repair_steps
+from dra_core.repair.repair_policy import NODE_GRACE, maintenance_of, supplement_of
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Mode, Phase, Reason, Remedy, Trigger
+from dra_core.repair.repair_steps import Wait
 from dra_core.wire import JSON, reduced
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.repair import lost_cards, pod_runs, restarts, retries

@@ -9,12 +9,12 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.control import device_repair, repair_pods, repair_steps, repair_waits
-from dra_core.control.device_repair import DeviceRepair, Outcome, State
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, Reason
 from dra_core.formats import is_label_value
+from dra_core.repair import device_repair, repair_pods, repair_steps, repair_waits
+from dra_core.repair.device_repair import DeviceRepair, Outcome, State
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase, Reason
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, next_condition
 from dra_core.wire.pods import condition_of, phase_of

@@ -7,11 +7,11 @@ from typing import Final
 
 import structlog
 
-from dra_core.control.latches import Latch
-from dra_core.control.repair import KIND, Policy
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, PolicyPhase
-from dra_core.control.repair_waits import is_finished
+from dra_core.repair.latches import Latch
+from dra_core.repair.repair_policy import KIND, Policy
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase, PolicyPhase
+from dra_core.repair.repair_waits import is_finished
 from dra_core.wire import JSON
 from dra_operator.process.interfaces import OwnObject
 from dra_operator.repair import record_status

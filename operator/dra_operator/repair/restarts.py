@@ -12,17 +12,17 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.control import latches, pauses, repair_pods, repair_steps
 from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.maintenance import TAINT_KEY, Selector
-from dra_core.control.repair import DAY
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import Repair, maintenance_name
-from dra_core.control.repair_states import Phase, Reason
-from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.cards import Card
+from dra_core.repair import latches, pauses, repair_pods, repair_steps
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_policy import DAY
+from dra_core.repair.repair_progress import Repair, maintenance_name
+from dra_core.repair.repair_states import Phase, Reason
+from dra_core.repair.repair_steps import Wait
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.repair import lost_cards, pod_results

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dra_core.control import repair_pods, repair_steps
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Remedy
 from dra_core.errors import ApiError, InvalidValue
+from dra_core.repair import repair_pods, repair_steps
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Remedy
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
 from dra_operator.repair import pod_results, restarts

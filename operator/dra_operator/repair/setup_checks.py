@@ -10,13 +10,13 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import times
-from dra_core.control import device_repair, repair_pods
-from dra_core.control.repair import Job
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import Cause, Repair
-from dra_core.control.repair_states import Phase
 from dra_core.errors import ApiError, InvalidValue
 from dra_core.model.devices import DeviceId
+from dra_core.repair import device_repair, repair_pods
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_policy import Job
+from dra_core.repair.repair_progress import Cause, Repair
+from dra_core.repair.repair_states import Phase
 from dra_core.wire import JSON
 from dra_operator.repair import actions, jobs, pausing
 from dra_operator.repair.dependencies import Dependencies

@@ -9,16 +9,16 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.control import device_repair
-from dra_core.control.latches import Latch
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Remedy
 from dra_core.errors import counted, printable
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_core.pools.taints import EffectiveTaint
+from dra_core.repair import device_repair
+from dra_core.repair.latches import Latch
+from dra_core.repair.repair_policy import Spec
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Remedy
 from dra_operator.cache.pools import Pool, StoredPool
 from dra_operator.repair import alerts, latching
 from dra_operator.repair.card_state import NO_FAULTS

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.control import repair_steps
-from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
-from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import DEVICES_MAX
-from dra_core.control.repair import FAILED_MAX, REPAIRS_MAX
-from dra_core.control.repair_progress import Cause, Repair, maintenance_name
-from dra_core.control.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
 from dra_core.errors import counted
+from dra_core.repair import repair_steps
+from dra_core.repair.device_repair import PENDING, DeviceRepair, Outcome, State
+from dra_core.repair.latches import cordon_kind
+from dra_core.repair.repair_policy import FAILED_MAX, REPAIRS_MAX
+from dra_core.repair.repair_progress import Cause, Repair, maintenance_name
+from dra_core.repair.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
 from dra_operator.repair import lost_cards, node_faults, retries, verdicts
 from dra_operator.repair.card_state import holders
 from dra_operator.repair.faults import Fault, Target, has_had_reboot, needs_reset

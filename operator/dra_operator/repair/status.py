@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final, Self
 
-from dra_core.control.device_repair import DeviceRepair
-from dra_core.control.latches import Latch
-from dra_core.control.mass_faults import MassFault
-from dra_core.control.repair import Policy
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase, PolicyPhase
 from dra_core.errors import counted
+from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.latches import Latch
+from dra_core.repair.mass_faults import MassFault
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase, PolicyPhase
 from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
 from dra_core.wire.reduced import CONFIRMED

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dra_core import times
-from dra_core.control.device_repair import DeviceRepair, label_value
-from dra_core.control.repair import DAY
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Reason, Trigger
 from dra_core.errors import counted
+from dra_core.repair.device_repair import DeviceRepair, label_value
+from dra_core.repair.repair_policy import DAY
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Reason, Trigger
 from dra_operator.repair.observed import Inspection, Observed
 
 

@@ -17,9 +17,9 @@ from typing import Final
 
 import yaml
 
-from dra_core.control import repair
 from dra_core.control.maintenance import POLICY_LABEL
 from dra_core.errors import DraError
+from dra_core.repair import repair_policy
 from dra_sandbox.demo import story
 from dra_sandbox.demo.cluster import ALL_CLAIMS, Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
@@ -184,7 +184,7 @@ def _check_claims(cluster: Cluster) -> None:
 
 def _check_policies(cluster: Cluster) -> None:
     """Raises StepFailed if the demo's faults could start a user's repairs."""
-    for policy in cluster.list(repair.PATH):
+    for policy in cluster.list(repair_policy.PATH):
         name = policy["metadata"]["name"]
         if name != POLICY and _reacts_to_demo(policy["spec"]):
             raise StepFailed(

@@ -11,8 +11,9 @@ from typing import Final, Protocol
 
 import yaml
 
-from dra_core.control import maintenance, repair
+from dra_core.control import maintenance
 from dra_core.quantity import Quantity
+from dra_core.repair import repair_policy
 from dra_sandbox.demo.cluster import SLICES, Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_service.kube.client import JSON
@@ -222,7 +223,7 @@ class Story:
             previous = event
             if reason == "RepairRunning":
                 self._environment.mend_gpu()  # what the command of a real repair pod would do
-        self._cluster.print_table(repair.PATH)
+        self._cluster.print_table(repair_policy.PATH)
         self._wait_for_gpu_pods()
 
     def _evict(self) -> None:

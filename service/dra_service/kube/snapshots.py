@@ -17,8 +17,9 @@ from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.repair_phases import pause_role
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.cluster.workloads import reduced_pod
-from dra_core.control import device_repair, maintenance, repair
+from dra_core.control import maintenance
 from dra_core.errors import ApiForbidden, ApiNotFound
+from dra_core.repair import device_repair, repair_policy
 from dra_core.schema.servers import newer_notice
 from dra_core.wire.pods import is_pending, node_of, status_of
 from dra_core.wire.reduced import needs_devices
@@ -54,7 +55,7 @@ DRIVER_EVENTS: Final = (*rejections.REASONS, *rejections.DROPPED_FIELDS, *refuse
 #: The path and query of each of dragoman's own kinds.
 _OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "DeviceMaintenance": (maintenance.PATH, {}),
-    "DeviceRepairPolicy": (repair.PATH, {}),
+    "DeviceRepairPolicy": (repair_policy.PATH, {}),
     "DeviceRepair": (device_repair.PATH, {"labelSelector": device_repair.NOT_CLOSED}),
 }
 
@@ -303,7 +304,7 @@ def read_repairs(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) ->
     rules = cluster.devices.rules.by_key.values()
     if any(rule.spec.taint.key == maintenance.TAINT_KEY for rule in rules):
         try:
-            cluster.add(list_objects(client, repair.PATH, "DeviceRepairPolicy"))
+            cluster.add(list_objects(client, repair_policy.PATH, "DeviceRepairPolicy"))
         except ApiForbidden:
             notice("not allowed to list DeviceRepairPolicies: the phases of repairs are not shown")
         except ApiNotFound:

@@ -16,7 +16,8 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_core.control import device_repair, maintenance, repair
+from dra_core.control import maintenance
+from dra_core.repair import device_repair, repair_policy
 from dra_sandbox.sandbox import NodeFolders, Sandbox
 from dra_testing import command_line, operator_harness
 from dra_testing.command_line import resource
@@ -226,7 +227,9 @@ def test_a_snapshot_tells_of_repairs_and_drivers_without_their_secrets(embedded_
         definition = yaml.safe_load(files("dra_sandbox").joinpath(f"{kind}.yaml").read_text())
         api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
     spec = {"when": {"taints": [{"key": "a.io/b"}]}, "repair": {"template": "s3cret"}}
-    create(repair.PATH, "p", spec, {"phase": "Braking", "repairs": [progress("own", "Failed")]})
+    create(
+        repair_policy.PATH, "p", spec, {"phase": "Braking", "repairs": [progress("own", "Failed")]}
+    )
     for name, policy, phase in (
         ("own", "p", "Failed"),
         ("left", "gone", "Failed"),

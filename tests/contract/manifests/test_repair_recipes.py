@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from dra_core.control import maintenance
-from dra_core.control.repair import PATH
+from dra_core.repair.repair_policy import PATH
 from dra_testing import operator_harness
 from dra_testing.card_world import DRIVER, Card
 from dra_testing.command_line import dra, resource, resource_slice

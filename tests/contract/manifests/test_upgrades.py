@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from dra_core.control import device_repair
+from dra_core.repair import device_repair
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running

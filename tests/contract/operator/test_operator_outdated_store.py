@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from dra_core.control import repair
+from dra_core.repair import repair_policy
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_testing.operator_harness import DRIVER
 from dra_testing.troubled_operator import (
@@ -122,10 +122,14 @@ def test_no_reset_starts_under_a_claim_that_came_after_the_drain(harness):
         "when": {"taints": [{"key": taint["key"]}], "for": "0s"},
         "repair": {"template": "fix"},
     }
-    api("POST", repair.PATH, {**repair.KIND, "metadata": {"name": "p"}, "spec": policy})
+    api(
+        "POST",
+        repair_policy.PATH,
+        {**repair_policy.KIND, "metadata": {"name": "p"}, "spec": policy},
+    )
 
     def waits():
-        status = api("GET", f"{repair.PATH}/p")["status"]
+        status = api("GET", f"{repair_policy.PATH}/p")["status"]
         assert "the API server says that claim" in status["message"], status
         return True
 

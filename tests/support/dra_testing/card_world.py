@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 
 from dra_core import wire
-from dra_core.control import device_repair
-from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import KIND, POLICY_LABEL, Maintenance
-from dra_core.control.repair import Policy
-from dra_core.control.repair_pods import role_of, variable
 from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.repair import device_repair
+from dra_core.repair.latches import cordon_kind
+from dra_core.repair.repair_pods import role_of, variable
+from dra_core.repair.repair_policy import Policy
 from dra_operator.cache.pools import devices_of
 from dra_operator.maintenance import dependencies
 from dra_operator.maintenance.controller import MaintenanceController

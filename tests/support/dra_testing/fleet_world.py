@@ -7,8 +7,8 @@ beside a lost card. A node that is down reports nothing.
 
 from datetime import timedelta
 
-from dra_core.control import pauses
-from dra_core.control.repair_pods import role_of, target_node
+from dra_core.repair import pauses
+from dra_core.repair.repair_pods import role_of, target_node
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.process.resources import CLAIMS

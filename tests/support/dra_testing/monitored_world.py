@@ -7,8 +7,8 @@ rule itself meets such series in tests/contract/manifests/test_repair_recipes.py
 
 from collections import defaultdict
 
-from dra_core.control.repair import Policy
-from dra_core.control.repair_waits import waits_for
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_waits import waits_for
 from dra_core.wire.pods import is_deleting
 from dra_operator.repair.prometheus import Alert
 from dra_testing.fleet_world import FleetWorld

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from dra_core.control import device_repair, repair
+from dra_core.repair import device_repair, repair_policy
 from dra_testing import pods
 from dra_testing.driver_process import DriverProcess
 from testcluster import fixtures
@@ -85,7 +85,7 @@ def install_repair(cluster):
     names = ("namespace", "devicerepairpolicy", "devicerepair", "repair-admission", "rbac")
     parts = (MANIFESTS.with_name("operator-repair") / f"{name}.yaml" for name in names)
     cluster.apply(MANIFESTS / "devicemaintenance.yaml", *parts)
-    paths = repair.PATH, device_repair.PATH
+    paths = repair_policy.PATH, device_repair.PATH
     wait_for("the CRDs", lambda: [cluster.api("GET", p) for p in paths], forgiving=(ApiError,))
 
 

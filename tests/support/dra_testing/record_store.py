@@ -7,8 +7,8 @@ from pathlib import Path
 
 import yaml
 
-from dra_core.control.device_repair import DeviceRepair
 from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.repair.device_repair import DeviceRepair
 
 FILES = Path(__file__).parents[3] / "manifests" / "chart" / "files"
 TYPES = {"object": dict, "array": list, "string": str, "integer": int, "boolean": bool}

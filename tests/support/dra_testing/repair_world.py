@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 from dra_core import wire
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.repair_pods import role_of
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
+from dra_core.repair.repair_pods import role_of
 from dra_core.wire import reduced
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.confirmations import Confirmations

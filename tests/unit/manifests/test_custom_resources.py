@@ -7,9 +7,9 @@ import runpy
 import pytest
 import yaml
 
-from dra_core.control import repair
-from dra_core.control.repair_progress import STORED_FIELDS
-from dra_core.control.repair_states import Phase, Reason
+from dra_core.repair import repair_policy
+from dra_core.repair.repair_progress import STORED_FIELDS
+from dra_core.repair.repair_states import Phase, Reason
 from dra_operator.repair.record_status import Ending
 from dra_testing.record_store import FILES, schema_of
 
@@ -80,7 +80,9 @@ def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_non
             part[path[-1]] = yaml.safe_load(found[1])
             count += 1
     assert count >= 18
-    plain, full = (repair.Spec.read({"metadata": {}, "spec": item}) for item in (spec, written))
+    plain, full = (
+        repair_policy.Spec.read({"metadata": {}, "spec": item}) for item in (spec, written)
+    )
     assert plain == full
 
 

@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dra_core.control import device_repair, maintenance, repair
+from dra_core.control import maintenance
+from dra_core.repair import device_repair, repair_policy
 from dra_testing import operator_harness, pods
 from dra_testing.card_world import DRIVER, XID, Card
 from dra_testing.command_line import dra, resource_slice
@@ -45,7 +46,9 @@ def create_policy(cluster, name, node, **spec):
     when = {"taints": [{"key": XID, "needs": "Reboot"}], "for": "0s"}
     spec |= {"when": when, "devices": [{"node": node}], "test": {"template": "check"}}
     spec["waitTimeout"] = "1.5h"
-    cluster.api("POST", repair.PATH, {**repair.KIND, "metadata": {"name": name}, "spec": spec})
+    cluster.api(
+        "POST", repair_policy.PATH, {**repair_policy.KIND, "metadata": {"name": name}, "spec": spec}
+    )
 
 
 def run(cluster, *arguments):
@@ -76,7 +79,7 @@ def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
         in run(cluster, "list", card.address).rows[1]
     )
 
-    cluster.api("DELETE", f"{repair.PATH}/a")
+    cluster.api("DELETE", f"{repair_policy.PATH}/a")
     create_policy(cluster, "a", "a")
     card.taint = None
     publish(cluster, card)
@@ -145,7 +148,9 @@ def test_kubectl_waits_for_a_repair_and_cannot_change_its_spec(cluster):
             cluster.api("PATCH", f"{device_repair.PATH}/repair-x", {"spec": change})
     create_policy(cluster, "later", "x")
     cluster.kubectl("wait", "--for=condition=Finished", "devicerepair/repair-x", "--timeout=100s")
-    listed = cluster.kubectl("get", "devicerepairs", "-l", f"{repair.LABEL}=later", "-o", "wide")
+    listed = cluster.kubectl(
+        "get", "devicerepairs", "-l", f"{repair_policy.LABEL}=later", "-o", "wide"
+    )
     assert "the card is not published" in listed
 
 

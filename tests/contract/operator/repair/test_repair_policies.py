@@ -9,7 +9,7 @@ import pytest
 
 from dra_cli.commands import drain_progress
 from dra_core.control import maintenance
-from dra_core.control.repair import KIND, PATH
+from dra_core.repair.repair_policy import KIND, PATH
 from dra_sandbox.sandbox import Sandbox
 from dra_testing import operator_harness, pods
 from dra_testing.command_line import dra

@@ -2,7 +2,8 @@
 
 import pytest
 
-from dra_core.control import maintenance, repair
+from dra_core.control import maintenance
+from dra_core.repair import repair_policy
 from dra_testing import operator_harness
 from dra_testing.audit import Audit
 from dra_testing.operator_harness import MANIFESTS, REPAIR_FLAGS, USER
@@ -26,7 +27,11 @@ def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, t
         team.budget(1, app="job")
         team.slice("s", {"name": "gpu-0", "taints": [TAINT]}, {"name": "gpu-1"})
         spec = {"when": {"taints": [{"key": TAINT["key"]}], "for": "0s"}}
-        cluster.api("POST", repair.PATH, repair.KIND | {"metadata": {"name": "p"}, "spec": spec})
+        cluster.api(
+            "POST",
+            repair_policy.PATH,
+            repair_policy.KIND | {"metadata": {"name": "p"}, "spec": spec},
+        )
 
         def statuses():
             items = cluster.api("GET", maintenance.PATH)["items"]
@@ -35,7 +40,9 @@ def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, t
         wait_for("the CRD", statuses, forgiving=(ApiError,))
         with team.operator(*REPAIR_FLAGS):
             wait_for("the budget blocks the drain", lambda: "budget b " in statuses(), 120)
-            cluster.api("PATCH", f"{repair.PATH}/p", {"spec": {"dryRun": True}}, patch="merge")
+            cluster.api(
+                "PATCH", f"{repair_policy.PATH}/p", {"spec": {"dryRun": True}}, patch="merge"
+            )
             wait_for("the drain is suspended", lambda: "is suspended" in statuses(), 60)
         team.budget(0, app="job")
         wait_for("the budget would allow it", team.allowed_disruptions)

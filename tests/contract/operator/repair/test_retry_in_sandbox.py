@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_core.control import device_repair, repair
+from dra_core.repair import device_repair, repair_policy
 from dra_core.wire.pods import condition_of
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.command_line import dra
@@ -31,7 +31,11 @@ def test_a_repair_whose_test_pod_is_deleted_goes_on_after_a_minute():
             "the card", lambda: api("GET", "/apis/resource.k8s.io/v1/resourceslices")["items"], LONG
         )
         spec = {"when": {"unhealthy": True}, "test": {"template": "check"}}
-        api("POST", repair.PATH, {**repair.KIND, "metadata": {"name": "p"}, "spec": spec})
+        api(
+            "POST",
+            repair_policy.PATH,
+            {**repair_policy.KIND, "metadata": {"name": "p"}, "spec": spec},
+        )
         card = {"driver": "gpu.example.com", "pool": "n", "device": "gpu-0"}
         api(
             "POST", device_repair.PATH, device_repair.new("repair-0", {"policy": "p", "card": card})

@@ -4,8 +4,8 @@ from itertools import pairwise
 
 import pytest
 
-from dra_core.control.repair_pods import role_of
 from dra_core.model.taints import UNREGISTERED_KEY
+from dra_core.repair.repair_pods import role_of
 from dra_core.wire.metadata import created_at
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dra_cli.outputs import repair_history
-from dra_core.control.repair_waits import next_step
+from dra_core.repair.repair_waits import next_step
 from dra_core.wire.pods import condition_of
 from dra_operator.repair.observed import Answers, NotRead
 from dra_testing.fleet_world import HOUR, FleetWorld

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dra_core.control import repair_steps
-from dra_core.control.repair import Policy
-from dra_core.control.repair_states import Remedy
+from dra_core.repair import repair_steps
+from dra_core.repair.repair_policy import Policy
+from dra_core.repair.repair_states import Remedy
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 from dra_testing.monitored_world import MonitoredWorld
 

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_core.control.repair import LABEL, Spec
 from dra_core.errors import ApiForbidden, ApiUnavailable, InvalidValue
+from dra_core.repair.repair_policy import LABEL, Spec
 from dra_testing.repair_world import KEY, SPEC, World
 from dra_testing.soak import cases
 

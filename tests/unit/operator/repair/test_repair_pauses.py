@@ -2,8 +2,8 @@
 
 import pytest
 
-from dra_core.control.repair import Spec
 from dra_core.errors import InvalidField
+from dra_core.repair.repair_policy import Spec
 from dra_operator.repair.prometheus import Alert
 from dra_testing.fleet_world import CLIENTS, FleetWorld
 

@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_core.control import device_repair
 from dra_core.errors import ApiForbidden
+from dra_core.repair import device_repair
 from dra_testing.card_world import XID
 from dra_testing.fleet_world import FleetWorld
 

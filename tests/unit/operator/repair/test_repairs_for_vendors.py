@@ -5,10 +5,10 @@ import random
 
 import pytest
 
-from dra_core.control import latches
-from dra_core.control.repair import Spec
 from dra_core.errors import InvalidField
 from dra_core.model.taints import DeviceTaint
+from dra_core.repair import latches
+from dra_core.repair.repair_policy import Spec
 from dra_operator.repair import latching
 from dra_testing.card_world import LAYOUTS, XID
 from dra_testing.nvidia_world import ALERT, NO_FAULT_OF_THE_CARD, NvidiaWorld

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from dra_core.control.eviction import JOINED_CLAIM
-from dra_core.control.repair_states import STATES, Phase
 from dra_core.errors import ApiForbidden
+from dra_core.repair.repair_states import STATES, Phase
 from dra_testing.card_world import ADDRESS, DRIVER, LAYOUTS, XID, CardWorld
 from dra_testing.command_line import resource
 from dra_testing.soak import FACTOR

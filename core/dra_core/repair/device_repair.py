@@ -14,10 +14,10 @@ from dra_core import times
 from dra_core.control import custom_fields
 from dra_core.control.crd_fields import REPAIR
 from dra_core.control.maintenance import GROUP, POLICY_LABEL, VERSION, Selector
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import PERMANENT, Mode, Trigger
 from dra_core.errors import printable
 from dra_core.model.devices import DeviceId
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import PERMANENT, Mode, Trigger
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_core.wire.pods import condition_of

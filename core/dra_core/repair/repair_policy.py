@@ -14,15 +14,15 @@ from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control import custom_fields, maintenance
 from dra_core.control.crd_fields import POLICY
-from dra_core.control.latches import DISMISSED, Latch
 from dra_core.control.maintenance import DEVICES_MAX, GROUP, VERSION, Selector
-from dra_core.control.mass_faults import MassFault
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_sources import AlertPattern, TaintPattern
-from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField, InvalidValue, shorten
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools import hardware
+from dra_core.repair.latches import DISMISSED, Latch
+from dra_core.repair.mass_faults import MassFault
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_sources import AlertPattern, TaintPattern
+from dra_core.repair.repair_states import Remedy
 from dra_core.wire import JSON
 from dra_core.wire.reduced import CONFIRMED
 

@@ -8,9 +8,9 @@ from typing import Any, Self
 
 from dra_core.control.crd_fields import POLICY
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField
 from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint
+from dra_core.repair.repair_states import Remedy
 
 
 @dataclass(frozen=True, slots=True)

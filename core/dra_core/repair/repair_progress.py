@@ -19,9 +19,9 @@ from typing import Any, Final, Self
 from dra_core import times
 from dra_core.control import maintenance
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair_states import STATES, Mode, Phase, Reason, Trigger
 from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card
+from dra_core.repair.repair_states import STATES, Mode, Phase, Reason, Trigger
 from dra_core.wire import JSON
 
 #: Ends the name of a further maintenance of a repair.

@@ -11,9 +11,9 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from dra_core import times
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Attempt, Repair
-from dra_core.control.repair_states import (
+from dra_core.repair.repair_policy import Spec
+from dra_core.repair.repair_progress import Attempt, Repair
+from dra_core.repair.repair_states import (
     PERMANENT,
     STATES,
     Mode,
@@ -22,7 +22,7 @@ from dra_core.control.repair_states import (
     Remedy,
     Trigger,
 )
-from dra_core.control.repair_waits import CRASHES_MAX, is_broken, next_step
+from dra_core.repair.repair_waits import CRASHES_MAX, is_broken, next_step
 
 #: A driver may need some time to notice a repair. So a test that passes on an Unhealthy device is
 #: repeated this often, each time after so many seconds, before the attempt has failed.

@@ -17,9 +17,9 @@ from typing import Any, Final, Self
 from dra_core import times
 from dra_core.control import maintenance
 from dra_core.control.maintenance import GROUP, POLICY_LABEL, Selector
-from dra_core.control.repair_states import Remedy
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
+from dra_core.repair.repair_states import Remedy
 from dra_core.wire import JSON
 from dra_core.wire.metadata import annotation_of, created_at, label_of
 

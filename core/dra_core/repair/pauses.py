@@ -16,12 +16,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from dra_core.control import repair_pods
-from dra_core.control.repair import Job, Spec
-from dra_core.control.repair_pods import Role
-from dra_core.control.repair_progress import Repair
 from dra_core.errors import InvalidValue
 from dra_core.quantity import Quantity
+from dra_core.repair import repair_pods
+from dra_core.repair.repair_pods import Role
+from dra_core.repair.repair_policy import Job, Spec
+from dra_core.repair.repair_progress import Repair
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of, has_ended
 

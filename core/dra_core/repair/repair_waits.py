@@ -5,8 +5,8 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import NOT_RESET, PERMANENT, Phase, Reason
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import NOT_RESET, PERMANENT, Phase, Reason
 
 #: A node that goes down this often under the pods of a repair condemns its card.
 CRASHES_MAX: Final = 2

@@ -12,13 +12,13 @@ from typing import Any, Final, NamedTuple
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError
 from dra_core.control.maintenance import GROUP
-from dra_core.control.repair import LABEL, Job
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
 from dra_core.errors import InvalidValue, printable
 from dra_core.model.devices import AttributeValue, Device, RawAttribute, Version
 from dra_core.model.requests import DeviceClass
 from dra_core.pools import cards
+from dra_core.repair.repair_policy import LABEL, Job
+from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
 from dra_core.wire import JSON
 from dra_core.wire.metadata import annotation_of, label_of, owner_name
 from dra_core.wire.pods import containers_of
@@ -39,7 +39,7 @@ class Role(enum.StrEnum):
     TEST = "test"
     #: Has the card until the kubelet reports its health.
     PROBE = "probe"
-    #: The pods of a pause: see :mod:`dra_core.control.pauses`.
+    #: The pods of a pause: see :mod:`dra_core.repair.pauses`.
     GATE = "gate"
     HOLDER = "holder"
 
