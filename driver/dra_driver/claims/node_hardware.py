@@ -17,8 +17,8 @@ from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import DraError
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Nodes, Pool, PublishedSlice
-from dra_core.publishing import forms
 from dra_driver.linux import files
+from dra_driver.publishing.rules import forms
 
 #: Seconds that a claim waits for an unknown device while ``pools()`` has never succeeded.
 _DISCOVERY_WAIT: Final = 3.0

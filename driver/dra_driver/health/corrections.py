@@ -8,7 +8,7 @@ from typing import Any
 
 from dra_core.errors import printable, shorten
 from dra_core.model.health import EFFECTS, HEALTHY, UNHEALTHY, UNKNOWN, Health
-from dra_core.publishing.taint_repair import valid_value
+from dra_driver.publishing.rules.taint_repair import valid_value
 
 
 def corrected(given: object) -> tuple[Health, str]:

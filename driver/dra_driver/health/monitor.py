@@ -19,11 +19,11 @@ from dra_core.model.health import HEALTHY, TAINT_NAME, UNHEALTHY, UNKNOWN, Healt
 from dra_core.model.slices import Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName
-from dra_core.publishing import forms
 from dra_driver.health.corrections import corrected
 from dra_driver.health.faults import Faults, Key
 from dra_driver.interfaces import HealthSource
 from dra_driver.process.metrics import Metrics
+from dra_driver.publishing.rules import forms
 
 _log = structlog.get_logger(__name__)
 

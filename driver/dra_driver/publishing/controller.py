@@ -17,7 +17,6 @@ import structlog
 
 from dra_core.model.slices import Nodes, Pool
 from dra_core.names import NodeName
-from dra_core.publishing import features, node_allocatable
 from dra_driver.interfaces import PoolSource
 from dra_driver.process.config import Settings
 from dra_driver.process.event_sender import EventSender
@@ -29,6 +28,7 @@ from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
 from dra_driver.publishing.retention import Held, PublishedRecord, Retention
+from dra_driver.publishing.rules import features, node_allocatable
 from dra_driver.publishing.slice_client import SliceClient, SliceWatch
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage, Prepared

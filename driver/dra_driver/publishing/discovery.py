@@ -19,11 +19,11 @@ from dra_core.errors import DraError, InvalidValue
 from dra_core.model.field_types import wrong_type
 from dra_core.model.slices import Pool
 from dra_core.names import DriverName, NodeName, PoolName
-from dra_core.publishing import copies
-from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
 from dra_core.schema.servers import GATES, Server
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import backoff
+from dra_driver.publishing.rules import copies
+from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
 
 _log = structlog.get_logger(__name__)
 

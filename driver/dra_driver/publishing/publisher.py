@@ -21,7 +21,6 @@ import structlog
 from dra_core.errors import DraError
 from dra_core.model.slices import Nodes
 from dra_core.names import DriverName, NodeName, PoolName
-from dra_core.publishing.pool_validator import NEWEST, ValidatedPool
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
 from dra_driver.publishing.discovery import SLOW, DesiredPools, DiscoveryResult
@@ -38,6 +37,7 @@ from dra_driver.publishing.rate_limits import (
     WriteDelayed,
 )
 from dra_driver.publishing.retention import Retention
+from dra_driver.publishing.rules.pool_validator import NEWEST, ValidatedPool
 from dra_driver.publishing.server_features import ServerFeatures
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope, SliceStore

@@ -25,8 +25,8 @@ from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.model.taints import Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing import forms, retention, steps
 from dra_driver.linux import files
+from dra_driver.publishing.rules import forms, removed_devices, steps
 from dra_driver.publishing.usage import DeviceUsage, Results
 
 _log = structlog.get_logger(__name__)
@@ -71,7 +71,7 @@ class PublishedRecord:
                 error=str(error),
             )
             return []
-        return [retention.merge_published(None, [item]) for item in slices]
+        return [removed_devices.merge_published(None, [item]) for item in slices]
 
     def write(self, pools: Sequence[Pool]) -> bool:
         """Returns whether the file was written."""
@@ -142,7 +142,7 @@ class Retention:
                 changed.setdefault(item.pool, []).append(item)
         self._published = {item.name: item for item in published}
         for name, slices in changed.items():
-            self._last[name] = retention.merge_published(self._last.get(name), slices)
+            self._last[name] = removed_devices.merge_published(self._last.get(name), slices)
         self._save()
 
     def removed_pools(
@@ -179,7 +179,7 @@ class Retention:
                 # What was published since takes precedence.
                 newer = PublishedSlice("", last.name, 1, 1, last.devices, last.shared_counters)
                 older = Pool(last.name, (hardware.device,), hardware.counter_sets)
-                both = retention.merge_published(older, [newer])
+                both = removed_devices.merge_published(older, [newer])
                 self._last[device.pool] = replace(
                     last, devices=both.devices, shared_counters=both.shared_counters
                 )
@@ -223,7 +223,7 @@ class Retention:
             if device not in used and self.usage.forget_unused(device):
                 names.setdefault(device.pool, set()).add(device.device)
         for pool in names.keys() & self._last.keys():
-            self._last[pool] = retention.without_devices(self._last[pool], names[pool])
+            self._last[pool] = removed_devices.without_devices(self._last[pool], names[pool])
             if not self._last[pool].devices:
                 del self._last[pool]
         self._save()

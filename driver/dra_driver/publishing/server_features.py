@@ -3,7 +3,7 @@
 If a feature gate is off, the API server silently drops the fields of the feature. To detect this,
 the first slice that uses a feature is sent as a dry run. If the answer lacks fields of the feature,
 the feature is unavailable. The pool is then adapted to work without the feature (see the pool's
-``fallbacks`` and :mod:`dra_core.publishing.features`), because just dropping fields could change
+``fallbacks`` and :mod:`.rules.features`), because just dropping fields could change
 how a device is allocated. Answers to real writes are checked in the same way. An unavailable
 feature is reported once. All features are tried again from time to time.
 
@@ -24,10 +24,10 @@ import structlog
 
 from dra_core.errors import ApiForbidden, ApiInvalid, ApiNotFound
 from dra_core.model.slices import PublishedSlice
-from dra_core.publishing import features
-from dra_core.publishing.pool_validator import NEWEST
 from dra_core.schema.servers import newer_notice
 from dra_driver.publishing.events import EventRecorder
+from dra_driver.publishing.rules import features
+from dra_driver.publishing.rules.pool_validator import NEWEST
 
 _log = structlog.get_logger(__name__)
 

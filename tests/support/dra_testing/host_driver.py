@@ -10,11 +10,11 @@ from dra_core import wire
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing.pool_validator import PoolValidator
 from dra_driver import api
 from dra_driver.profiles.host import HostProfile
 from dra_driver.profiles.host.machine import Machine
 from dra_driver.publishing.other_drivers import OtherDrivers
+from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_testing.host_tree import HostTree, status
 
 DRIVER, NODE = DriverName(HostProfile.DRIVER_NAME), NodeName("n1")

@@ -11,10 +11,10 @@ from dra_core import wire
 from dra_core.errors import PreparationFailed, UnknownDevice
 from dra_core.model.claims import AllocationResult
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing.pool_validator import PoolValidator
 from dra_core.quantity import Quantity
 from dra_driver import api
 from dra_driver.profiles.cpu import CpuProfile
+from dra_driver.publishing.rules.pool_validator import PoolValidator
 
 
 def profile(**options: str) -> CpuProfile:

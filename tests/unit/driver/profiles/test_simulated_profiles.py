@@ -5,11 +5,11 @@ import uuid
 import pytest
 
 from dra_core import wire
-from dra_core.publishing.pool_validator import PoolValidator
 from dra_driver import api
 from dra_driver.profiles.cpu import CpuProfile
 from dra_driver.profiles.gpu import GpuProfile
 from dra_driver.profiles.net import NetProfile
+from dra_driver.publishing.rules.pool_validator import PoolValidator
 
 
 def make(profile, folder, **options):

@@ -15,7 +15,6 @@ from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Device
 from dra_core.model.slices import Nodes, Pool, PublishedSlice
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing.pool_validator import PoolValidator
 from dra_driver import api
 from dra_driver.process import config, metrics
 from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
@@ -25,6 +24,7 @@ from dra_driver.profiles.ports import PortsProfile
 from dra_driver.publishing.conflicts import MARK, NAMES_INTERVAL, PoolNames
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher_lock import LeaseLock, NodeLock
+from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
 from dra_testing.publisher_harness import PublisherHarness
 

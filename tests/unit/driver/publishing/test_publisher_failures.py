@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
-from dra_core.publishing import layout
 from dra_driver.publishing.rate_limits import QUIET, RETRY_AFTER_MAX, RETRY_MIN
+from dra_driver.publishing.rules import layout
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL

@@ -11,7 +11,6 @@ import pytest
 from dra_core import wire
 from dra_core.errors import ApiBusy, ApiForbidden, ApiUnavailable
 from dra_core.model.slices import Pool, PublishedSlice
-from dra_core.publishing import layout
 from dra_driver.publishing.rate_limits import (
     BURST,
     CORRECTION_DELAY,
@@ -25,6 +24,7 @@ from dra_driver.publishing.rate_limits import (
     PoolPacing,
     WriteDelayed,
 )
+from dra_driver.publishing.rules import layout
 from dra_driver.publishing.slice_client import Relisted
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL

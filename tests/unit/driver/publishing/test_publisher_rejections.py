@@ -21,10 +21,10 @@ from dra_core.model.devices import (
 from dra_core.model.slices import CounterSet, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import PoolName
-from dra_core.publishing import features, layout
 from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.pool_writer import RETRY_INTERVAL
+from dra_driver.publishing.rules import features, layout
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool

@@ -18,10 +18,10 @@ from dra_core.model.devices import Counter, CounterConsumption, Device, DeviceId
 from dra_core.model.slices import CounterSet, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, PoolName
-from dra_core.publishing import retention
 from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedRecord
+from dra_driver.publishing.rules import removed_devices
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
 
@@ -325,7 +325,9 @@ def test_removed_devices_in_use_still_consume_counters(harness: PublisherHarness
 @pytest.mark.parametrize("nodes", [Nodes.THIS, Nodes.ALL])
 def test_a_removed_device_gets_the_node_selection_of_its_pool(nodes: Nodes) -> None:
     def held(before: Pool, now: Pool) -> Device:
-        (found,) = retention.retained_devices(now, before, {DeviceName("x"): None}, NODE).devices
+        (found,) = removed_devices.retained_devices(
+            now, before, {DeviceName("x"): None}, NODE
+        ).devices
         return found
 
     each = pool("a", device("x", node_name="n2"), nodes=Nodes.EACH_DEVICE)

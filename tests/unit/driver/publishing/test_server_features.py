@@ -11,8 +11,8 @@ from dra_core.model.devices import Device, NodeAllocatable
 from dra_core.model.slices import PublishedSlice
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, PoolName
-from dra_core.publishing import features
 from dra_driver.publishing.events import EventRecorder
+from dra_driver.publishing.rules import features
 from dra_driver.publishing.server_features import RETRY_DROPPED, RETRY_REJECTED, ServerFeatures
 
 PLAIN = Device(DeviceName("d"))

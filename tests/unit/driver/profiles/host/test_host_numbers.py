@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 from dra_core.errors import PreparationFailed
-from dra_core.publishing import features
+from dra_driver.publishing.rules import features
 from dra_testing.host_kernel import GPU, NPU
 from dra_testing.host_node import Node
 from dra_testing.host_tree import CAPTURES

@@ -14,10 +14,10 @@ from dra_core import wire
 from dra_core.errors import PreparationFailed
 from dra_core.model.devices import Device
 from dra_core.names import DeviceName
-from dra_core.publishing import features
-from dra_core.publishing.pool_validator import PoolValidator
 from dra_driver import api
 from dra_driver.profiles.host import sets
+from dra_driver.publishing.rules import features
+from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_testing.host_driver import DRIVER, NODE, Host
 from dra_testing.host_tree import HostTree
 

@@ -15,7 +15,7 @@ from typing import Final
 from dra_core.model.devices import Device, is_list
 from dra_core.model.slices import Fallback, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import Effect
-from dra_core.publishing import copies
+from dra_driver.publishing.rules import copies
 
 TAINTS: Final = "DRADeviceTaints"
 PARTITIONS: Final = "DRAPartitionableDevices"

@@ -21,9 +21,9 @@ from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing.pool_validator import PoolValidator
 from dra_core.quantity import Quantity
 from dra_core.schema.servers import Server
+from dra_driver.publishing.rules.pool_validator import PoolValidator
 
 GOOD = Device(DeviceName("good"), {"model": "x"}, {"memory": Capacity.of("1Gi")})
 ONE = Quantity.parse("1")

@@ -20,13 +20,13 @@ from dra_core.model.slices import Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DriverName, NodeName
 from dra_core.pools.pool_state import unknown_counters
-from dra_core.publishing import taint_repair
-from dra_core.publishing.layout import SliceContent
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation import devices as device_rules
 from dra_core.validation import slices
 from dra_core.validation.names import dns_label
 from dra_core.validation.problems import Path, Problem
+from dra_driver.publishing.rules import taint_repair
+from dra_driver.publishing.rules.layout import SliceContent
 
 #: The newest known server with all feature gates on: what it refuses, every server refuses.
 NEWEST: Final = Server(max(GATES), dict.fromkeys(GATES[max(GATES)], True))

@@ -15,8 +15,8 @@ from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Capacity, Device, RequestPolicy, RequestRange
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName
-from dra_core.publishing import features
 from dra_core.quantity import Quantity
+from dra_driver.publishing.rules import features
 
 #: The allocations of each device. None are known if a claim may be getting the device just now.
 Allocations = Mapping[DeviceName, Sequence[AllocationResult]]

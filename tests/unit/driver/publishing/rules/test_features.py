@@ -18,8 +18,8 @@ from dra_core.model.devices import (
 from dra_core.model.slices import CounterSet, Fallback, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, PoolName
-from dra_core.publishing import features
 from dra_core.quantity import Quantity
+from dra_driver.publishing.rules import features
 
 ONE = Quantity.parse("1")
 PLAIN = Device(DeviceName("plain"), {"model": "x"}, {"memory": Capacity.of("1Gi")})

@@ -13,8 +13,8 @@ from dra_core.errors import InvalidObject
 from dra_core.model.devices import Capacity, Device, Version
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing.pool_validator import PoolValidator, has_same_verdict
 from dra_core.quantity import Quantity
+from dra_driver.publishing.rules.pool_validator import PoolValidator, has_same_verdict
 from dra_testing import slice_objects
 
 DRIVER, NODE = DriverName("gpu.example.com"), NodeName("n1")

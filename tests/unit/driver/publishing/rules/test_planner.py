@@ -15,9 +15,9 @@ from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSele
 from dra_core.model.slices import MAX_GENERATION, CounterSet, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, PoolName
-from dra_core.publishing.layout import distribute, split_devices
-from dra_core.publishing.planner import Create, Delete, Plan, Update, Write, plan
 from dra_core.quantity import Quantity
+from dra_driver.publishing.rules.layout import distribute, split_devices
+from dra_driver.publishing.rules.planner import Create, Delete, Plan, Update, Write, plan
 from dra_testing.soak import cases
 
 POOL = PoolName("node-1")

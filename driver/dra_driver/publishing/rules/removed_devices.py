@@ -15,8 +15,8 @@ from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName
-from dra_core.publishing.taint_repair import strongest
 from dra_core.validation.devices import ATTRIBUTES_AND_CAPACITIES_MAX, TAINTS_MAX
+from dra_driver.publishing.rules.taint_repair import strongest
 
 #: Part of the taint's key, ``<driver>/removed``. Also the partition type of devices without one.
 REMOVED: Final = "removed"

@@ -14,8 +14,14 @@ from dra_core.model.devices import (
 )
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, PoolName
-from dra_core.publishing.node_allocatable import ConvertedPool, accounting, convert, to_136, to_137
 from dra_core.quantity import Quantity
+from dra_driver.publishing.rules.node_allocatable import (
+    ConvertedPool,
+    accounting,
+    convert,
+    to_136,
+    to_137,
+)
 
 ONE, TWO = Quantity.parse("1"), Quantity.parse("2")
 

@@ -27,9 +27,9 @@ from dataclasses import dataclass, replace
 from dra_core.model.slices import MAX_GENERATION, Nodes, Pool, PublishedSlice
 from dra_core.names import slice_index
 from dra_core.pools import generations
-from dra_core.publishing import layout, taint_times
-from dra_core.publishing.layout import Devices, SliceContent
-from dra_core.publishing.taint_times import Times
+from dra_driver.publishing.rules import layout, taint_times
+from dra_driver.publishing.rules.layout import Devices, SliceContent
+from dra_driver.publishing.rules.taint_times import Times
 
 Layout = Sequence[SliceContent]
 

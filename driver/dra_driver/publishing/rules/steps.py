@@ -16,8 +16,14 @@ from dra_core.model.devices import Device
 from dra_core.model.slices import Fallback, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName
-from dra_core.publishing import features, forms, node_allocatable, retention, taint_times
-from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
+from dra_driver.publishing.rules import (
+    features,
+    forms,
+    node_allocatable,
+    removed_devices,
+    taint_times,
+)
+from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +142,7 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     kept_forms = _retained_forms(draft, facts)
     last = replace(facts.last, devices=tuple(device for device, _ in kept_forms))
     taints = {device.name: taint for device, taint in kept_forms}
-    old = retention.retained_devices(draft.pool, last, taints, facts.validator.node)
+    old = removed_devices.retained_devices(draft.pool, last, taints, facts.validator.node)
     old = replace(old, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT))
     old = drop_missing_features(convert_node_resources(Draft(old), facts), facts).pool
     try:
@@ -172,20 +178,20 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
             taints = reported.rejected_taints.get(name, device.taints)
         else:
             taints, grace = device.taints, reported.pool.evict_after(device)
-        taints = retention.without_retention_taints(taints, driver)
+        taints = removed_devices.without_retention_taints(taints, driver)
         if facts.is_unregistered:
-            taint = retention.unregistered_taint()
-            marked = retention.marked(device, removed=False)
+            taint = removed_devices.unregistered_taint()
+            marked = removed_devices.marked(device, removed=False)
         else:
-            taint = retention.removed_taint(driver, facts.in_use[name], grace)
-            marked = retention.marked(device, removed=features.TAINTS in facts.missing_gates)
+            taint = removed_devices.removed_taint(driver, facts.in_use[name], grace)
+            marked = removed_devices.marked(device, removed=features.TAINTS in facts.missing_gates)
         found.append((replace(marked, taints=taints), taint))
     for name in draft.replaced:
         # A copy is counted exactly while it is published, so another claim may get it.
         counted = name in origins[name].replacements
         form = forms.former_form(origins[name], name, facts.last.devices)
-        form = retention.marked(form, removed=False)
-        found.append((form, None if counted else retention.replaced_taint(driver)))
+        form = removed_devices.marked(form, removed=False)
+        found.append((form, None if counted else removed_devices.replaced_taint(driver)))
     return found
 
 
