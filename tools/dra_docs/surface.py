@@ -19,9 +19,9 @@ import click
 import yaml
 
 from dra_cli.app import cli
+from dra_cli.doctor import findings
+from dra_cli.lint import codes as lint_codes
 from dra_core.allocation import reasons
-from dra_core.doctor import findings
-from dra_core.lint import codes as lint_codes
 from dra_core.validation.problems import ErrorType
 from dra_docs import ROOT, source
 from dra_driver.api import Profile

@@ -11,14 +11,14 @@ from typing import Final
 import click
 
 from dra_cli import terminal
+from dra_cli.doctor import cluster as checks
+from dra_cli.doctor.findings import Finding, Severity
+from dra_cli.doctor.view import ApiFacts, View
 from dra_cli.inputs import api_facts, cluster, options
 from dra_cli.inputs.connection import connect
 from dra_cli.outputs import doctor_reports
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.doctor import cluster as checks
-from dra_core.doctor.findings import Finding, Severity
-from dra_core.doctor.view import ApiFacts, View
 from dra_core.errors import InvalidValue
 from dra_service.kube import snapshots
 
@@ -112,8 +112,8 @@ def doctor(
 
 
 def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> list[Finding]:
+    from dra_cli.doctor import node as node_checks  # noqa: PLC0415
     from dra_cli.inputs import node_folders  # noqa: PLC0415 - slow, rarely needed
-    from dra_core.doctor import node as node_checks  # noqa: PLC0415
 
     try:
         found = list(node_checks.examine(node_folders.read(kubelet_root, cdi)))

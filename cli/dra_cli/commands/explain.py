@@ -14,6 +14,7 @@ from dra_cli.inputs import cluster, options, subjects
 from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
+from dra_cli.lint.pods import has_pod_spec
 from dra_cli.outputs import explanations
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
@@ -22,7 +23,6 @@ from dra_core.cluster.progress import explain_claim
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.waiting import explain_one, explain_waiting, explain_workload
 from dra_core.errors import DraError, InvalidValue, counted
-from dra_core.lint.pods import has_pod_spec
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of, phase_of
 from dra_service.kube import snapshots

@@ -11,11 +11,11 @@ from dra_cli import terminal
 from dra_cli.inputs import device_sets, options, repository
 from dra_cli.inputs.documents import STANDARD_INPUT
 from dra_cli.inputs.servers import server_options, target_server
+from dra_cli.lint import variables
+from dra_cli.lint.findings import Target, find, is_checked
 from dra_cli.outputs.lint_reports import Report, of_duplicate, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
 from dra_core.errors import InvalidValue, counted, listed
-from dra_core.lint import variables
-from dra_core.lint.findings import Target, find, is_checked
 from dra_core.wire.versions import GROUP, VERSIONS
 
 

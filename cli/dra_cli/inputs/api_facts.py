@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from dra_cli.doctor.view import ApiFacts
 from dra_core import times
-from dra_core.doctor.view import ApiFacts
 from dra_core.errors import ApiError, ApiNotFound
 from dra_core.schema.servers import Server, nearest
 from dra_core.wire.versions import GROUP

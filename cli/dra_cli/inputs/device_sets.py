@@ -7,9 +7,9 @@ from pathlib import PurePath
 from typing import Final
 
 from dra_cli.inputs.documents import Document
+from dra_cli.lint.codes import Code
+from dra_cli.lint.findings import Finding
 from dra_core.errors import InvalidValue
-from dra_core.lint.codes import Code
-from dra_core.lint.findings import Finding
 
 _FILE: Final = "sets.yaml"
 

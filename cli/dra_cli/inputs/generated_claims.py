@@ -6,11 +6,11 @@ import copy
 from collections.abc import Iterator
 from typing import Final
 
+from dra_cli.lint.references import generated_templates
 from dra_core import wire
 from dra_core.allocation.reasons import Finding
 from dra_core.cluster import compute_domains, omissions, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
-from dra_core.lint.references import generated_templates
 from dra_core.wire import JSON
 
 _TEMPLATE: Final = "ResourceClaimTemplate"

@@ -18,6 +18,9 @@ from dra_cli.inputs import (
     repository,
 )
 from dra_cli.inputs.documents import Document
+from dra_cli.lint import findings as lint
+from dra_cli.lint.pods import asks_for_devices, has_pod_spec, misnamed, pod_specs
+from dra_cli.lint.tree import Source
 from dra_core import wire
 from dra_core.allocation.placement.neighbours import selects
 from dra_core.allocation.reasons import Code, Finding
@@ -35,9 +38,6 @@ from dra_core.cluster.outcomes import Wanted
 from dra_core.cluster.simulation import REPLICAS_MAX
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidField, listed
-from dra_core.lint import findings as lint
-from dra_core.lint.pods import asks_for_devices, has_pod_spec, misnamed, pod_specs
-from dra_core.lint.tree import Source
 from dra_core.schema.servers import GATES, Server, nearest
 from dra_core.validation import objects
 from dra_core.validation.claims import ADMIN_LABEL

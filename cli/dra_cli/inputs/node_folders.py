@@ -13,8 +13,8 @@ from typing import Any, Final, TypeVar
 
 import yaml
 
+from dra_cli.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
 from dra_cli.inputs.options import CDI_FOLDERS
-from dra_core.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
 from dra_core.errors import InvalidObject, InvalidValue
 
 T = TypeVar("T")

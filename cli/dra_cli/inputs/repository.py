@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from dra_cli.inputs.documents import STANDARD_INPUT, Document, ErrorHandler, load
+from dra_cli.lint.pods import is_workload_without_claims
+from dra_cli.lint.tree import Source
 from dra_core.errors import InvalidValue
 from dra_core.input_limits import MAX_SIZE
-from dra_core.lint.pods import is_workload_without_claims
-from dra_core.lint.tree import Source
 from dra_service.manifests import yaml_values
 
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")

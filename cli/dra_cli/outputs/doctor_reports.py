@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from dra_cli.doctor.cluster import dropped_fields
+from dra_cli.doctor.findings import Code, Finding, Severity
+from dra_cli.doctor.view import ApiFacts
 from dra_cli.terminal import Colored, Line
-from dra_core.doctor.cluster import dropped_fields
-from dra_core.doctor.findings import Code, Finding, Severity
-from dra_core.doctor.view import ApiFacts
 from dra_core.errors import counted
 
 #: Maximum number of findings with the same code in the text output.

@@ -11,10 +11,10 @@ import dra_core
 from dra_cli import terminal
 from dra_cli.deprecated import with_old_keys
 from dra_cli.inputs.documents import Document
+from dra_cli.lint import findings
+from dra_cli.lint.codes import Code
 from dra_cli.terminal import Annotation, Colored, Line
 from dra_core.errors import counted
-from dra_core.lint import findings
-from dra_core.lint.codes import Code
 from dra_core.schema.servers import Server
 from dra_service.manifests.yaml_values import DuplicateKey
 

@@ -16,7 +16,7 @@ from testcluster.polling import wait_for
     [
         ("explain", "dra_core.cluster.waiting.explain_one", b"dra: explaining..."),
         ("simulate", "dra_core.cluster.simulation.Simulation.run", b"dra: simulating..."),
-        ("doctor", "dra_core.doctor.cluster.examine", b"dra: checking the cluster..."),
+        ("doctor", "dra_cli.doctor.cluster.examine", b"dra: checking the cluster..."),
     ],
 )
 def test_progress_is_shown_and_erased(tmp_path, monkeypatch, command, slow, shown):

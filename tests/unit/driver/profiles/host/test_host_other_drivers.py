@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 
 import pytest
 
+from dra_cli.doctor import published
+from dra_cli.doctor.view import View
 from dra_core import wire
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.doctor import published
-from dra_core.doctor.view import View
 from dra_testing.host_driver import DRIVER, NODE, Host
 from dra_testing.host_tree import HostTree
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from dra_cli.lint.objects import devices_of
 from dra_core.claims.configuration import read
 from dra_core.claims.parameter_shapes import Shape
-from dra_core.lint.objects import devices_of
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import AnyObject

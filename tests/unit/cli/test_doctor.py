@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from dra_cli.doctor.cluster import examine, examine_api, left_out
+from dra_cli.doctor.findings import Code
+from dra_cli.doctor.view import ApiFacts, View
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.doctor.cluster import examine, examine_api, left_out
-from dra_core.doctor.findings import Code
-from dra_core.doctor.view import ApiFacts, View
 
 V1 = "resource.k8s.io/v1"
 DRIVER = "gpu.example.com"

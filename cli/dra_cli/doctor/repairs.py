@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import key_of
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View
 from dra_core.repair import repair_steps, repair_waits
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Phase, PolicyPhase

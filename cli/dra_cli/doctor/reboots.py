@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View
 from dra_core.errors import listed
 from dra_core.repair.repair_states import REBOOT_CONDITION
 from dra_core.wire.pods import condition_of, has_condition

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final
 
+from dra_cli.doctor import registration
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View, writes
 from dra_core import times
 from dra_core.cluster import driver_pods, rejections
 from dra_core.control.maintenance import OPERATOR_LEASE, RULE_PREFIX
-from dra_core.doctor import registration
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
 from dra_core.pools.pool_state import in_use
 from dra_core.wire import JSON

@@ -7,10 +7,10 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
+from dra_cli.lint.codes import Code
 from dra_core import times
 from dra_core.cel import CompileError, compile_selector
 from dra_core.errors import InvalidField, shorten
-from dra_core.lint.codes import Code
 from dra_core.schema import types
 from dra_core.schema.servers import Server
 from dra_core.validation import metadata, problems

@@ -7,11 +7,11 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
+from dra_cli.doctor import programs, reboots
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View, writes
 from dra_core.cluster import driver_pods, health, repair_phases, terminating
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
-from dra_core.doctor import programs, reboots
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import REMOVED_ATTRIBUTE

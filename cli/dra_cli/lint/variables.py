@@ -7,8 +7,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from dra_core.lint.codes import Code
-from dra_core.lint.findings import Finding
+from dra_cli.lint.codes import Code
+from dra_cli.lint.findings import Finding
 
 _VARIABLE: Final = re.compile(r"(?<!\$)\$\{[A-Za-z_][^{}]*\}")
 #: Tried in turn for a variable in a field that takes no text. None leaves the field out.

@@ -8,17 +8,17 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final
 
+from dra_cli.lint import custom_resources, device_selectors, parameters
+from dra_cli.lint import objects as rules
+from dra_cli.lint import pods as pod_lint
+from dra_cli.lint.codes import Code
+from dra_cli.lint.references import References, generated_templates, never_allocated
+from dra_cli.lint.tree import Nearest, Source, Tree
 from dra_core import wire
 from dra_core.cel import Deadline
 from dra_core.claims import parameter_policy
 from dra_core.claims.parameter_shapes import Shape
 from dra_core.errors import InvalidField, InvalidObject, InvalidValue
-from dra_core.lint import custom_resources, device_selectors, parameters
-from dra_core.lint import objects as rules
-from dra_core.lint import pods as pod_lint
-from dra_core.lint.codes import Code
-from dra_core.lint.references import References, generated_templates, never_allocated
-from dra_core.lint.tree import Nearest, Source, Tree
 from dra_core.model.objects import empty_map
 from dra_core.schema.servers import Server
 from dra_core.validation import gates, objects, pods

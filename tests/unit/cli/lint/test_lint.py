@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from dra_cli.lint import objects as lint
+from dra_cli.lint.findings import Target, find
+from dra_cli.lint.tree import Source
 from dra_core import wire
-from dra_core.lint import objects as lint
-from dra_core.lint.findings import Target, find
-from dra_core.lint.tree import Source
 from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools import taints
 from dra_core.schema.servers import Server

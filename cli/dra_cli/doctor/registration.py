@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View
 from dra_core.cluster import rejections
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View
 from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_condition

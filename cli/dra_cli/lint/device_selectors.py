@@ -13,6 +13,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 
+from dra_cli.lint.codes import Code
+from dra_cli.lint.objects import LintWarning, devices_of, requests_of
+from dra_cli.lint.tree import Published, Tree
 from dra_core.cel import (
     MAX_COST,
     CompileError,
@@ -27,9 +30,6 @@ from dra_core.cel import (
     similar_field,
 )
 from dra_core.errors import counted
-from dra_core.lint.codes import Code
-from dra_core.lint.objects import LintWarning, devices_of, requests_of
-from dra_core.lint.tree import Published, Tree
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.requests import DeviceClass, DeviceSelector
 from dra_core.wire import AnyObject

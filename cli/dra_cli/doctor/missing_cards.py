@@ -6,9 +6,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View
 from dra_core.cluster.inventory import model_of
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View
 from dra_core.errors import counted
 from dra_core.pools.cards import cards
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pathlib import PurePath
 from typing import Any, Final
 
+from dra_cli.doctor.findings import Code, Finding
 from dra_core import names
 from dra_core.claims import records
-from dra_core.doctor.findings import Code, Finding
 from dra_core.errors import DraError, InvalidObject, listed
 
 #: The kubelet serves sockets of this name for device plugins and for monitoring.

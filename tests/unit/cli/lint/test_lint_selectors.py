@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from dra_cli.lint import device_selectors as selector_lint
+from dra_cli.lint.objects import LintWarning
 from dra_core import wire
 from dra_core.cel.evaluate.limits import Deadline
-from dra_core.lint import device_selectors as selector_lint
-from dra_core.lint.objects import LintWarning
 
 DRIVER = "gpu.example.com"
 OWN = f'device.attributes["{DRIVER}"]'

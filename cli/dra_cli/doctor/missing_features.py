@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import View
 from dra_core.cluster import rejections
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import View
 from dra_core.errors import listed
 
 _GATE: Final = re.compile(r"feature gate (\w+) .*: the API server dropped")

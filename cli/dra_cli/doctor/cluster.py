@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.doctor import (
+from dra_cli.doctor import (
     claims,
     missing_cards,
     missing_features,
@@ -18,8 +18,8 @@ from dra_core.doctor import (
     stopped_drivers,
     updates,
 )
-from dra_core.doctor.findings import Code, Finding
-from dra_core.doctor.view import ApiFacts, View
+from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
 from dra_core.validation.gates import gated_fields
 

@@ -1,7 +1,7 @@
 """Warnings about objects that are valid but probably wrong, alone or in combination.
 
 Some checks compare objects of two kinds, e.g. DeviceClasses with ResourceSlices. These checks run
-only if the input has objects of both kinds that belong together: see :mod:`dra_core.lint.tree`.
+only if the input has objects of both kinds that belong together: see :mod:`dra_cli.lint.tree`.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from dra_cli.lint import typos
+from dra_cli.lint.codes import Code
+from dra_cli.lint.tree import Source, Tree
 from dra_core.cel import CompileError, compile_selector
 from dra_core.errors import listed
-from dra_core.lint import typos
-from dra_core.lint.codes import Code
-from dra_core.lint.tree import Source, Tree
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.devices import Device
 from dra_core.model.requests import DeviceClaim, DeviceClass, ExactRequest
