@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import importlib
 import json
 import os
 import signal
@@ -203,3 +204,20 @@ def test_old_keys_of_dra_cel():
     assert dra("cel", "device.x", "-o", "json")["faults"] == faults
     question = json.dumps({"id": 1, "expression": "device.x", "device": {}})
     assert dra("cel", "--batch", "-", stdin=question)["faults"] == faults
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("dra_core.claims.eviction", "dra_core.control.eviction"),
+        ("dra_core.claims.progress", "dra_core.pending.progress"),
+        ("dra_core.claims.snapshot", "dra_core.cluster.snapshot"),
+        # The warning of released versions gives this name for the second.
+        ("dra_core.cluster.progress", "dra_core.pending.progress"),
+    ],
+)
+def test_an_old_name_of_a_module_is_that_module_and_warns(old, new):
+    sys.modules.pop(old, None)
+    with pytest.warns(DeprecationWarning, match=f"{old} is deprecated; use {new}"):
+        module = importlib.import_module(old)
+    assert module is importlib.import_module(new)

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 from dra_cli.inputs import cluster
 from dra_cli.outputs import explanations
-from dra_core.cluster import workloads
-from dra_core.cluster.simulation import Simulation, is_recreated
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.errors import DraError, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
+from dra_core.simulation.simulation import Simulation, is_recreated
 from dra_core.wire import API_VERSION
+from dra_core.workloads import workloads
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
 

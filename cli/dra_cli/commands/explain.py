@@ -18,13 +18,13 @@ from dra_cli.lint.pods import has_pod_spec
 from dra_cli.outputs import explanations
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import custom_workloads, workloads
-from dra_core.cluster.progress import explain_claim
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.cluster.waiting import explain_one, explain_waiting, explain_workload
 from dra_core.errors import DraError, InvalidValue, counted
+from dra_core.pending.progress import explain_claim
+from dra_core.pending.waiting import explain_one, explain_waiting, explain_workload
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of, phase_of
+from dra_core.workloads import custom_workloads, workloads
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:

@@ -18,14 +18,15 @@ from dra_cli.inputs.named_devices import NamedDevices
 from dra_cli.inputs.servers import scheduler_options, set_scheduler, target_server
 from dra_cli.lint.pods import has_pod_spec
 from dra_cli.outputs import simulations
-from dra_core.cluster import rejections, rivals, workloads
-from dra_core.cluster.outcomes import Outcome, Wanted
-from dra_core.cluster.simulation import REPLICAS_MAX, Simulation
+from dra_core.cluster import rejections
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue, listed
 from dra_core.schema.servers import DEFAULT_MINOR
+from dra_core.simulation.outcomes import Outcome, Wanted
+from dra_core.simulation.simulation import REPLICAS_MAX, Simulation
 from dra_core.wire import JSON
 from dra_core.wire.pods import volume_claims
+from dra_core.workloads import rivals, workloads
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
 

@@ -19,13 +19,13 @@ from dra_cli import terminal
 from dra_cli.commands.drain_setup import default_name, read_taints, require_rules
 from dra_cli.inputs.holdings import Holdings
 from dra_cli.inputs.pod_templates import LAST_APPLIED
-from dra_core.cluster.workloads import only
 from dra_core.control.maintenance import KIND, PATH, Maintenance, Selector
 from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiUnavailable, listed
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting
+from dra_core.workloads.workloads import only
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient

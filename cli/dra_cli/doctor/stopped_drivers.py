@@ -10,7 +10,7 @@ from typing import Final
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.allocation.placement.nodes import pinned_nodes
-from dra_core.cluster import driver_pods, rejections, repair_phases, workloads
+from dra_core.cluster import driver_pods, rejections, repair_phases
 from dra_core.cluster.snapshot import key_of
 from dra_core.errors import listed
 from dra_core.wire import JSON, claim_from_json, to_v1
@@ -23,6 +23,7 @@ from dra_core.wire.pods import (
     node_of,
     status_of,
 )
+from dra_core.workloads import workloads
 
 _DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(&&[^|]*)?""")
 

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.allocation import reasons
-from dra_core.cluster import hangs, quotas, workloads
 from dra_core.cluster.snapshot import namespace_of
+from dra_core.pending import hangs
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of, node_of
+from dra_core.workloads import quotas, workloads
 
 
 def hanging(view: View) -> Iterator[Finding]:

@@ -14,9 +14,11 @@ from dra_cli.inputs.documents import Document, load
 from dra_cli.lint.pods import asks_for_devices, has_pod_spec
 from dra_cli.lint.references import generated_templates
 from dra_core.allocation.placement.nodes import requests
-from dra_core.cluster import circumstances, custom_workloads, rejections, workloads
+from dra_core.cluster import rejections
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
+from dra_core.pending import circumstances
+from dra_core.workloads import custom_workloads, workloads
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
 

@@ -9,9 +9,11 @@ from typing import Final
 from dra_cli.lint.references import generated_templates
 from dra_core import wire
 from dra_core.allocation.reasons import Finding
-from dra_core.cluster import compute_domains, omissions, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.pending import omissions
+from dra_core.simulation import compute_domains
 from dra_core.wire import JSON
+from dra_core.workloads import workloads
 
 _TEMPLATE: Final = "ResourceClaimTemplate"
 #: In the stand-in for a template whose requests are not known: the object that asks for it.

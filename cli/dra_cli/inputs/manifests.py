@@ -24,25 +24,18 @@ from dra_cli.lint.tree import Source
 from dra_core import wire
 from dra_core.allocation.placement.neighbours import selects
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import (
-    admission,
-    custom_omissions,
-    custom_workloads,
-    omissions,
-    revisions,
-    templates,
-    volumes,
-    workloads,
-)
-from dra_core.cluster.outcomes import Wanted
-from dra_core.cluster.simulation import REPLICAS_MAX
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidField, listed
+from dra_core.pending import omissions
 from dra_core.schema.servers import GATES, Server, nearest
+from dra_core.simulation import custom_omissions
+from dra_core.simulation.outcomes import Wanted
+from dra_core.simulation.simulation import REPLICAS_MAX
 from dra_core.validation import objects
 from dra_core.validation.claims import ADMIN_LABEL
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_pending, node_of
+from dra_core.workloads import admission, custom_workloads, revisions, templates, volumes, workloads
 
 #: Files with one of these kinds describe a cluster.
 OF_CLUSTER: Final = (HEADER["kind"], "ResourceSlice", "Node")

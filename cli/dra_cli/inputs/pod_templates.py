@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dra_cli.inputs import api_types
-from dra_core.cluster import custom_workloads, revisions, templates, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
 from dra_core.quantity import stored_quantity
 from dra_core.wire import JSON
+from dra_core.workloads import custom_workloads, revisions, templates, workloads
 from dra_sandbox.apiserver.openapi import Types
 from dra_sandbox.apiserver.schema import Schema
 

@@ -11,8 +11,9 @@ from typing import Final
 
 from dra_cli.inputs.pod_templates import LAST_APPLIED
 from dra_core.allocation.reasons import Finding
-from dra_core.cluster import omissions, templates, workloads
+from dra_core.pending import omissions
 from dra_core.wire import JSON
+from dra_core.workloads import templates, workloads
 
 #: Where ``dra snapshot`` keeps :func:`summary` in a workload.
 SUMMARY: Final = "lastApply"

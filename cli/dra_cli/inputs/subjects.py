@@ -9,8 +9,8 @@ from typing import Final
 import click
 
 from dra_cli.inputs.cluster import Subject
-from dra_core.cluster import custom_workloads, workloads
 from dra_core.wire import JSON
+from dra_core.workloads import custom_workloads, workloads
 
 _SHORT: Final = {
     "po": "Pod", "claim": "ResourceClaim", "claims": "ResourceClaim", "deploy": "Deployment",

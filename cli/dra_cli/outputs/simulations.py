@@ -7,13 +7,13 @@ from typing import Final
 
 from dra_cli.outputs import explanations
 from dra_core.allocation.reasons import Code, Finding, cause_of
-from dra_core.cluster import workloads
-from dra_core.cluster.outcomes import Outcome
-from dra_core.cluster.replicas import Placed
-from dra_core.cluster.simulation import ROOM_MAX, is_recreated
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.errors import counted, listed
+from dra_core.simulation.outcomes import Outcome
+from dra_core.simulation.simulation import ROOM_MAX, is_recreated
 from dra_core.wire import JSON
+from dra_core.workloads import workloads
+from dra_core.workloads.replicas import Placed
 
 #: How many replicas of a workload the text lists.
 _LISTED: Final = 20

@@ -1,5 +1,5 @@
-"""The old name of :mod:`dra_core.cluster.progress`."""
+"""The old name of :mod:`dra_core.pending.progress`."""
 
 from dra_core.deprecated import moved
 
-moved(__name__, "dra_core.cluster.progress", "dra_core.cluster.progress")
+moved(__name__, "dra_core.pending.progress", "dra_core.pending.progress")

@@ -1,1 +1,1 @@
-"""A cluster as a whole: its objects, who has which device, and what a pod waits for."""
+"""What a cluster has: its objects, who has which device, and what its programs report."""

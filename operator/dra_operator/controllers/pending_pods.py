@@ -14,10 +14,10 @@ import structlog
 
 from dra_core import times
 from dra_core.allocation.reasons import REMARKS, Code, Finding
-from dra_core.cluster import advice
-from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, DraError
+from dra_core.pending import advice
+from dra_core.pending.progress import explain_pod
 from dra_core.wire import JSON, reduced
 from dra_operator.manager import Manager
 from dra_operator.process import memory

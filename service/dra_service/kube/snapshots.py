@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
-from dra_core.cluster import refused_writes, rejections, revisions, volumes, workloads
+from dra_core.cluster import refused_writes, rejections
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.repair_phases import pause_role
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
-from dra_core.cluster.workloads import reduced_pod
 from dra_core.control import maintenance
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.repair import device_repair, repair_policy
@@ -24,6 +23,8 @@ from dra_core.schema.servers import newer_notice
 from dra_core.wire.pods import is_pending, node_of, status_of
 from dra_core.wire.reduced import needs_devices
 from dra_core.wire.versions import GROUP, VERSIONS
+from dra_core.workloads import revisions, volumes, workloads
+from dra_core.workloads.workloads import reduced_pod
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.pending.progress import explain_pod
 from dra_testing import command_line
 from dra_testing.mistakes import Mistake, mistakes, suggested
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_core.cluster.custom_workloads import KINDS
+from dra_core.workloads.custom_workloads import KINDS
 from dra_testing.command_line import dra, resource, write
 from dra_testing.pods import request
 from dra_testing.small_clusters import HOST, node, pod, pod_spec, running, template, workload

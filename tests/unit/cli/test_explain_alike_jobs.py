@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from dra_core.cluster import waiting
+from dra_core.pending import waiting
 from dra_testing import pods
 from dra_testing.command_line import dra, resource, write
 from dra_testing.small_clusters import GPU, HOST, node, pod, pod_spec, stored, template

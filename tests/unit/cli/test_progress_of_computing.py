@@ -14,8 +14,8 @@ from testcluster.polling import wait_for
 @pytest.mark.parametrize(
     ("command", "slow", "shown"),
     [
-        ("explain", "dra_core.cluster.waiting.explain_one", b"dra: explaining..."),
-        ("simulate", "dra_core.cluster.simulation.Simulation.run", b"dra: simulating..."),
+        ("explain", "dra_core.pending.waiting.explain_one", b"dra: explaining..."),
+        ("simulate", "dra_core.simulation.simulation.Simulation.run", b"dra: simulating..."),
         ("doctor", "dra_cli.doctor.cluster.examine", b"dra: checking the cluster..."),
     ],
 )

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from dra_core.cluster.snapshot import HEADER
-from dra_core.cluster.workloads import reduced_pod, reduced_workload
+from dra_core.workloads.workloads import reduced_pod, reduced_workload
 from dra_testing.command_line import dra, resource, write
 from dra_testing.pods import request
 from dra_testing.small_clusters import (

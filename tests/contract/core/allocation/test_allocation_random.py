@@ -19,8 +19,8 @@ import pytest
 from dra_cli.commands.simulate_batch import allocations
 from dra_core.allocation.allocator import gates, search
 from dra_core.allocation.reasons import Aborted, AllocatorFailed, Code, Finding
-from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.pending.progress import explain_pod
 from dra_core.schema.servers import Server
 from dra_testing.cel_oracle import Oracle
 from dra_testing.random_clusters import RandomCluster, comparable, question

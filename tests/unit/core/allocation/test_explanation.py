@@ -11,8 +11,8 @@ import pytest
 
 from dra_cli.inputs.cluster import Subject, find, read_files
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster.progress import explain_claim, explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.pending.progress import explain_claim, explain_pod
 from dra_service.kube import snapshots
 
 DRIVER = "gpu.example.com"

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from dra_core.allocation.reasons import Code, Finding, cause_of
-from dra_core.cluster.replicas import Placed
 from dra_core.errors import counted
 from dra_core.wire import JSON
+from dra_core.workloads.replicas import Placed
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from dra_core.cluster import revisions, rivals, workloads
-from dra_core.cluster.chances import LIKELY, OTHERS, Chances
-from dra_core.cluster.evictions import evict
-from dra_core.cluster.replicas import Placed, place
-from dra_core.cluster.revisions import RECREATE, Strategy, is_available
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import JSON
 from dra_core.wire.pods import node_of
+from dra_core.workloads import revisions, rivals, workloads
+from dra_core.workloads.chances import LIKELY, OTHERS, Chances
+from dra_core.workloads.evictions import evict
+from dra_core.workloads.replicas import Placed, place
+from dra_core.workloads.revisions import RECREATE, Strategy, is_available
 
 #: Each step looks at all nodes and pods. The steps of one update look at so many in all.
 _WORK: Final = 100_000

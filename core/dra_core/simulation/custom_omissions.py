@@ -7,11 +7,11 @@ from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of, selected_keys
 from dra_core.allocation.reasons import Finding
-from dra_core.cluster import workloads
-from dra_core.cluster.custom_workloads import Kind
-from dra_core.cluster.omissions import omission
 from dra_core.errors import listed
+from dra_core.pending.omissions import omission
 from dra_core.wire import JSON
+from dra_core.workloads import workloads
+from dra_core.workloads.custom_workloads import Kind
 
 _WAITING: Final = "pods that wait for others"
 _EXCLUSIVE: Final = "exclusive placement"

@@ -10,21 +10,14 @@ from dra_core.allocation.placement.neighbours import keys_of, labels_of, require
 from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.placement.places import Fleet, places_for
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import (
-    admission,
-    circumstances,
-    namespaces,
-    node_problems,
-    quotas,
-    terminating,
-    volumes,
-    workloads,
-)
-from dra_core.cluster.pod_claims import PodClaims
+from dra_core.cluster import node_problems, terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
+from dra_core.pending import circumstances
 from dra_core.wire import JSON
 from dra_core.wire.pods import other_scheduler
+from dra_core.workloads import admission, namespaces, quotas, volumes, workloads
+from dra_core.workloads.pod_claims import PodClaims
 
 #: Labels and annotations by which the coscheduling plugin, Volcano and Kueue know a pod's group.
 _GROUPS: Final = (

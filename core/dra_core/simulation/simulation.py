@@ -8,28 +8,21 @@ from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.placement.places import COMPARED
-from dra_core.cluster import (
-    admission,
-    compute_domains,
-    evictions,
-    omissions,
-    quotas,
-    revisions,
-    rivals,
-    terminating,
-    workloads,
-)
-from dra_core.cluster.applying import Application
-from dra_core.cluster.chances import LIKELY, OTHERS, Chances
-from dra_core.cluster.outcomes import Outcome, Wanted, combined
-from dra_core.cluster.replicas import place
+from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, Effect
+from dra_core.pending import omissions
 from dra_core.pools.taints import tolerates
+from dra_core.simulation import compute_domains
+from dra_core.simulation.applying import Application
+from dra_core.simulation.outcomes import Outcome, Wanted, combined
 from dra_core.wire import JSON, tables
 from dra_core.wire.pods import has_ended, is_deleting, node_of
+from dra_core.workloads import admission, evictions, quotas, revisions, rivals, workloads
+from dra_core.workloads.chances import LIKELY, OTHERS, Chances
+from dra_core.workloads.replicas import place
 
 #: Further replicas are counted up to this number.
 ROOM_MAX: Final = 1000

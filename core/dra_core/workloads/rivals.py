@@ -11,13 +11,13 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, workloads
-from dra_core.cluster.chances import LIKELY, Chances
-from dra_core.cluster.replicas import Placed, Replicas
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import InvalidValue, listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, is_pending, node_of
+from dra_core.workloads import admission, workloads
+from dra_core.workloads.chances import LIKELY, Chances
+from dra_core.workloads.replicas import Placed, Replicas
 
 #: Up to so many pairs of a node and a waiting pod, all are tried.
 _ATTEMPTS_MAX: Final = 1000

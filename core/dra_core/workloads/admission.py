@@ -1,6 +1,6 @@
 """Does to a new pod what the API server does: RuntimeClass, PriorityClass and LimitRanges.
 
-A pod that exists has been through this. ResourceQuotas are in :mod:`dra_core.cluster.quotas`.
+A pod that exists has been through this. ResourceQuotas are in :mod:`dra_core.workloads.quotas`.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from typing import Final
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.placement.nodes import Amounts, container_requests, limits, parts_requests
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import namespaces
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import listed
 from dra_core.quantity import stored_quantity
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of
+from dra_core.workloads import namespaces
 
 _BUILT_IN: Final = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
 _CLASSES: Final = {"RuntimeClass": "runtimeClassName", "PriorityClass": "priorityClassName"}

@@ -6,14 +6,14 @@ import itertools
 from collections.abc import Collection, Iterable, Sequence
 
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, evictions, revisions, rivals, volumes, workloads
-from dra_core.cluster.chances import Chances
-from dra_core.cluster.replicas import Placed, place, placed_already
-from dra_core.cluster.rollouts import affordable_steps
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import container_states, node_of, phase_of
+from dra_core.workloads import admission, evictions, revisions, rivals, volumes, workloads
+from dra_core.workloads.chances import Chances
+from dra_core.workloads.replicas import Placed, place, placed_already
+from dra_core.workloads.rollouts import affordable_steps
 
 
 def ordinals(workload: JSON, wanted: int) -> range:

@@ -13,21 +13,15 @@ from dataclasses import dataclass, replace
 from dra_core.allocation.placement.neighbours import required_terms, selected_keys
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import (
-    admission,
-    circumstances,
-    custom_workloads,
-    evictions,
-    rivals,
-    workloads,
-)
-from dra_core.cluster.pod_claims import pod_claims
-from dra_core.cluster.replicas import Placed, place
-from dra_core.cluster.rollouts import Rollout
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted
+from dra_core.pending import circumstances
 from dra_core.wire import API_VERSION, JSON, to_v1
 from dra_core.wire.pods import claim_names, created_at, node_of, volume_claims
+from dra_core.workloads import admission, custom_workloads, evictions, rivals, workloads
+from dra_core.workloads.pod_claims import pod_claims
+from dra_core.workloads.replicas import Placed, place
+from dra_core.workloads.rollouts import Rollout
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,13 +13,13 @@ from dra_core.allocation.placement.node_resources import replaces_requests
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, quotas, volumes
-from dra_core.cluster.claim_references import renamed_hint
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.cluster.volumes import PodVolumes
 from dra_core.model.claims import PODS_MAX, Claim
 from dra_core.wire import JSON, claim_from_json, to_v1
 from dra_core.wire.pods import node_of, status_of
+from dra_core.workloads import admission, quotas, volumes
+from dra_core.workloads.claim_references import renamed_hint
+from dra_core.workloads.volumes import PodVolumes
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,22 +11,17 @@ from dra_core.allocation.explaining.explanation import slow_search
 from dra_core.allocation.placement.neighbours import required_terms
 from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, without_advice
-from dra_core.cluster import (
-    admission,
-    evictions,
-    hangs,
-    omissions,
-    revisions,
-    rivals,
-    stateful_sets,
-    workloads,
-)
-from dra_core.cluster.advice import PodSet, Replicated
-from dra_core.cluster.chances import LIKELY, Chances
-from dra_core.cluster.outcomes import Outcome, Wanted
-from dra_core.cluster.pod_claims import pod_claims
-from dra_core.cluster.progress import explain_new_pod
-from dra_core.cluster.replicas import (
+from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
+from dra_core.pending import hangs, omissions
+from dra_core.pending.advice import PodSet, Replicated
+from dra_core.pending.progress import explain_new_pod
+from dra_core.simulation.outcomes import Outcome, Wanted
+from dra_core.wire import JSON
+from dra_core.wire.pods import is_deleting, node_of
+from dra_core.workloads import admission, evictions, revisions, rivals, stateful_sets, workloads
+from dra_core.workloads.chances import LIKELY, Chances
+from dra_core.workloads.pod_claims import pod_claims
+from dra_core.workloads.replicas import (
     Placed,
     Replicas,
     add_pending,
@@ -34,10 +29,7 @@ from dra_core.cluster.replicas import (
     place,
     placed_already,
 )
-from dra_core.cluster.rollouts import Progress, Rollout
-from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
-from dra_core.wire import JSON
-from dra_core.wire.pods import is_deleting, node_of
+from dra_core.workloads.rollouts import Progress, Rollout
 
 _CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
 #: So many replicas that find no node are added to the cluster, to compete with other workloads.

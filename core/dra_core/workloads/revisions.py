@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.cluster import templates
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of
 from dra_core.errors import InvalidField
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of, created_at, node_of, status_of
+from dra_core.workloads import templates
 
 #: The field with the strategy of each kind whose new pods can wait for its old ones.
 STRATEGY: Final = {"Deployment": "strategy", "DaemonSet": "updateStrategy"}

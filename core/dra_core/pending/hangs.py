@@ -7,16 +7,17 @@ from collections.abc import Iterable, Iterator
 
 from dra_core.allocation.explaining.supply import TAKEN
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, circumstances, revisions, rivals, stateful_sets, workloads
-from dra_core.cluster.evictions import evict
-from dra_core.cluster.progress import explain_new_pod
-from dra_core.cluster.replicas import Placed
-from dra_core.cluster.revisions import STRATEGY, Strategy, is_available
-from dra_core.cluster.rollouts import Progress, Rollout
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted, listed
+from dra_core.pending import circumstances
+from dra_core.pending.progress import explain_new_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of
+from dra_core.workloads import admission, revisions, rivals, stateful_sets, workloads
+from dra_core.workloads.evictions import evict
+from dra_core.workloads.replicas import Placed
+from dra_core.workloads.revisions import STRATEGY, Strategy, is_available
+from dra_core.workloads.rollouts import Progress, Rollout
 
 
 def explain_hang(rollout: Rollout, stuck: Progress, *, is_planned: bool) -> Finding:

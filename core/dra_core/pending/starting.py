@@ -9,9 +9,8 @@ from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
 from dra_core.allocation.reasons import Code, Finding, cause_of
-from dra_core.cluster import claim_references, health, node_problems
+from dra_core.cluster import health, node_problems
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
-from dra_core.cluster.pod_claims import PodClaims
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult, Claim
@@ -23,6 +22,8 @@ from dra_core.wire.pods import (
     node_of,
     phase_of,
 )
+from dra_core.workloads import claim_references
+from dra_core.workloads.pod_claims import PodClaims
 
 #: In a message of the container runtime, words for what drivers add to containers.
 _EDITS: Final = re.compile(r"cdi|device|/dev/|hook|mount", re.IGNORECASE)

@@ -11,23 +11,11 @@ from typing import Final
 
 from dra_core.allocation.placement.neighbours import applies, required_terms
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of, without_advice
-from dra_core.cluster import (
-    admission,
-    advice,
-    circumstances,
-    custom_workloads,
-    hangs,
-    omissions,
-    quotas,
-    stateful_sets,
-    terminating,
-    volumes,
-    workloads,
-)
-from dra_core.cluster.progress import explain_new_pod, explain_pod
-from dra_core.cluster.replicas import Replicas
+from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue, counted, listed
+from dra_core.pending import advice, circumstances, hangs, omissions
+from dra_core.pending.progress import explain_new_pod, explain_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
     claim_names,
@@ -37,6 +25,15 @@ from dra_core.wire.pods import (
     node_of,
     volume_claims,
 )
+from dra_core.workloads import (
+    admission,
+    custom_workloads,
+    quotas,
+    stateful_sets,
+    volumes,
+    workloads,
+)
+from dra_core.workloads.replicas import Replicas
 
 #: Their facts differ from pod to pod, though the reason is the same.
 _OWN: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})

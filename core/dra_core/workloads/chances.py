@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core.allocation.placement.scores import MAX_SCORE
-from dra_core.cluster.revisions import is_available
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, node_of
+from dra_core.workloads.revisions import is_available
 
 
 class NodeChoice(enum.Enum):

@@ -9,10 +9,10 @@ from typing import Final
 from dra_core.allocation.placement.neighbours import labels_of
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.cluster.workloads import only
 from dra_core.model.nodes import NodeSelector
 from dra_core.wire import JSON, tables
 from dra_core.wire.pods import is_deleting, node_of, status_of, volume_claims
+from dra_core.workloads.workloads import only
 
 CLAIM: Final = "PersistentVolumeClaim"
 VOLUME: Final = "PersistentVolume"

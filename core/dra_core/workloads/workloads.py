@@ -10,7 +10,6 @@ from typing import Final
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.placement.nodes import check_node, container_requests
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.cluster import custom_workloads, revisions, templates
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -26,6 +25,7 @@ from dra_core.wire.pods import (
     status_of,
     volume_claims,
 )
+from dra_core.workloads import custom_workloads, revisions, templates
 
 #: The API group and version of each kind of workload.
 KINDS: Final = {

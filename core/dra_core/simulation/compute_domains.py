@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of, required_terms
-from dra_core.cluster.omissions import omission
-from dra_core.cluster.outcomes import Outcome
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import listed
+from dra_core.pending.omissions import omission
+from dra_core.simulation.outcomes import Outcome
 from dra_core.wire import JSON, claim_from_json, to_v1
 
 CHANNEL_CLASS: Final = "compute-domain-default-channel.nvidia.com"

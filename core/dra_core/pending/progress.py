@@ -1,0 +1,410 @@
+"""Explains what a pod waits for before it can use its devices.
+
+A pod's claims are created from templates, allocated, reserved, bound (if a device has binding
+conditions) and prepared on the node.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from dra_core.allocation.allocator.node_selectors import matches_node
+from dra_core.allocation.explaining import idle_nodes, pod_changes, supply
+from dra_core.allocation.explaining.explanation import explain_claims
+from dra_core.allocation.explaining.trials import Trials
+from dra_core.allocation.placement.extended_resources import dropped_name
+from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
+from dra_core.allocation.placement.places import Places, places_for
+from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
+from dra_core.cluster import refused_writes, terminating
+from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.control.binding import binding_state
+from dra_core.control.eviction import pod_groups
+from dra_core.errors import counted, listed
+from dra_core.model.claims import Claim
+from dra_core.pending import circumstances, omissions
+from dra_core.pending.starting import devices_of, explain_on_node, failed_container
+from dra_core.wire import JSON
+from dra_core.wire.pods import (
+    claim_names,
+    condition_of,
+    has_ended,
+    is_deleting,
+    node_of,
+    other_scheduler,
+    phase_of,
+    volume_claims,
+)
+from dra_core.workloads import admission, workloads
+from dra_core.workloads.pod_claims import PodClaims, find_claim, pod_claims, unknown
+
+#: What a scheduler says if it finds no devices.
+_NO_DEVICES: Final = (
+    "cannot allocate all claims", "timed out trying to allocate", "invalid resource pools",
+    "CEL runtime error", "asks for all devices", "device(s) of class", "no devices satisfy",
+)  # fmt: skip
+_REASONS: Final = 3
+#: Errors that end the scheduler's attempt for all nodes.
+_EVERYWHERE: Final = (Code.SELECTOR_ERROR, Code.ALLOCATOR_ERROR, Code.INVALID_REQUEST)
+
+
+def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> Finding:
+    """Explains why the pod does not run, or else lists its devices.
+
+    A ``planned`` pod does not exist yet. Raises InvalidObject if one of its claims is malformed.
+    """
+    metadata, spec, phase = pod["metadata"], pod["spec"], phase_of(pod)
+    exists = not planned and cluster.find("Pod", namespace_of(pod), metadata["name"]) is not None
+    name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
+    if is_deleting(pod):
+        return _deleted(name, pod, cluster)
+    if has_ended(pod):
+        why = f", since {failure}" if (failure := failed_container(pod)) else ""
+        text = f"{name} has ended ({phase}){why}; its devices are free for other pods"
+        return Finding(Code.POD_FINISHED, text, {"phase": phase})
+    admitted = admission.admit(pod, cluster)
+    planned = planned or bool(spec.get("schedulingGates"))
+    claims = pod_claims(admitted.pod, cluster, planned=planned)
+    if node_of(pod) and not admitted.refusals:
+        return explain_on_node(name, claims, cluster)
+    details = [*admitted.refusals] or _unscheduled(claims, cluster, exists=exists)
+    if cause_of(details) and not admitted.refusals:
+        details += admitted.changes
+    details += circumstances.autoscaler(pod, cluster)
+    details += omissions.of_pod(admitted.pod, cluster)
+    details.sort(key=lambda item: item.code in (Code.SCHEDULER, Code.NO_CLAIMS))
+    if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
+        text = (
+            f"{name} has scheduling gates: {', '.join(gates)}; it is not scheduled until they "
+            "are removed"
+        )
+        later = [d for d in details if d.code not in REMARKS]
+        text += f", and it would not fit then either: {cause_of(later)}" if later else ""
+        queued = circumstances.queue(pod, cluster)
+        return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *later))
+    cause = cause_of(details)
+    text = f"{name} is pending: {cause}" if cause else f"{name} is pending"
+    return Finding(Code.POD_PENDING, text, details=tuple(details), summary=cause)
+
+
+def explain_new_pod(
+    pod: JSON, cluster: ClusterSnapshot, nodes: Sequence[str] = ()
+) -> list[Finding]:
+    """Explains a pod that does not exist yet, as if it had no scheduling gates.
+
+    For a DaemonSet, ``nodes`` are those that lack a pod.
+    """
+    pod = pod | {"spec": {k: v for k, v in pod["spec"].items() if k != "schedulingGates"}}
+
+    def reasons(own: JSON) -> list[Finding]:
+        found = explain_pod(own, cluster, planned=True).details
+        return [item for item in found if item.code not in (Code.SCHEDULER, Code.NO_CLAIMS)]
+
+    if not nodes or (admitted := admission.admit(pod, cluster)).refusals:
+        return reasons(pod)
+    refused = pod_claims(admitted.pod, cluster, planned=True).places(cluster).refused
+    alike: dict[object, list[str]] = {}
+    for name in nodes:
+        pools = cluster.devices.pools_for(cluster.fleet().nodes[name])
+        alike.setdefault((refused.get(name), *{pool.id[0] for pool in pools}), []).append(name)
+    found, remarks = [], dict[str, Finding]()
+    for names in sorted(alike.values(), key=len, reverse=True)[: 2 * _REASONS]:
+        own = reasons(workloads.pinned(pod, names))
+        remarks |= {item.text: item for item in own if item.code in REMARKS - {Code.FITS}}
+        if cause := cause_of(own):
+            details = tuple(item for item in own if item.code not in {*REMARKS, Code.NO_DEVICES})
+            found.append(
+                Finding(
+                    Code.NODE,
+                    f"on {listed(names)}: {cause}",
+                    {"nodes": len(names), "names": names},
+                    details,
+                )
+            )
+    return [*found, *remarks.values()]
+
+
+def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> list[Finding]:
+    room = claims.quota_room(cluster, exists=exists)
+    if room and not room[0]:
+        return [room[1]]
+    found = list(_pending(claims, cluster))
+    if any(
+        item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME) for item in found
+    ):
+        found += omissions.of_unschedulable(claims, cluster)
+    if any(item.facts.get("topic") == "preemption" for item in found):
+        found = [item for item in found if item.code is not Code.NO_PREEMPTION]
+    return found
+
+
+def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
+    deleted = Finding(Code.POD_DELETED, f"{name} is being deleted")
+    condition = condition_of(pod, "DisruptionTarget")
+    if condition.get("status") == "True":
+        text = f"{name} is being evicted: {condition.get('message') or condition.get('reason')}"
+        deleted = Finding(Code.POD_EVICTED, text)
+    if not terminating.is_overdue(pod, cluster):
+        return deleted
+    facts = {"overdue": True, "drivers": sorted(terminating.drivers(pod, cluster))}
+    details = (deleted,) if deleted.code is Code.POD_EVICTED else ()
+    return Finding(deleted.code, f"{name} {terminating.describe(pod, cluster)}", facts, details)
+
+
+def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    pod, anywhere = claims.pod, claims.places(cluster, anywhere=True)
+    if not anywhere.nodes:
+        yield from claims.volumes.obstacles
+        if not claims.obstacles and (apart := supply.one_per_node(claims.waiting, anywhere)):
+            yield apart
+            return
+        yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
+        yield from circumstances.pauses(anywhere)
+        yield from circumstances.device_plugins(pod, anywhere)
+        yield from _unknown_resources(pod, anywhere, cluster)
+        return
+    places = claims.places(cluster) if claims.allocated else anywhere
+    found = [*claims.obstacles]
+    found += filter(None, (_not_usable(claim, anywhere, cluster) for claim in claims.allocated))
+    if not places.nodes:
+        names = listed(claim.metadata.name for claim in claims.allocated)
+        text = f"the devices of the claims {names} are on different nodes; use other claims"
+        yield from found or [Finding(Code.OTHER_NODES, text)]
+        return
+    if claims.waiting or places.backed or (claims.allocated and not found):
+        found += _devices(claims.waiting, places, cluster, blocked=bool(found))
+    yield from found
+    if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in found):
+        yield from circumstances.priority(pod, found)
+        if Code.NOT_SEARCHED in circumstances.codes(found):
+            yield Finding(Code.SCHEDULER, _said(pod))
+    else:
+        yield _scheduler(pod, cluster, found)
+
+
+def _devices(
+    claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot, *, blocked: bool = False
+) -> Iterator[Finding]:
+    """Yields what :func:`explain_claims` finds, as far as the objects that are known tell it."""
+    if claims and not cluster.whole and not cluster.knows("DeviceClass"):
+        yield unknown("DeviceClass", "it cannot be told which devices fit")
+        return
+    knows_slices = cluster.whole or cluster.knows("ResourceSlice")
+    found = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)
+    if all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found):
+        yield from found
+        return
+    plugins = [*circumstances.device_plugins(places.pod, places)] if places.pod else []
+    # For these there is a class, but no DRA driver is meant to run.
+    of_plugins = [plugin.facts["resource"] for plugin in plugins]
+    of_requests = [
+        item
+        for item in found
+        if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins
+    ]
+    of_drivers = [
+        *circumstances.rejected_devices(found, places, cluster),
+        *circumstances.stopped_drivers(found, places, cluster),
+    ]
+    troubled = {node for item in of_drivers for node in item.facts["nodes"]}
+    idle = idle_nodes.find(claims, places, troubled)
+    others = () if found[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
+    of_claims = [item for item in found if item.facts.get("request") not in places.backed]
+    if idle.suspect and not any(map(_holds_on_any_node, found)):
+        yield from (*idle.suspect, *of_drivers, *plugins, *of_requests, *others)
+    elif cause_of(of_claims):  # it holds on the nodes with room, too
+        yield from (*of_requests, *idle.suspect, *others, *of_drivers, *plugins)
+    else:
+        yield from (*plugins, *of_requests, *idle.suspect, *others, *of_drivers)
+    yield from circumstances.pauses(places)
+
+
+def _holds_on_any_node(finding: Finding) -> bool:
+    """Returns whether the pod would not fit on a further node like those that have devices."""
+    return finding.code in _EVERYWHERE or "mostOnOneNode" in finding.facts
+
+
+def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    known = set(places.backed)
+    known.update(*map(allocatable_of, cluster.nodes()))
+    known.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
+    for name in sorted(name for name in requests(pod).keys() - known if "/" in name):
+        if found := dropped_name(
+            name, pod, cluster.classes, drops=cluster.drops_extended_resources
+        ):
+            yield found
+            continue
+        if not cluster.whole and not cluster.knows("DeviceClass"):
+            yield unknown("DeviceClass", f"it cannot be told whether one provides {name}")
+            continue
+        near = difflib.get_close_matches(name, known, 1, cutoff=0.85)
+        hint = f"did you mean {near[0]}?" if near else "create such a class"
+        text = f"no DeviceClass has extendedResourceName {name}, and no device plugin offers it"
+        yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
+
+
+def _said(pod: JSON) -> str:
+    name = other_scheduler(pod)
+    who = f"scheduler {name}" if name else "the scheduler"
+    if said := condition_of(pod, "PodScheduled").get("message"):
+        return f"{who} says: {said}"
+    doubt = "; does it run, and does it support DRA?" if name else ""
+    return f"{who} has not reported a reason{doubt}"
+
+
+def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
+    said = _said(pod)
+    if not devices:
+        return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
+    if devices[-1].code is Code.SLOW_SEARCH:
+        return Finding(Code.SCHEDULER, said)
+    volumes = volume_claims(pod)
+    if "volume" in str(condition_of(pod, "PodScheduled").get("message")).lower():
+        summary = _volume_problem(said, volumes)
+        return Finding(Code.VOLUME, said, {"volumes": volumes}, summary=summary)
+    if other_scheduler(pod):
+        return Finding(Code.SCHEDULER, said)
+    if not any(text in said for text in _NO_DEVICES):
+        return Finding(Code.SCHEDULER, f"devices do not block scheduling; {said}")
+    doubt = "it may not have tried again yet, or have a feature gate off (--feature-gates)"
+    if not cluster.knows("DeviceTaintRule"):
+        doubt = "DeviceTaintRules are not known here, and one may taint these devices"
+    return Finding(Code.SCHEDULER, f"but {said.rstrip('. ')}; {doubt}")
+
+
+def _volume_problem(said: str, volumes: Sequence[str]) -> str:
+    """``said`` is the message of the scheduler."""
+    if named := re.search(r'persistentvolumeclaim "(\S+)" (not found|is being deleted)', said):
+        problem = "does not exist; create it" if named[2] == "not found" else named[2]
+        return f"PersistentVolumeClaim {named[1]} {problem}"
+    which = f"its volume {listed(volumes)}" if volumes else "a volume"
+    if "unbound immediate" in said:
+        return f"{which} is not bound"
+    return f"{which} keeps it off the nodes that have its devices"
+
+
+def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Finding:
+    trials = Trials(claims.waiting, replace(places, allocated=claims.allocated))
+    with_devices = set(places.devices.node_names())
+    details = []
+    for reason, count in Counter(places.refused.values()).most_common(_REASONS):
+        nodes = [name for name, why in places.refused.items() if why == reason]
+        nodes.sort(key=lambda name: name not in with_devices)
+        edits = (pod_changes.for_node(places, name) for name in nodes[:10])
+        tried = (trials.tried(found) for found in edits if found and not claims.obstacles)
+        text = f"{count} of {counted(len(places.refused), 'node')}: {reason}"
+        more = (*pod_changes.largest_users(places, nodes[0]), *next(filter(None, tried), ()))
+        details.append(Finding(Code.NODE, text, {"nodes": count, "reason": reason}, more))
+    reasons = "; ".join(item.facts["reason"] for item in details)
+    who = "its node cannot" if places.pinned else "no node can"
+    summary = f"{who} take the pod ({reasons})" if places.refused else ""
+    details += [Finding(Code.NODE, text) for text in labels]
+    text = "no node can run the pod, whatever devices it gets"
+    text = text if places.refused else "there are no nodes"
+    return Finding(Code.NO_NODE, text, details=tuple(details), summary=summary)
+
+
+def _not_usable(claim: Claim, places: Places, cluster: ClusterSnapshot) -> Finding | None:
+    """Returns why the pod cannot use an allocated claim yet, or None if it can."""
+    name, selector = claim.metadata.name, claim.allocation and claim.allocation.node_selector
+    if not selector or any(matches_node(selector, node) for node in places.nodes.values()):
+        return _binding(claim, cluster)
+    reasons = [
+        f"{node}: {why}"
+        for node, why in places.refused.items()
+        if matches_node(selector, places.fleet.nodes[node])
+    ]
+    if not reasons and places.fleet.known:
+        names = [v for term in selector.terms for item in term.match_fields for v in item.values]
+        consumers = claim.status.reserved_for if claim.status else ()
+        users = [user.name for user in consumers]
+        fix = f"{'pods' if users[1:] else 'pod'} {listed(users, 10)}" if users else "the claim"
+        if groups := pod_groups(consumers):
+            fix = f"PodGroup {listed(groups)} and its pods"
+        text = (
+            f"claim {name} is allocated on {f'node {names[0]}' if names else 'a node'}, which no "
+            f"longer exists; to release it, delete {fix}"
+        )
+        return Finding(Code.NODE_DELETED, text, {"claim": name, "users": users})
+    text = f"claim {name} is allocated on a node where the pod cannot run"
+    text += f" ({'; '.join(reasons[:_REASONS])})" if reasons else ""
+    return Finding(Code.OTHER_NODES, text, {"claim": name})
+
+
+def _binding(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
+    for result in claim.results or ():
+        missing, failed = binding_state(claim, result)
+        device = f"claim {claim.metadata.name}: device {result.device_id}"
+        facts: JSON = {"claim": claim.metadata.name, "device": str(result.device_id)}
+        if failed:
+            text = f"{device} cannot be attached: {failed.type}: {failed.message or failed.reason}"
+            return Finding(Code.BINDING_FAILED, text, facts)
+        if missing:
+            text = (
+                f"{device} is allocated, and the pod waits until it is attached: the controller of "
+                f"{result.driver} has to set the condition {', '.join(missing)}"
+            )
+            facts |= {"conditions": list(missing)}
+            if refusal := refused_writes.last_refusal(claim, cluster):
+                text += ", but the API server has refused its write"
+                return Finding(Code.BINDING, text, facts, (refusal,))
+            return Finding(Code.BINDING, text, facts)
+    return None
+
+
+def explain_claim(
+    claim: JSON,
+    cluster: ClusterSnapshot,
+    explain: Callable[[JSON, ClusterSnapshot], Finding] = explain_pod,
+) -> Finding:
+    """Explains why the claim is not allocated, or else lists its devices and pods.
+
+    ``explain`` is asked about a pod that waits for it. Raises InvalidObject if it is malformed.
+    """
+    namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
+    found = find_claim(namespace, name, cluster)
+    if isinstance(found, Finding):
+        return found
+    users = cluster.pods_of_claim(f"{namespace}/{name}")
+    waiting = [pod for pod in _pods_of(found, namespace, cluster) if pod not in users]
+    whole = f"claim {namespace}/{name}"
+    if found.results is not None:
+        lacking = _binding(found, cluster) or refused_writes.missing_data(found, cluster)
+        details: Sequence[Finding] = [*filter(None, [lacking]), devices_of(found)]
+        ended = cluster.ended_users(f"{namespace}/{name}")
+        marked = [f"{user} (ended)" if user in ended else user for user in users]
+        by = f" and in use by pod {', '.join(marked)}" if users else ", but no pod uses it"
+        if left_over := cluster.devices.left_over(f"{namespace}/{name}"):
+            by, details = (
+                ", but no pod uses it",
+                [*details, Finding(Code.CLAIM_LEFT_OVER, left_over)],
+            )
+        if groups := cluster.groups_of_claim(f"{namespace}/{name}"):
+            by += f"; PodGroup {listed(groups)} holds it"
+        by += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
+        return Finding(Code.ALLOCATED, f"{whole} is allocated{by}", details=tuple(details))
+    if waiting:
+        text = f"{whole} is not allocated; pod {waiting[0]} waits for it"
+        pod = cluster.objects["Pod"][namespace, waiting[0]]
+        reasons = (d for d in explain(pod, cluster).details if d.code is not Code.SCHEDULER)
+        return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, tuple(reasons))
+    places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
+    findings = tuple(_devices([found], places, cluster))
+    text = f"{whole} is not allocated, because no pod uses it"
+    return Finding(Code.CLAIM_UNUSED, text, details=findings)
+
+
+def _pods_of(claim: Claim, namespace: str, cluster: ClusterSnapshot) -> list[str]:
+    """Returns the names of pods that refer to the claim and have not ended."""
+    return [
+        name
+        for (space, name), pod in cluster.objects.get("Pod", {}).items()
+        if space == namespace
+        and not has_ended(pod)
+        and claim.metadata.name in claim_names(pod).values()
+    ]

@@ -1,0 +1,1 @@
+"""What Kubernetes does with a workload and its pods: admission, controllers, placing."""
