@@ -218,6 +218,15 @@ def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind, written_folder
     assert "claim operation completed" in log
 
 
+@pytest.mark.usefixtures("default_namespace")
+def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
+    blocks = re.findall(r"```sh\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)
+    (commands,) = (block for block in blocks if "kind: ResourceClaim" in block)
+    printed = cluster.run("bash", "-ec", commands)
+    assert re.search(r"my-gpu +allocated,reserved", printed), printed
+    assert re.search(r"^GPU_DEVICE_(\d)=gpu-\1$", printed, re.MULTILINE), printed
+
+
 def test_the_commands_of_the_example_ports_can_be_pasted_together(cluster: Kind) -> None:
     page = (MANIFESTS / "examples/ports/README.md").read_text()
     commands = re.findall(r"^    (kubectl .*)", page, re.MULTILINE)
