@@ -63,7 +63,7 @@ driver:
     create: true
     # For example example.com/widget.
     extendedResourceName: ""
-  # Lets the driver set binding conditions of claims on its node (docs/build/attacher.md).
+  # Lets the driver set binding conditions of claims on its node (docs/build/binding.md).
   allowConditions: false
   # Lets the driver write data about prepared devices into the status of claims on its node (docs/build/claims.md).
   allowDeviceStatus: false

@@ -39,7 +39,7 @@ dra-driver:
   InvalidHealth:
     type: Warning
     object: Node
-    meaning: The driver's `health()` returns something that is [not valid](health-rules.md#mistakes-in-a-report). The fault keeps its effect.
+    meaning: The driver's `health()` returns something that is [not valid](../build/health.md#mistakes-in-a-report). The fault keeps its effect.
   InvalidPool:
     type: Warning
     object: Node
@@ -51,7 +51,7 @@ dra-driver:
   NotRegistered:
     type: Warning
     object: Node
-    meaning: No kubelet has [registered the driver](../operate/troubleshooting-driver.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
+    meaning: No kubelet has [registered the driver](../operate/troubleshooting.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
   PoolNameConflict:
     type: Warning
     object: Node
@@ -69,7 +69,7 @@ dra-driver:
   StorageFailed:
     type: Warning
     object: Node
-    meaning: The driver [cannot write the files of claims](../operate/troubleshooting-driver.md#the-driver-cannot-write-its-files), and has withdrawn its unused devices.
+    meaning: The driver [cannot write the files of claims](../operate/troubleshooting.md#the-driver-cannot-write-its-files), and has withdrawn its unused devices.
 dra-operator:
   DeviceAttachFailed:
     type: Warning
@@ -112,11 +112,11 @@ dra-operator:
   RepairBraking:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: More devices have failed than [`maxUnavailable`](../operate/repair-limits.md#how-many-cards-are-out-at-once) allows to take out of service.
+    meaning: More devices have failed than [`maxUnavailable`](../operate/repair-policy.md#how-many-cards-are-out-at-once) allows to take out of service.
   RepairHeld:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A [mass fault](../operate/repair-limits.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
+    meaning: A [mass fault](../operate/repair-policy.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
   RepairCardMoved:
     type: Warning
     object: DeviceRepairPolicy
