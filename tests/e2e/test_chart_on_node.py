@@ -78,7 +78,7 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
     namespace.apply(claim("c", request("fuse", "host-fuse")), user)
     namespace.running("user", timeout=90.0)
 
-    page = (REPOSITORY / "docs/reference/earlier-releases.md").read_text()
+    page = (REPOSITORY / "EARLIER-RELEASES.md").read_text()
     cluster.kubectl(*shlex.split(re.search(r"kubectl (delete daemonset,deployment .*)", page)[1]))
     helm.run(cluster, "rollback", "dragoman", "1", "--wait")
 
