@@ -262,7 +262,7 @@ def main() -> int:
         os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
         os.environ["PYTHONPYCACHEPREFIX"] = str(folder / "bytecode")
         earlier: Sequence[str] = ()
-        if os.environ.get("AGAINST"):
+        if earlier_release.COMMIT:
             earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
         report_start(folder, earlier)
         with served_clusters.serve("1", progress) as one_node:

@@ -1,8 +1,8 @@
-"""``make bench NAME=prepare``: our driver beside an earlier release, and beside one in Go.
+"""``make bench NAME=prepare``: our driver beside one in Go, and beside the commit ``AGAINST``.
 
 All read their claims from a real API server and sync a record for each. ``prepare_reference``, on
 upstream's ``kubeletplugin``, says what it leaves out; it also has the client. Of rounds in turn the
-median counts.
+median counts. ``prepare_pods`` then starts pods on a real node.
 """
 
 from __future__ import annotations
@@ -18,11 +18,14 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
+
+import prepare_pods  # noqa: E402
 
 from dra_driver.claims import recovery  # noqa: E402
 from dra_testing import earlier_release, process_figures  # noqa: E402
@@ -31,7 +34,7 @@ from dra_testing.driver_process import DriverProcess  # noqa: E402
 from dra_testing.prepared_claims import Claim  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 from dra_testing.slices import make_node  # noqa: E402
-from testcluster import build, start  # noqa: E402
+from testcluster import build, node_setup, start, versions  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
 from testcluster.polling import wait_for  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
@@ -45,6 +48,8 @@ SETTLE, IDLE = 15, 60
 #: Seconds within which our driver reads back the files of new claims. That is a part of their
 #: cost, and without the pause it would count for whichever calls come next.
 AFTERWARDS = recovery.INTERVAL + 1
+#: The commands of dragoman's drivers; the last is that of this checkout.
+Programs = Sequence[Sequence[str]]
 
 
 class Subject:
@@ -130,29 +135,54 @@ def busy_rows(subjects: Sequence[Subject], progress: Progress) -> Iterator[list[
     yield row("fsyncs for each claim", [one.fsyncs() for one in subjects])
 
 
-def main(others: Mapping[str, Sequence[str]] | None = None) -> int:
-    """``others`` are further drivers by name, whose commands take our flags for the node."""
-    progress = Progress()
-    client = build.provide(GO_DRIVER, progress) / "kube"
+def call_rows(client: Path, ours: Programs, progress: Progress) -> Iterator[list[str]]:
     options = Options(f"bench{os.getpid()}", without=("kube-controller-manager", "kube-scheduler"))
-    with contextlib.ExitStack() as stack:
-        earlier = earlier_release.unpack(stack.enter_context(tempfile.TemporaryDirectory()))
-        ours = [earlier_release.program(root, "dra_driver") for root in (earlier, ROOT)]
-        references = {"Go": [str(client)], **(others or {})}
-        cluster = start.up(options, progress, owner=os.getpid())
-        stack.callback(start.down, options.name, progress)
-        lines: list[list[str]] = []
+    cluster = start.up(options, progress, owner=os.getpid())
+    try:
         for rows, flag in (
             (idle_rows, "--http-address=127.0.0.1:0"),
             (busy_rows, f"--option=count={CALLS + max(PREPARED)}"),
         ):
             with contextlib.ExitStack() as running:
-                programs = [*references.values(), *([*program, flag] for program in ours)]
+                programs = [[str(client)], *([*program, flag] for program in ours)]
                 subjects = [Subject(cluster, client, running, *one) for one in programs]
-                lines += rows(subjects, progress)
+                yield from rows(subjects, progress)
+    finally:
+        start.down(options.name, progress)
+
+
+def pod_rows(client: Path, ours: Programs, progress: Progress) -> Iterator[list[str]]:
+    if reason := node_setup.unavailable():
+        progress.say(f"pods are not measured: {reason}")
+        return
+    count = max(prepare_pods.ROUNDS)
+    programs = [[str(client), f"--count={count}"]]
+    programs += [[*program, f"--option=count={count}"] for program in ours]
+    options = Options(f"bench{os.getpid()}", node=True, gates="none")
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        cluster = start.up(options, progress, owner=os.getpid())
+        stack.callback(start.down, options.name, progress)
+        drivers = [
+            prepare_pods.NodeDriver(cluster, folder / f"driver-{number}.log", stack, program)
+            for number, program in enumerate(programs)
+        ]
+        for text, values in prepare_pods.figures(drivers, progress):
+            yield row(text, values)
+
+
+def main() -> int:
+    progress = Progress()
+    client = build.provide(GO_DRIVER, progress) / "kube"
+    with tempfile.TemporaryDirectory() as folder:
+        names, roots = ["Go"], [ROOT]
+        if earlier_release.COMMIT:
+            names.append(earlier_release.COMMIT)
+            roots.insert(0, earlier_release.unpack(folder))
+        ours = [earlier_release.program(root, "dra_driver") for root in roots]
+        lines = [*call_rows(client, ours, progress), *pod_rows(client, ours, progress)]
     machine = f"Python {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}"
-    title = f"{machine}, load {os.getloadavg()[0]:.1f}; Kubernetes {cluster.version}"
-    names = [*references, earlier_release.COMMIT]
+    title = f"{machine}, load {os.getloadavg()[0]:.1f}; Kubernetes {versions.DEFAULT}"
     head = ["", *names, "ours", *(f"to {name}" for name in names)]
     table(f"{title}; {ROUNDS} rounds of {CALLS} calls", head, lines)
     return 0

@@ -11,7 +11,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[3]
 LAST_RELEASE = "9d686d99"
 #: The commit to compare with: `make bench AGAINST=…`.
-COMMIT = os.environ.get("AGAINST") or "338e6bd"
+COMMIT = os.environ.get("AGAINST", "")
 _SOURCES = ("cli", "core", "driver", "operator", "protos", "sandbox", "service")
 #: The image has no rich, which structlog would import.
 _RUN = (
