@@ -28,6 +28,18 @@ def test_links_and_mentions_of_pages_lead_somewhere():
     assert [f"{f.relative_to(ROOT)}: {link}" for f in ours for link in links.broken(f, ROOT)] == []
 
 
+def test_the_pages_that_released_messages_and_alerts_name_stay():
+    pages = {
+        "build": "binding claims health publishing",
+        "operate": "maintenance operator repair repair-operations repair-pauses repair-reboots",
+        "reference": "cel-rules codes driver-settings operator-settings permissions",
+        "start": "install",
+        "use": "cel explain host-devices",
+    }
+    paths = [f"docs/{part}/{name}.md" for part, names in pages.items() for name in names.split()]
+    assert [path for path in paths if not (ROOT / path).exists()] == []
+
+
 @pytest.mark.parametrize(
     ("name", "text", "broken"),
     [
