@@ -1,0 +1,133 @@
+"""From the last release to this checkout and back, in kind, under pods that run and that wait."""
+
+import json
+
+import pytest
+
+import dra_core
+from dra_testing import kind_machine
+from dra_testing.earlier_release import unpack_or_skip
+from dra_testing.pods import Namespace, claim, pod, request
+from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR, REPOSITORY
+from testcluster.polling import wait_for
+
+pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(2400)]
+
+RELEASE, VERSION = "e11b706e", "0.4.0"
+FABRIC = "fabric.example.com"
+#: Longer than an upgrade, and shorter than the operator's --attach-deadline.
+SLOW_ATTACHING = 500
+
+
+class Users:
+    """Pods with a claim of their own name."""
+
+    def __init__(self, cluster):
+        self.namespace = Namespace(cluster, "users")
+        self._containers = {}
+
+    def create(self, name, class_name):
+        body = pod(name, {"it": {"resourceClaimName": name}}, {"a": ["it"]})
+        body["spec"]["containers"][0]["image"] = "busybox:1.37"
+        body["spec"]["containers"][0]["imagePullPolicy"] = "IfNotPresent"
+        self.namespace.apply(claim(name, request("it", class_name)), body)
+
+    def wait_running(self, name):
+        (found,) = self.namespace.running(name, timeout=180.0)
+        self._containers[name] = found["status"]["containerStatuses"][0]["containerID"]
+
+    def start(self, name, class_name="gpu.example.com"):
+        self.create(name, class_name)
+        self.wait_running(name)
+
+    def delete(self, name):
+        """The kubelet ends a pod only once the driver has unprepared its claim."""
+        self.namespace.delete("pod", name)
+        del self._containers[name]
+
+    def allocation(self, name):
+        return self.namespace.get("resourceclaim", name)["status"]["allocation"]
+
+    def wait_attaching(self, name):
+        reason = "--for=jsonpath={.status.devices[0].conditions[0].reason}=Attaching"
+        wanted = f"resourceclaim/{name}"
+        self.namespace.cluster.kubectl("-n", "users", "wait", reason, wanted, "--timeout=120s")
+
+    def check_undisturbed(self):
+        for name, container in self._containers.items():
+            found = self.namespace.get("pod", name)
+            (status,) = found["status"]["containerStatuses"]
+            assert "deletionTimestamp" not in found["metadata"]
+            assert (status["containerID"], status["restartCount"]) == (container, 0)
+
+
+def wait_rolled_out(cluster):
+    rollout = ("rollout", "status", "daemonsets,deployments", "--timeout=300s")
+    cluster.kubectl("-n", NAMESPACE, *rollout)
+
+
+def set_attaching(cluster, root, seconds):
+    attacher = {FABRIC: {"name": "delay", "options": {"seconds": str(seconds)}}}
+    values = ("--reset-then-reuse-values", f"--set-json=operator.attachers={json.dumps(attacher)}")
+    cluster.helm("upgrade", "dragoman", str(root / "manifests" / "chart"), *values)
+    wait_rolled_out(cluster)
+
+
+def check_version(cluster, version):
+    def has_version():
+        for workload in (f"daemonset/{DAEMONSET}", f"deployment/{OPERATOR}"):
+            printed = cluster.kubectl("-n", NAMESPACE, "exec", workload, "--", "dra", "--version")
+            assert version in printed
+        return True
+
+    wait_for(f"driver and operator have {version}", has_version, 60.0)
+
+
+def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
+    unpack_or_skip(RELEASE, tmp_path)
+    with kind_machine.running() as cluster:
+        kind_machine.add_wheels(tmp_path)
+        cluster.run("make", "-C", str(tmp_path), "kind-up", IMAGE=f"localhost/dragoman:{VERSION}")
+        users = Users(cluster)
+        users.start("old")
+        users.start("stays")
+        users.start("cpu", "cpu.example.com")
+        users.start("attached", FABRIC)
+        drained = f"gpu.example.com/{cluster.name}-worker/gpu-7"
+        context = f"--context=kind-{cluster.name}"
+        cluster.run("dra", "drain", drained, "--yes", context)
+        rules = cluster.kubectl("get", "devicetaintrules", "-o=jsonpath={..uid}")
+        assert rules
+        releases = cluster.helm("list", "-o", "json")
+
+        def upgrade():
+            cluster.run("make", "kind-up")
+
+        def roll_back():
+            for release in json.loads(releases):
+                cluster.helm("rollback", release["name"], str(release["revision"]))
+
+        for name, change, version, before, after in (
+            ("up", upgrade, dra_core.__version__, tmp_path, REPOSITORY),
+            ("back", roll_back, VERSION, REPOSITORY, tmp_path),
+        ):
+            set_attaching(cluster, before, SLOW_ATTACHING)
+            waiting = f"waiting-{name}"
+            users.create(waiting, FABRIC)
+            users.wait_attaching(waiting)
+            allocation = users.allocation(waiting)
+            assert "nodeName" not in users.namespace.get("pod", waiting)["spec"]
+            change()
+            wait_rolled_out(cluster)
+            check_version(cluster, version)
+            set_attaching(cluster, after, 1)
+            users.wait_running(waiting)
+            assert users.allocation(waiting) == allocation
+
+            users.start(name)
+            # One version unprepares what the other has prepared.
+            users.delete("old" if name == "up" else "up")
+            users.check_undisturbed()
+            assert cluster.kubectl("get", "devicetaintrules", "-o=jsonpath={..uid}") == rules
+        cluster.run("dra", "undrain", drained, context)
+        assert not cluster.kubectl("get", "devicetaintrules", "-o=name")
