@@ -12,7 +12,7 @@ from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
 
-SECTIONS = "Write a handler", "Run it in kind"
+PAGE = ROOT / "docs/build/kopf.md"
 VALUES = f"--values={ROOT}/manifests/kind/values.yaml"
 DEPLOYMENT = "deployment/dragoman-operator"
 
@@ -22,25 +22,33 @@ def operator_container(cluster):
     return deployment["spec"]["template"]["spec"]["containers"][0]
 
 
-def test_the_handler_of_the_page_runs_in_the_operators_pods(pytestconfig, tmp_path):
+def follow(cluster, shell, *sections):
+    shell.run(f"export KUBECONFIG={cluster.kubeconfig}")
+    for step in sessions.steps(PAGE):
+        if step.section in sections:
+            shell.follow(step)
+
+
+@pytest.fixture
+def cluster(pytestconfig):
     image = ensure_driver_image()
     controllers = "*,-device-taint-eviction-controller"
-    with running(pytestconfig, node=True, controllers=controllers) as cluster:
-        cluster.node.import_image(image)
+    with running(pytestconfig, node=True, controllers=controllers) as made:
+        made.node.import_image(image)
+        yield made
+
+
+def test_the_handler_of_the_page_runs_in_the_operators_pods(cluster, tmp_path):
+    with sessions.shell(tmp_path, {"kubectl": cluster.record.program("kubectl")}) as shell:
         helm.install(cluster, VALUES)
         installation.wait_ready(cluster)
         container = operator_container(cluster)
-        page = ROOT / "docs/build/kopf.md"
         for argument in container["args"]:
             flag, _, value = argument.removeprefix("--").partition("=")
             variable = f"DRA_OPERATOR_{flag.upper().replace('-', '_')}"
-            assert f"{variable}, value: {value}}}" in page.read_text().replace('"', "")
+            assert f"{variable}, value: {value}}}" in PAGE.read_text().replace('"', "")
 
-        with sessions.shell(tmp_path, {"kubectl": cluster.record.program("kubectl")}) as shell:
-            shell.run(f"export KUBECONFIG={cluster.kubeconfig}")
-            for step in sessions.steps(page):
-                if step.section in SECTIONS:
-                    shell.follow(step)
+        follow(cluster, shell, "Write a handler", "Run it in kind")
 
         users = Namespace(cluster, "users")
         user = pod("user", {"gpu": {"resourceClaimName": "c"}}, {"a": ["gpu"]})
@@ -58,6 +66,6 @@ def test_the_handler_of_the_page_runs_in_the_operators_pods(pytestconfig, tmp_pa
         assert logs.count("new claim c") == 1
         assert not [text for text in ("forbidden", "Traceback") if text in logs], logs
 
-        cluster.kubectl("-n", NAMESPACE, "delete", DEPLOYMENT)
+        follow(cluster, shell, "Take them out of kind")
         helm.install(cluster, VALUES)
         assert operator_container(cluster) == container

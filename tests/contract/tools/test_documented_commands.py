@@ -28,7 +28,13 @@ KOPF = "docs/build/kopf.md"
 #: The other pages are slow: they start sandboxes for features that have tests of their own.
 MARKS = {"README.md": pytest.mark.variation, "docs/use/lint.md": (), "docs/use/cel.md": ()}
 #: Their commands push an image and change a real cluster.
-NOT_RUN = {"A claim in kind", "Install in a cluster", "Run it in kind", "Your own driver in kind"}
+NOT_RUN = {
+    "A claim in kind",
+    "Install in a cluster",
+    "Run it in kind",
+    "Take them out of kind",
+    "Your own driver in kind",
+}
 #: Other pages extend the driver of the README.
 SAVE_MY_DRIVER = next(s for s in sessions.steps(ROOT / "README.md") if s.section == "A driver")
 
