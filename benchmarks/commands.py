@@ -77,6 +77,10 @@ class Case(NamedTuple):
     #: What it reads in full: kinds, or the snapshot.
     reads: Sequence[str] = LARGE_KINDS
 
+    @property
+    def source(self) -> str:
+        return "file" if SNAPSHOT in self.reads else "server"
+
 
 class Run(NamedTuple):
     seconds: float
@@ -163,19 +167,22 @@ def parse_all(served: Served) -> Iterator[tuple[str, Parsing]]:
 
 def best_of_rounds(
     served: Served, one_node: Served, progress: Progress
-) -> tuple[Run, dict[str, Run], dict[str, Parsing]]:
-    """Returns the fixed cost, each command's run, and the references.
+) -> tuple[dict[str, Run], dict[str, Run], dict[str, Parsing]]:
+    """Returns the fixed cost for each source, each command's run, and the references.
 
     They take turns, because the speed of a virtual machine changes from minute to minute.
     """
-    start = [*DRA, "devices", f"--kubeconfig={one_node.kubeconfig}"]
-    starts = []
+    server, file = f"--kubeconfig={one_node.kubeconfig}", served.folder / "one-node.json"
+    measure([*DRA, "snapshot", server, str(file)], served.folder, 1)
+    # A command that reads a file does not load the client.
+    start = {"server": [*DRA, "devices", server], "file": [*DRA, "devices", "-f", str(file)]}
+    starts: dict[str, list[Run]] = {source: [] for source in start}
     runs: dict[str, Run] = {}
     parsed = dict(parse_all(served))
     for _ in range(3 if served.size.nodes <= 100 else 1):
         for case in cases(served.size):
             progress.say(f"dra {case.arguments} …")
-            starts.append(measure(start, served.folder, 1))
+            starts[case.source].append(measure(start[case.source], served.folder, 1))
             run = measure([*DRA, *case.arguments.split()], served.folder, 1)
             if case.expected not in run.output:
                 end = run.output[-1000:]
@@ -183,16 +190,17 @@ def best_of_rounds(
             runs[case.arguments] = min(run, runs.get(case.arguments, run))
         for name, parsing in parse_all(served):
             parsed[name] = min(parsing, parsed.get(name, parsing))
-    return min(starts), runs, parsed
+    return {source: min(found) for source, found in starts.items()}, runs, parsed
 
 
 def rows(
     served: Served, one_node: Served, earlier: Sequence[str], progress: Progress
 ) -> Iterator[list[str]]:
-    fixed, runs, parsed = best_of_rounds(served, one_node, progress)
-    yield ["dra devices, 1 node: the fixed cost", str(fixed), "", ""]
+    starts, runs, parsed = best_of_rounds(served, one_node, progress)
+    for source, fixed in starts.items():
+        yield [f"dra devices, 1 node from a {source}: the fixed cost", str(fixed), "", ""]
     for case in cases(served.size):
-        run = runs[case.arguments]
+        run, fixed = runs[case.arguments], starts[case.source]
         time_ratio = (run.seconds - fixed.seconds) / sum(parsed[r].seconds for r in case.reads)
         memory_ratio = (run.mebibytes - fixed.mebibytes) / parsed["ResourceSlice"].mebibytes
         yield [f"dra {case.arguments}", str(run), f"{time_ratio:.1f}", f"{memory_ratio:.1f}"]
