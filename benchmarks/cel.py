@@ -27,7 +27,7 @@ sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")
 from dra_cli.inputs.devices import from_data  # noqa: E402
 from dra_core.cel import Environment, ExpressionKind, compile_selector  # noqa: E402
 from dra_core.cel.evaluate.compiler import compile_expression  # noqa: E402
-from dra_testing import cel_oracle  # noqa: E402
+from dra_testing import cel_oracle, process_figures  # noqa: E402
 from dra_testing.cel_compare import our_answer, verdict  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 
@@ -175,7 +175,7 @@ def hostile(oracle: Path) -> list[list[str]]:
     for name, expression in HOSTILE.items():
         question = {"kind": "selector", "expression": expression, "device": devices()[0]}
         theirs, their_time, their_memory = child([str(oracle)], question)
-        ours, our_time, our_memory = child([sys.executable, __file__, "--one"], question)
+        ours, our_time, our_memory = child([sys.executable, __file__, "--answer"], question)
         if verdict(theirs) != verdict(ours) or theirs.get("cost") != ours.get("cost"):
             raise SystemExit(f"{name}: {ours}, cel-go has {theirs}")
         ratio = our_time / their_time
@@ -195,35 +195,33 @@ def hostile(oracle: Path) -> list[list[str]]:
 
 
 def child(command: Sequence[str], question: dict[str, Any]) -> tuple[dict[str, Any], float, float]:
-    """The answer of a process, its processor seconds less those of a trivial question, its MB."""
-    trivial = question | {"expression": "true"}
-    _, base, _ = _child(command, trivial)
-    answer, seconds, memory = _child(command, question)
-    return answer, max(seconds - base, 1e-4), memory
+    """The answer of a process, the processor seconds that it took, and the process's peak in MB."""
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
+
+        def ask(one: dict[str, Any]) -> dict[str, Any]:
+            assert process.stdout
+            print(json.dumps(one), file=process.stdin, flush=True)
+            return dict(json.loads(process.stdout.readline()))
+
+        # The start and the loading of the parser vary by more than some expressions take.
+        ask(question | {"expression": "true"})
+        before = _processor(process.pid)
+        answer = ask(question)
+        return answer, _processor(process.pid) - before, process_figures.peak(process.pid)
 
 
-def _child(command: Sequence[str], question: dict[str, Any]) -> tuple[dict[str, Any], float, float]:
-    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    assert process.stdin is not None
-    assert process.stdout is not None
-    process.stdin.write(json.dumps(question) + "\n")
-    process.stdin.flush()
-    answer: dict[str, Any] = json.loads(process.stdout.readline())
-    status = Path(f"/proc/{process.pid}/status").read_text()
-    peak = next(line for line in status.splitlines() if line.startswith("VmHWM"))
-    process.stdin.close()
-    process.stdout.read()
-    _, _, usage = os.wait4(process.pid, 0)
-    process.returncode = 0
-    process.stdout.close()
-    return answer, usage.ru_utime + usage.ru_stime, int(peak.split()[1]) / 1024
+def _processor(pid: int) -> float:
+    """As ``process_figures.processor``, whose ticks of 10 ms are too long here."""
+    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
 def main(arguments: Sequence[str]) -> int:
-    """The whole benchmark, or with ``--one`` one question of standard input."""
-    if "--one" in arguments:
-        print(json.dumps(our_answer(json.loads(sys.stdin.readline()))), flush=True)
-        sys.stdin.read()
+    """The whole benchmark, or with ``--answer`` the questions of standard input."""
+    if "--answer" in arguments:
+        for line in sys.stdin:
+            print(json.dumps(our_answer(json.loads(line))), flush=True)
         return 0
     rounds = 5
     oracle = cel_oracle.Oracle.build().program
