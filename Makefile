@@ -81,7 +81,7 @@ unit: venv  ## Unit tests without the long variations
 	@$(PY) -m pytest -q $(TIMES_FLAG) --suite=quick --cluster=sandbox tests/unit
 
 .PHONY: check
-check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minutes
+check: lint types layers unit  ## Lint, types, layers, unit tests
 
 PYTEST := $(PY) -m pytest --no-loadscope-reorder $(TIMES_FLAG)
 
