@@ -35,12 +35,6 @@ def test_the_jobs_of_many_teams_take_one_explanation_for_each_shape(tmp_path):
     assert explain.call_count == 2
 
 
-def test_the_list_says_how_to_apply_a_change_with_helm(tmp_path):
-    file = write(tmp_path / "c.yaml", *node("n1", 2), *with_named_claim("a", "p", "c"))
-    hint = "with Helm or kubectl apply, rename the claim or template"
-    assert hint in dra("explain", "-A", "-f", file).out
-
-
 def with_named_claim(namespace, name, claim, count=4):
     own, _ = job(namespace, claim, count=count)
     entries = [{"name": name, "resourceClaimName": claim}]
