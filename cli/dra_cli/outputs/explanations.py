@@ -36,7 +36,7 @@ def how_to_apply(finding: Finding, pods: Sequence[Mapping[str, Any]]) -> Iterato
     sources = dict(pair for pod in pods for pair in _claim_sources(pod))
     changed = dict.fromkeys(filter(None, map(sources.get, _changed_claims(finding))))
     if changed and finding.code is Code.PODS:
-        yield "requests cannot be edited: with Helm or kubectl apply, give the changed object a new name"
+        yield "with Helm or kubectl apply, a claim or template with other requests needs a new name"
     for name in changed:
         yield f"changes were only simulated; to apply one, recreate {name} and the pod"
     for command in dict.fromkeys(_commands(finding)):
