@@ -117,9 +117,11 @@ def test_any_user_can_use_the_devices_and_only_in_its_container(namespace: Names
 
 
 def test_old_pods_share_a_device_up_to_its_shares(namespace: Namespace) -> None:
-    namespace.apply(old_pod("fuse", "devic.es/fuse"))
-    namespace.apply(old_pod("first", "devic.es/kvm"), old_pod("second", "devic.es/kvm"))
-    namespace.running("fuse", "first", "second", timeout=60.0)
+    namespace.apply(old_pod("fuse", "devic.es/fuse"), old_pod("first", "devic.es/kvm"))
+    namespace.running("fuse", "first", timeout=60.0)
+    # If both come at once, a busy scheduler can refuse the last share, and be slow to retry.
+    namespace.apply(old_pod("second", "devic.es/kvm"))
+    namespace.running("second", timeout=60.0)
     for name, device in {"fuse": "fuse", "first": "kvm", "second": "kvm"}.items():
         assert "crw-rw-rw-" in namespace.sh(name, "a", f"ls -l /dev/{device}")
     namespace.apply(old_pod("third", "devic.es/kvm"))
