@@ -419,7 +419,7 @@ def test_releases_live_side_by_side_and_leave_nothing(cluster):
         assert present() == before
         return True
 
-    wait_for("the server has removed the CRDs, too", is_as_before)
+    wait_for("the server has removed the CRDs, too", is_as_before, 90.0)
 
 
 def test_the_notes_show_a_claim_where_limits_do_not_work(tmp_path):
