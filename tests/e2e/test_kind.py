@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from dra_docs import sessions
 from dra_testing import installed_package, kind_machine
 from dra_testing.examples import Example
 from dra_testing.kind_machine import Kind, add_wheels
@@ -151,9 +152,10 @@ def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind, written_folder
 
 @pytest.mark.usefixtures("default_namespace")
 def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
-    blocks = re.findall(r"```sh\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)
-    (commands,) = (block for block in blocks if "kind: ResourceClaim" in block)
-    printed = cluster.run("bash", "-ec", commands)
+    steps = sessions.steps(REPOSITORY / "README.md")
+    commands = [step.command for step in steps if step.section == "A claim in kind"]
+    commands.remove("make kind-up")  # the fixture has run it
+    printed = cluster.run("bash", "-ec", "\n".join(commands))
     assert re.search(r"my-gpu +allocated,reserved", printed), printed
     assert re.search(r"^GPU_DEVICE_(\d)=gpu-\1$", printed, re.MULTILINE), printed
 
