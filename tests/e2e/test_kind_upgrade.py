@@ -61,16 +61,12 @@ class Users:
             assert (status["containerID"], status["restartCount"]) == (container, 0)
 
 
-def wait_rolled_out(cluster):
-    rollout = ("rollout", "status", "daemonsets,deployments", "--timeout=300s")
-    cluster.kubectl("-n", NAMESPACE, *rollout)
-
-
 def set_attaching(cluster, root, seconds):
     attacher = {FABRIC: {"name": "delay", "options": {"seconds": str(seconds)}}}
     values = ("--reset-then-reuse-values", f"--set-json=operator.attachers={json.dumps(attacher)}")
     cluster.helm("upgrade", "dragoman", str(root / "manifests" / "chart"), *values)
-    wait_rolled_out(cluster)
+    rollout = ("rollout", "status", "daemonsets,deployments", "--timeout=300s")
+    cluster.kubectl("-n", NAMESPACE, *rollout)
 
 
 def check_version(cluster, version):
@@ -87,7 +83,7 @@ def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
     unpack_or_skip(RELEASE, tmp_path)
     with kind_machine.running() as cluster:
         kind_machine.add_wheels(tmp_path)
-        cluster.run("make", "-C", str(tmp_path), "kind-up", IMAGE=f"localhost/dragoman:{VERSION}")
+        cluster.run("make", "-C", str(tmp_path), "kind-up")
         users = Users(cluster)
         users.start("old")
         users.start("stays")
@@ -98,28 +94,23 @@ def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
         cluster.run("dra", "drain", drained, "--yes", context)
         rules = cluster.kubectl("get", "devicetaintrules", "-o=jsonpath={..uid}")
         assert rules
-        releases = cluster.helm("list", "-o", "json")
 
-        def upgrade():
-            cluster.run("make", "kind-up")
-
-        def roll_back():
-            for release in json.loads(releases):
-                cluster.helm("rollback", release["name"], str(release["revision"]))
-
-        for name, change, version, before, after in (
-            ("up", upgrade, dra_core.__version__, tmp_path, REPOSITORY),
-            ("back", roll_back, VERSION, REPOSITORY, tmp_path),
+        for name, version, before, after in (
+            ("up", dra_core.__version__, tmp_path, REPOSITORY),
+            ("back", VERSION, REPOSITORY, tmp_path),
         ):
+            # Fills the engine's cache, so that a slow build does not use up the pod's wait.
+            cluster.run("docker", "build", str(after))
             set_attaching(cluster, before, SLOW_ATTACHING)
             waiting = f"waiting-{name}"
             users.create(waiting, FABRIC)
             users.wait_attaching(waiting)
             allocation = users.allocation(waiting)
-            assert "nodeName" not in users.namespace.get("pod", waiting)["spec"]
-            change()
-            wait_rolled_out(cluster)
+
+            # The upgrade notes give this command for the way back, too.
+            cluster.run("make", "-C", str(after), "kind-up")
             check_version(cluster, version)
+            assert "nodeName" not in users.namespace.get("pod", waiting)["spec"]
             set_attaching(cluster, after, 1)
             users.wait_running(waiting)
             assert users.allocation(waiting) == allocation
