@@ -48,6 +48,22 @@ driver:
   extraEnv: []
   extraVolumes: []
   extraVolumeMounts: []
+  # Containers that run before the driver, as in a pod. One without `image` gets the driver's image. They can mount
+  # extraVolumes, and the driver's folder as the volume `plugin`.
+  initContainers: []
+  # The same for containers that run beside the driver.
+  extraContainers: []
+  # More rules for the driver's ClusterRole, such as [{apiGroups: [acme.com], resources: [cards], verbs: [get]}].
+  extraRules: []
+  # The driver sees the node's network interfaces. Its port is then one of the node, so maxSurge must be 0.
+  hostNetwork: false
+  # The driver sees the node's processes.
+  hostPID: false
+  # The port of probes and metrics. With hostNetwork, choose one that nothing else on the nodes has.
+  port: 8080
+  # Of the driver's folder: None, HostToContainer, or Bidirectional. Pods get what the driver mounts there only with
+  # Bidirectional, which needs `privileged: true`.
+  mountPropagation: None
   # Paths on the nodes. Empty: those of the distribution.
   # The kubelet's --root-dir.
   kubeletRoot: ""

@@ -126,15 +126,18 @@ load_image() {
 
 # -- pods ------------------------------------------------------------------------------------------
 
-# Takes a namespace, a label selector and a revision. Prints a line for each pod with that revision in its annotation
-# image-id: NAME|NODE|READY|RESTARTS|WHY IT WAITS|WHY IT HAS ENDED. Those of an earlier run may still be there.
+# Takes a namespace, a label selector and a revision. Prints a line for each container of the pods with that revision
+# in their annotation image-id: POD|NODE|READY|RESTARTS|WHY IT WAITS|WHY IT HAS ENDED|CONTAINER. A pod without a status
+# has one line. Pods of an earlier run may still be there.
 pods_of_revision() {
-  local status='.status.containerStatuses[0]' fields
-  fields="{.metadata.name}|{.spec.nodeName}|{$status.ready}|{$status.restartCount}"
-  fields+="|{$status.state.waiting.reason}|{$status.state.terminated.reason}"
+  local container='|{.ready}|{.restartCount}|{.state.waiting.reason}|{.state.terminated.reason}|{.name}' fields
+  fields='{.metadata.name}|{.spec.nodeName}'
+  fields+="{range .status.initContainerStatuses[*]}$container{end}"
+  fields+="{range .status.containerStatuses[*]}$container{end}"
   kube -n "$1" get pods --selector "$2" \
     -o "jsonpath={range .items[*]}{.metadata.annotations.image-id}{.metadata.deletionTimestamp} $fields{\"\\n\"}{end}" |
-    sed -n "s/^$3 //p"
+    sed -n "s/^$3 //p" |
+    awk -F '|' -v 'OFS=|' '{ for (i = 3; i == 3 || i < NF; i += 5) print $1, $2, $i, $(i+1), $(i+2), $(i+3), $(i+4) }'
 }
 
 # Takes a namespace and a pod.
@@ -145,40 +148,42 @@ show_warnings() {
     -o 'jsonpath={range .items[*]}{.reason}: {.message}{"\n"}{end}'
 }
 
-# Takes a namespace and a pod. Its container may just have started again, and have logged nothing yet.
+# Takes a namespace, a pod and its container. That may just have started again, and have logged nothing yet.
 log_of_crash() {
   local log
-  log=$(kube -n "$1" logs "$2" --tail=20 --previous 2>/dev/null) || log=
+  log=$(kube -n "$1" logs "$2" "--container=$3" --tail=20 --previous 2>/dev/null) || log=
   # The kubelet removes that container once the next one has ended, too.
   if [[ -z $log || $log == "unable to retrieve container logs"* ]]; then
-    log=$(kube -n "$1" logs "$2" --tail=20 2>&1) || true
+    log=$(kube -n "$1" logs "$2" "--container=$3" --tail=20 2>&1) || true
   fi
   echo "$log"
 }
 
-# Takes a namespace, a pod, what is wrong with it, and the end of its log.
+# Takes a namespace, a pod, what is wrong with it, the end of its log, and optionally the container of that log.
 fail_with_log() {
   {
     say "pod $2 $3"
     show_warnings "$1" "$2" || true
     say "the last lines of its log"
     echo "$4"
-    echo "${0##*/}: pod $2 $3; its whole log: kubectl --context kind-$cluster -n $1 logs $2"
+    echo "${0##*/}: pod $2 $3; its whole log: kubectl --context kind-$cluster -n $1 logs $2${5:+ -c $5}"
   } >&2
   exit 1
 }
 
 # Takes the same as pods_of_revision. Ends the script as soon as a pod has failed for good.
 fail_if_crashing() {
-  local name node ready restarts waits ended
-  while IFS='|' read -r name node ready restarts waits ended; do
+  local name node ready restarts waits ended container
+  while IFS='|' read -r name node ready restarts waits ended container; do
+    # An init container is ready once it has succeeded.
+    [ "$ready" != true ] || continue
     case $waits in
       '' | ContainerCreating | PodInitializing) ;;
-      *) fail_with_log "$1" "$name" "does not start on $node ($waits)" "$(log_of_crash "$1" "$name")" ;;
+      *) fail_with_log "$1" "$name" "does not start on $node ($waits)" "$(log_of_crash "$1" "$name" "$container")" "$container" ;;
     esac
     # Unknown: its node was restarted.
     if [ -n "$ended" ] && [ "$ended" != Unknown ] && [ "$restarts" != 0 ]; then
-      fail_with_log "$1" "$name" "does not start on $node ($ended)" "$(log_of_crash "$1" "$name")"
+      fail_with_log "$1" "$name" "does not start on $node ($ended)" "$(log_of_crash "$1" "$name" "$container")" "$container"
     fi
   done < <(pods_of_revision "$@")
 }

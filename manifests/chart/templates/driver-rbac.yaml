@@ -25,6 +25,9 @@ rules:
     resourceNames: [{{ quote $driver }}]
     verbs: ["associated-node:patch", "associated-node:update"]
   {{- end }}
+  {{- with .Values.driver.extraRules }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

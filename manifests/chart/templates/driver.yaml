@@ -6,7 +6,13 @@
 {{- $plugin := printf "%s/plugins/%s" $paths.kubeletRoot (include "dragoman.driverName" .) }}
 {{- $host := eq $values.profile "host" }}
 {{- $vendorSpecs := and $host (ne $paths.vendorSpecsDir "none") }}
+{{- $port := int ($values.port | default 8080) }}
+{{- $propagation := $values.mountPropagation | default "None" }}
+{{- include "dragoman.driver.check" (list $values $port) }}
 {{- $annotations := merge dict ($values.podAnnotations | default dict) }}
+{{- if or $values.initContainers $values.extraContainers }}
+{{- $_ := merge $annotations (dict "kubectl.kubernetes.io/default-container" "driver") }}
+{{- end }}
 {{- if $host }}
 {{- /* Running drivers also find new sets, but only after a minute or two. */}}
 {{- with (include "dragoman.sets" . | fromYaml).file }}
@@ -32,7 +38,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      {{- if has (toString ($values.maxSurge | default 0)) (list "0" "0%") }}
+      {{- if not (include "dragoman.driver.surges" $values) }}
       maxSurge: 0
       maxUnavailable: {{ $values.maxUnavailable | default 1 | toJson }}
       {{- else }}
@@ -51,6 +57,17 @@ spec:
       serviceAccountName: {{ $name }}
       {{- include "dragoman.placement" (list . $values) | nindent 6 }}
       terminationGracePeriodSeconds: 40
+      {{- if $values.hostNetwork }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
+      {{- if $values.hostPID }}
+      hostPID: true
+      {{- end }}
+      {{- with $values.initContainers }}
+      initContainers:
+        {{- include "dragoman.driver.containers" (list $ .) | nindent 8 }}
+      {{- end }}
       containers:
         - name: driver
           image: {{ include "dragoman.image" . | quote }}
@@ -60,7 +77,7 @@ spec:
           {{- end }}
           args:
             - --profile={{ $values.profile }}
-            - --http-address=:8080
+            - --http-address=:{{ $port }}
             {{- with $values.name }}
             - --driver-name={{ . }}
             {{- end }}
@@ -94,7 +111,7 @@ spec:
             {{- end }}
           ports:
             - name: probes
-              containerPort: 8080
+              containerPort: {{ $port }}
           startupProbe:
             tcpSocket: {port: probes}
             periodSeconds: 1
@@ -113,7 +130,7 @@ spec:
           securityContext:
             {{- toYaml $security | nindent 12 }}
           volumeMounts:
-            - {name: plugin, mountPath: {{ quote $plugin }}}
+            - {name: plugin, mountPath: {{ quote $plugin }}{{ if ne $propagation "None" }}, mountPropagation: {{ $propagation }}{{ end }}}
             - {name: registry, mountPath: "{{ $paths.kubeletRoot }}/plugins_registry"}
             - {name: cdi, mountPath: {{ quote $paths.cdiDir }}}
             {{- if $host }}
@@ -127,6 +144,9 @@ spec:
             {{- with $values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+        {{- with $values.extraContainers }}
+        {{- include "dragoman.driver.containers" (list $ .) | nindent 8 }}
+        {{- end }}
       volumes:
         - name: plugin
           hostPath: {path: {{ quote $plugin }}, type: DirectoryOrCreate}

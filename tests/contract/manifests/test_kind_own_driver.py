@@ -96,6 +96,24 @@ def test_the_log_is_that_of_a_container_that_has_ended(programs, previous, curre
 
 
 @pytest.mark.variation
+@pytest.mark.parametrize(
+    "containers",
+    [
+        "false|1||Error|broken|false|0|PodInitializing||driver",
+        "true|1||Completed|setup|true|0|||agent|false|1|CrashLoopBackOff||broken",
+    ],
+    ids=["init container", "after others that are fine"],
+)
+def test_the_log_is_that_of_the_container_that_fails(programs, containers):
+    answers = '*logs*) echo "the log with $7";; *rollout*) echo Waiting'
+    crashing = pods(f"NEW bad|worker|{containers}")
+    programs.add("kubectl", f'case "$*" in {answers};; esac\n{crashing}')
+    printed = make_kind(programs).stderr
+    assert "the log with --container=broken" in printed
+    assert "logs bad -c broken" in printed
+
+
+@pytest.mark.variation
 def test_a_driver_that_is_never_ready_ends_it_with_its_log(programs):
     common = programs.tree / "manifests" / "kind" / "common.sh"
     common.write_text(common.read_text().replace("patience=180", "patience=0"))
@@ -152,3 +170,42 @@ def test_the_mount_of_the_code_is_added_to_the_volumes_of_the_project():
     assert [volume["hostPath"]["path"] for volume in driver["extraVolumes"]] == ["/dev", "/code"]
     assert [m["mountPath"] for m in driver["extraVolumeMounts"]] == ["/host/dev", "/opt/driver"]
     assert driver["maxSurge"] == 0
+
+
+def installed_by_make_kind(driver, folder):
+    chart = str(MANIFESTS / "kind" / "mounted-code")
+    (folder / "own.yaml").write_text(yaml.safe_dump({"driver": driver}))
+    own = f"--values={folder / 'own.yaml'}"
+    added = yaml.safe_load(helm.run(None, "template", chart, own, "--set=code=/code"))
+    only = "--show-only=templates/driver.yaml"
+    return yaml.safe_load(helm.run(None, "template", helm.CHART, own, only, values=added))["spec"]
+
+
+@pytest.mark.go
+def test_each_container_with_the_image_of_the_driver_gets_the_code(tmp_path):
+    plugin = {"name": "plugin", "mountPath": "/plugin"}
+    driver = {
+        "initContainers": [{"name": "setup", "command": ["a"], "volumeMounts": [plugin]}],
+        "extraContainers": [{"name": "own", "command": ["a"]}, {"name": "other", "image": "b"}],
+    }
+    spec = installed_by_make_kind(driver, tmp_path)
+    pod = spec["template"]["spec"]
+    mounts = {
+        container["name"]: [mount["mountPath"] for mount in container.get("volumeMounts", [])]
+        for container in pod["initContainers"] + pod["containers"][1:]
+    }
+    assert mounts == {"setup": ["/plugin", "/opt/driver"], "own": ["/opt/driver"], "other": []}
+    assert spec["updateStrategy"]["rollingUpdate"]["maxSurge"] == "100%"
+
+
+@pytest.mark.go
+@pytest.mark.parametrize(
+    "driver",
+    [
+        {"hostNetwork": True},
+        {"extraContainers": [{"name": "a", "image": "a", "ports": [{"hostPort": 9400}]}]},
+    ],
+)
+def test_a_driver_with_a_port_of_the_node_is_replaced_without_surge(driver, tmp_path):
+    strategy = installed_by_make_kind(driver, tmp_path)["updateStrategy"]
+    assert strategy["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": "100%"}
