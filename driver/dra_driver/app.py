@@ -271,6 +271,12 @@ class _KubeletPlugin:
         )
         stack.callback(controller.stop)
         self._lifetime.refresh_pools = controller.refresh
+        storage = StorageCheck(
+            claims.folders,
+            withhold=partial(controller.withhold, "the files of claims can be written"),
+            report=report,
+        )
+        storage.check()
         controller.start()
 
         registration = services.Registration(
@@ -286,11 +292,6 @@ class _KubeletPlugin:
             node.registry_dir.parent,
             node.registration_timeout,
             withhold=partial(controller.withhold, "a kubelet registers the driver"),
-            report=report,
-        )
-        storage = StorageCheck(
-            claims.folders,
-            withhold=partial(controller.withhold, "the files of claims can be written"),
             report=report,
         )
 

@@ -16,6 +16,7 @@ def test_it_is_not_ready_offers_nothing_new_and_recovers(dra_sandbox, start_driv
         *("--node-name=node-1", f"--kubeconfig={dra_sandbox.kubeconfig}", "--option=count=2"),
         *(f"--kubelet-root={node.plugins.parent}", f"--cdi-dir={node.cdi}"),
         *("--http-address=127.0.0.1:0", "--log-level=debug"),
+        *("--health-interval=0.1", "--health-recovery=0.1", "--option=fault-effect=NoExecute"),
     )
 
     def effects():
@@ -42,6 +43,16 @@ def test_it_is_not_ready_offers_nothing_new_and_recovers(dra_sandbox, start_driv
     dra_sandbox.apply(ONE_DEVICE.replace("user", "next"))
     explained = dra("explain", "next", f"--kubeconfig={dra_sandbox.kubeconfig}").out
     assert "Event StorageFailed: cannot write" in " ".join(explained.split())
+    findings = dra("doctor", "-o", "json", f"--kubeconfig={dra_sandbox.kubeconfig}").out
+    assert "free some space on node-1" in findings
+    assert "roll it back" not in findings
+    assert "remove the taint" not in findings
+
+    fault = node.plugins / "gpu.example.com" / "gpu-faults" / "gpu-0"
+    fault.mkdir(parents=True)
+    wait_for("the fault shows", lambda: effects() == {"gpu-0": ["NoExecute", "NoSchedule"]})
+    fault.rmdir()
+    wait_for("the recovery shows", lambda: effects() == {"gpu-0": ["NoSchedule"]})
 
     folder.unlink()
     aside.rename(folder)

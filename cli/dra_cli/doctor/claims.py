@@ -15,7 +15,7 @@ from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import REMOVED_ATTRIBUTE
-from dra_core.model.taints import Effect
+from dra_core.model.taints import UNREGISTERED_KEY, Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
@@ -128,7 +128,10 @@ def tainted(view: View) -> Iterator[Finding]:
                 found[key].append(f"{result.device} of claim {claim}")
     for (driver, pool, name), devices in found.items():
         text = f"devices in use have the taint {name}: {listed(devices)}"
-        yield Finding(Code.TAINTED_IN_USE, f"pool {pool} of driver {driver}", text)
+        advice = ""
+        if name.startswith(f"{UNREGISTERED_KEY}:"):
+            advice = "leave it: the driver lifts it once it has disk space and is registered"
+        yield Finding(Code.TAINTED_IN_USE, f"pool {pool} of driver {driver}", text, advice)
 
 
 def unhealthy(view: View) -> Iterator[Finding]:

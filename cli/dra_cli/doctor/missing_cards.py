@@ -9,6 +9,7 @@ from typing import Final
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.cluster.inventory import model_of
+from dra_core.cluster.rejections import offering_nodes
 from dra_core.errors import counted
 from dra_core.pools.cards import cards
 
@@ -18,7 +19,10 @@ _INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
 def fewer_than_equals(view: View) -> Iterator[Finding]:
     """Compares each node with the usual number among those of the same model and instance type."""
     counts: defaultdict[tuple[str, str, str], Counter[str]] = defaultdict(Counter)
+    offering = offering_nodes(view.cluster)
     for driver, model, node in _cards(view):
+        if (driver, node) not in offering:  # it publishes only the cards in use
+            continue
         found = view.cluster.find("Node", "default", node) or {}
         labels = (found.get("metadata") or {}).get("labels") or {}
         counts[driver, model, labels.get(_INSTANCE_TYPE, "")][node] += 1

@@ -58,8 +58,12 @@ def empty_drivers(view: View) -> Iterator[Finding]:
     for pool in view.cluster.devices.pools():
         pools[pool.id[0]].append(pool)
     rejected = rejections.by_driver(view.cluster)
+    unwritable = rejections.unwritable(view.cluster)
     for driver, text in rejected.items():
-        yield Finding(Code.DEVICES_REJECTED, f"driver {driver}", text)
+        advice = ""
+        if nodes := sorted(node for name, node in unwritable if name == driver):
+            advice = f"free some space on {listed(nodes)}, or make the driver's folders writable"
+        yield Finding(Code.DEVICES_REJECTED, f"driver {driver}", text, advice)
     used = {driver for driver, _ in _in_use(view)}
     for driver, own in pools.items():
         if driver in used | rejected.keys() or any(pool.devices or pool.problems for pool in own):
@@ -74,6 +78,7 @@ def silent_drivers(view: View) -> Iterator[Finding]:
     # A pool is mostly named after its node, and may vanish while all its devices are in use.
     heard: set[tuple[str, str | None]] = set(_in_use(view))
     heard.update(registration.unregistered(view.cluster))  # they have a finding of their own
+    heard.update(rejections.unwritable(view.cluster))  # so have these
     for pool in view.cluster.devices.pools():
         heard.update((pool.id[0], s.spec.node_name) for s in view.cluster.devices.slices(pool.id))
     for found in installations(view):

@@ -14,12 +14,13 @@ from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.names import original_name
 from dra_core.wire import JSON
 
+_STORAGE_FAILED: Final = "StorageFailed"
 _ERRORS: Final = (
     "DevicesRejected",
     "InvalidPool",
     "DiscoveryFailed",
     "PoolNameConflict",
-    "StorageFailed",
+    _STORAGE_FAILED,
 )
 NOT_REGISTERED: Final = "NotRegistered"
 #: The Events with which a driver says why devices are missing.
@@ -46,6 +47,11 @@ def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
     found = reports(cluster, _ERRORS)
     drivers = dict.fromkeys(item.driver for item in found)
     return {name: text([item for item in found if item.driver == name]) for name in drivers}
+
+
+def unwritable(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
+    """Returns each driver with each node on which it cannot write the files of claims."""
+    return {(item.driver, item.node) for item in reports(cluster, [_STORAGE_FAILED])}
 
 
 def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:

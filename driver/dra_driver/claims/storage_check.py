@@ -36,7 +36,7 @@ class StorageCheck:
         self._withhold = withhold
         self._report = report
         self._clock = clock
-        self._has_failed = False
+        self._has_failed = True  # at the start, one failure is enough
         self._next_report = 0.0
         #: Empty unless there is a fault.
         self.error = ""

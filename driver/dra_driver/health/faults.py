@@ -6,6 +6,7 @@ the recovery time. That time doubles with each fault that follows within an hour
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 from collections.abc import Collection, Mapping
@@ -53,6 +54,7 @@ class Faults:
         self._recovery = recovery
         self._faults = self._read()
         self._written = self._content()
+        self._written_taints = set(self.tainted())
 
     def tainted(self) -> dict[Key, Health]:
         return {key: fault.cause for key, fault in self._faults.items() if fault.cause}
@@ -115,8 +117,13 @@ class Faults:
             files.write_atomically(self._path, content, 0o600)
         except StorageError as error:
             _log.error("failed to write the file of unhealthy devices", error=str(error))
+            # After a restart, a lifted taint would evict the pods of a sound device.
+            if self._written_taints - self.tainted().keys():
+                with contextlib.suppress(OSError):
+                    files.remove(self._path)
         else:
             self._written = content
+            self._written_taints = set(self.tainted())
 
     def _read(self) -> dict[Key, _Fault]:
         try:

@@ -128,7 +128,7 @@ class SliceController:
         self._thread("discovery", self._discovery.run)
 
     def withhold(self, until: str, withheld: bool) -> None:
-        """While withheld, only the devices that claims use stay published. No pod is evicted.
+        """While withheld, only the devices that claims use stay published, in their present state.
 
         ``until`` tells the causes apart, and completes the sentence "withdrawn until …".
         """
@@ -136,13 +136,11 @@ class SliceController:
             self._withheld_until |= {until}
         else:
             self._withheld_until -= {until}
-        self.refresh()
+        self._publisher.withhold(bool(self._withheld_until))
 
     def _discovered(self, found: DiscoveryResult) -> None:
         if found.error:
             self._on_failure()
-        if self._withheld_until:
-            found = DiscoveryResult(is_unregistered=True)
         self._publisher.enqueue(found)
 
     def _publish(self) -> None:

@@ -44,8 +44,6 @@ class DiscoveryResult:
     pools: tuple[Pool, ...] = ()
     error: str = ""
     pool_errors: Mapping[str, str] = field(default_factory=dict)
-    #: It has no pools because no kubelet has registered the driver.
-    is_unregistered: bool = False
 
 
 class Discovery:
@@ -151,8 +149,6 @@ class DesiredPools:
         self.last_error = ""
         #: Why no device is valid; empty if one is, or if the driver has none. None before a report.
         self.none_valid: str | None = None
-        #: Whether ``pools`` is empty because no kubelet has registered the driver.
-        self.is_unregistered = False
 
     def update(self, found: DiscoveryResult, server_minor: int) -> None:
         self.last_error = found.error
@@ -161,7 +157,6 @@ class DesiredPools:
         if found.error:
             self.none_valid = ""
             return
-        self.is_unregistered = found.is_unregistered
         minor = min(max(server_minor, _OLDEST_RULES), max(GATES))
         self._validator.server = Server(minor, dict.fromkeys(GATES[minor], True))
         results: dict[str, ValidatedPool | str] = dict(found.pool_errors)

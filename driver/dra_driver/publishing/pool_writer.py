@@ -130,7 +130,7 @@ class PoolWriter:
             return ""
         return all_rejected(why for memory in self._memory.values() for why in memory.reasons)
 
-    def publish(self, valid: ValidatedPool, minor: int, *, is_unregistered: bool) -> None:
+    def publish(self, valid: ValidatedPool, minor: int, *, is_withholding: bool) -> None:
         """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
         pool = valid.pool
         validator = PoolValidator(self._writer.driver, self._writer.node)
@@ -140,7 +140,7 @@ class PoolWriter:
             memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", valid.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
-            draft = self._draft(valid, memory, is_unregistered=is_unregistered)
+            draft = self._draft(valid, memory, is_withholding=is_withholding)
             if draft is None:
                 continue
             self._report_rejected(pool.name, "server", draft.rejected)
@@ -156,7 +156,7 @@ class PoolWriter:
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or altering slices")
 
     def _draft(
-        self, valid: ValidatedPool, memory: _PoolMemory, *, is_unregistered: bool
+        self, valid: ValidatedPool, memory: _PoolMemory, *, is_withholding: bool
     ) -> steps.Draft | None:
         """Returns what to publish, or None after learning that the server lacks a feature."""
         facts = steps.Facts(
@@ -167,7 +167,7 @@ class PoolWriter:
             memory.rejected.by_name,
             self._retention.last(valid.pool.name),
             valid,
-            is_unregistered=is_unregistered,
+            is_withholding=is_withholding,
         )
         draft = steps.run(facts)
         if not draft.publishable:
@@ -186,6 +186,8 @@ class PoolWriter:
             asked = {name for name in asked if name in facts.allocations}
             draft = steps.run(facts)
             missing = self._retention.missing(draft.pool) & {d.name for d in facts.last.devices}
+        if is_withholding and not draft.pool.devices:  # an empty pool would say that all is gone
+            return replace(draft, publishable=False)
         return draft
 
     def _lacks_features(self, pool: Pool) -> bool:
@@ -302,7 +304,8 @@ class PoolWriter:
         reasons = {**draft.rejected, **invalid, **draft.withheld}
         retained = {d: reasons.get(d, "the driver no longer reports it") for d in draft.retained}
         self._report_devices(_RETAINED, pool, pool, retained)
-        memory.has_devices = bool(draft.withheld) or len(draft.pool.devices) > len(retained)
+        is_holding_back = bool(draft.withheld or draft.unused)
+        memory.has_devices = is_holding_back or len(draft.pool.devices) > len(retained)
         memory.reasons = tuple(f"{n!r}: {why}" for n, why in {**draft.rejected, **invalid}.items())
         if draft.changes and draft.changes != memory.changes:
             changes = list(draft.changes[:_LOGGED])

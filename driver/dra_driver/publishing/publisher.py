@@ -130,6 +130,7 @@ class Publisher:
         self._withdrawing = self._version_known = self._synchronized = False
         self._last_error = "the pools are not published yet"
         self._awaits_registration = awaits_registration
+        self._is_withholding = False
         #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
         self.withdrawn = threading.Event()
         #: Whether another instance is the publisher.
@@ -157,6 +158,11 @@ class Publisher:
 
     def registered(self) -> None:
         self._awaits_registration = False
+        self._inbox.put(None)
+
+    def withhold(self, is_withholding: bool) -> None:
+        """Publish only the devices in use, or all of them again."""
+        self._is_withholding = is_withholding
         self._inbox.put(None)
 
     def stop(self) -> None:
@@ -241,7 +247,7 @@ class Publisher:
         if self._retries.server_delay > 0.0 and not self._withdrawing:
             return self._retries.server_delay
         self._writer.relist_if_uncertain()
-        idle = self._desired.pools == {}
+        idle = self._desired.pools == {} or self._is_withholding
         if delay := self._conflicts.delay(self._store.items(), self._writer.write_mark, idle=idle):
             self._last_error = self._conflicts.last_error
             if self._withdrawing:
@@ -262,7 +268,8 @@ class Publisher:
         return not self.standby
 
     def _publish(self) -> float | None:
-        if self._desired.pools is None:
+        is_withholding = self._is_withholding  # another thread may change it
+        if self._desired.pools is None and not is_withholding:
             self._last_error = "the driver has not reported its devices yet"
             return None
         self._writer.forget_owner()
@@ -270,7 +277,11 @@ class Publisher:
         if not self._version_known:
             self.features.read_version(self._api.minor_version)
             self._version_known = True
-        valid = self._with_removed_pools(self._desired.pools)
+        valid: _Pools = {}
+        if self._desired.pools is not None:
+            valid = self._with_removed_pools(self._desired.pools)
+        if is_withholding:
+            valid |= self._pools_without_report()
         if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):
             self._store.require(Scope.SHARED)
             self._watch_shared()
@@ -284,7 +295,7 @@ class Publisher:
             pools = [pool for pool in pools if pool.name in published]
         pools.sort(key=lambda pool: pool.name != self._pacing.first)
         minor = self.features.minor or NEWEST.minor
-        publish = partial(self._pools.publish, is_unregistered=self._desired.is_unregistered)
+        publish = partial(self._pools.publish, is_withholding=is_withholding)
         tasks = {str(p.name): partial(publish, valid[p.name], minor) for p in pools}
         names = {pool.name for pool in pools} | self._desired.never_valid
         wait = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
@@ -314,6 +325,15 @@ class Publisher:
         note = error and f"failed to list claims: {error}; removed devices stay published"
         self._events.record("ListClaimsFailed", "", note)
         return valid | {pool.name: ValidatedPool(pool, {}) for pool in removed}
+
+    def _pools_without_report(self) -> _Pools:
+        """Returns the published pools of which nothing newer is known, e.g. as discovery fails."""
+        published = self._pools.published()
+        self._retention.remember(published)
+        names = {item.pool for item in published}
+        if self._desired.pools is not None:
+            names &= self._desired.never_valid
+        return {name: ValidatedPool(self._retention.last(name), {}) for name in sorted(names)}
 
     def _delete_all(self) -> None:
         self._pools.delete_others()

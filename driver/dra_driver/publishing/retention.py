@@ -125,6 +125,8 @@ class Retention:
         self._clock = clock
         self._published: dict[str, PublishedSlice] = {}
         self._last: dict[PoolName, Pool] = {}
+        #: When this process noticed that the driver no longer reports a device.
+        self._removed_at: dict[DeviceId, float] = {}
         self._loaded = False
         #: What the file has, or None if it must be written; and when it was written.
         self._recorded: dict[PoolName, Pool] | None = None
@@ -165,6 +167,8 @@ class Retention:
             for name in self._last.keys() - invalid
             for device in self._unreported(pools.get(name) or Pool(name, ()))
         }
+        now = self._clock()
+        self._removed_at = {device: self._removed_at.get(device, now) for device in removed}
         names = sorted({device.pool for device in self._in_use(removed)} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
@@ -199,10 +203,11 @@ class Retention:
         used = self._in_use({DeviceId(self._driver, pool, name) for name in names})
         last = self.last(pool)
         recent = {d.name: () for d in last.devices if d.name in names}
+        now = self._clock()
         return replace(
             facts,
             last=last,
-            in_use={device.device: self.usage.seconds_removed(device) for device in used},
+            in_use={device.device: now - self._removed_at.get(device, now) for device in used},
             allocations=recent | {device.device: results for device, results in used.items()},
         )
 

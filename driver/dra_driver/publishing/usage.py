@@ -84,7 +84,6 @@ class AllocationClient:
 
 @dataclass(slots=True)
 class _Removed:
-    since: float
     #: When the scheduler could last see the device.
     published: float
     #: Whether claims were listed after the removal, and after its last known claim had gone.
@@ -133,7 +132,7 @@ class DeviceUsage:
             return {}
         now = self._clock()
         for device in devices:
-            state = self._removed.setdefault(device, _Removed(now, now))
+            state = self._removed.setdefault(device, _Removed(now))
             state.published = now if device in published else state.published
         self._checked.update(devices)
         prepared = self._prepared()
@@ -146,10 +145,6 @@ class DeviceUsage:
         for device in found:
             self._removed[device].confirmed = False
         return {d: found.get(d, ()) for d in devices if not self._removed[d].confirmed}
-
-    def seconds_removed(self, device: DeviceId) -> float:
-        """Returns the seconds since this process noticed that the device was removed."""
-        return self._clock() - self._removed[device].since
 
     def forget_unused(self, device: DeviceId) -> bool:
         """Stop tracking an unused device, unless the scheduler may still be allocating it.

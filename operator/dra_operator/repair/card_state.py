@@ -131,6 +131,11 @@ class CardState:
         """
         return self.repair.pause is not None and not self.state.pool.is_complete
 
+    def is_driver_withholding(self) -> bool:
+        """Such a driver publishes only the devices in use, so a missing card may be sound."""
+        taints = (item.taint for items in self.state.pool.taints.values() for item in items)
+        return any(taint.key == UNREGISTERED_KEY for taint in taints)
+
     def obstacle(self) -> Wait | None:
         """Returns None if a pod of the repair may start."""
         return self.other_holder() or self.undrained()

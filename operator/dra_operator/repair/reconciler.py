@@ -120,6 +120,8 @@ class RepairReconciler:
         """Whether it has had the time to publish the card as it is."""
         if not self._node.is_steady(self._now, self._repair.since):
             return False
+        if self._card.is_driver_withholding():
+            return False
         if not self._spec.replaces_driver_pod:  # so its pod is not known
             return self._card.state.pool.is_complete
         try:

@@ -70,11 +70,16 @@ def retained_devices(
         if device.name in taints:
             kept = _typed(_placed(device, last, pool, node), pool)
             if taint := taints[device.name]:
-                others = [t for t in device.taints if t.key != taint.key]
-                kept = replace(kept, taints=(*strongest(others, TAINTS_MAX - 1), taint))
+                kept = with_taint(kept, taint)
             devices.append(kept)
     counters = _counters(pool.shared_counters, last.shared_counters, devices)
     return replace(pool, devices=tuple(devices), shared_counters=counters, fallbacks={})
+
+
+def with_taint(device: Device, taint: DeviceTaint) -> Device:
+    """If the device has no room for the taint, its weakest one gives way."""
+    others = [other for other in device.taints if other.key != taint.key]
+    return replace(device, taints=(*strongest(others, TAINTS_MAX - 1), taint))
 
 
 def removed_taint(driver: DriverName, seconds: float, grace: float | None) -> DeviceTaint:

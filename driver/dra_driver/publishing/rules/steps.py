@@ -56,8 +56,8 @@ class Facts:
     in_use: Mapping[DeviceName, float] = field(default_factory=dict)
     #: The allocations of these devices. Also has the devices that were published a moment ago.
     allocations: forms.Allocations = field(default_factory=dict)
-    #: The pool is empty because no kubelet has registered the driver; its hardware is not gone.
-    is_unregistered: bool = False
+    #: The driver cannot prepare claims, so it publishes only the devices in use.
+    is_withholding: bool = False
 
     def rejected(self, pool: Pool) -> dict[str, Rejection]:
         known = self.rejections
@@ -83,6 +83,8 @@ class Draft:
     #: Removed devices in use that stay published, and those that cannot.
     retained: tuple[str, ...] = ()
     lost: Mapping[str, str] = field(default_factory=dict)
+    #: Devices that are left out only because the driver cannot prepare claims.
+    unused: frozenset[DeviceName] = frozenset()
 
 
 def convert_node_resources(draft: Draft, facts: Facts) -> Draft:
@@ -105,6 +107,15 @@ def drop_missing_features(draft: Draft, facts: Facts) -> Draft:
     withheld = {name: f"it needs {gate}" for name, gate in found.withheld.items()}
     draft = replace(draft, changes=changes, withheld=withheld)
     return replace(draft, pool=found.pool) if found.pool else replace(draft, publishable=False)
+
+
+def taint_while_withholding(draft: Draft, facts: Facts) -> Draft:
+    """Keeps further claims away from the devices that stay published."""
+    if not facts.is_withholding or features.TAINTS in facts.missing_gates:
+        return draft
+    taint = removed_devices.unregistered_taint()
+    devices = tuple(removed_devices.with_taint(device, taint) for device in draft.pool.devices)
+    return replace(draft, pool=replace(draft.pool, devices=devices))
 
 
 def drop_rejected_devices(draft: Draft, facts: Facts) -> Draft:
@@ -145,6 +156,7 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     old = removed_devices.retained_devices(draft.pool, last, taints, facts.validator.node)
     old = replace(old, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT))
     old = drop_missing_features(convert_node_resources(Draft(old), facts), facts).pool
+    old = taint_while_withholding(Draft(old), facts).pool
     try:
         valid = facts.validator.validate(old)
     except InvalidValue as error:
@@ -154,8 +166,6 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     counters = (valid.pool if kept else draft.pool).shared_counters
     pool = replace(draft.pool, devices=(*draft.pool.devices, *kept), shared_counters=counters)
     retained = tuple(d.name for d in kept if d.name not in draft.replaced)
-    if facts.is_unregistered:
-        retained = ()  # none is reported as removed
     return replace(draft, pool=pool, retained=retained, lost=lost)
 
 
@@ -179,12 +189,8 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
         else:
             taints, grace = device.taints, reported.pool.evict_after(device)
         taints = removed_devices.without_retention_taints(taints, driver)
-        if facts.is_unregistered:
-            taint = removed_devices.unregistered_taint()
-            marked = removed_devices.marked(device, removed=False)
-        else:
-            taint = removed_devices.removed_taint(driver, facts.in_use[name], grace)
-            marked = removed_devices.marked(device, removed=features.TAINTS in facts.missing_gates)
+        taint = removed_devices.removed_taint(driver, facts.in_use[name], grace)
+        marked = removed_devices.marked(device, removed=features.TAINTS in facts.missing_gates)
         found.append((replace(marked, taints=taints), taint))
     for name in draft.replaced:
         # A copy is counted exactly while it is published, so another claim may get it.
@@ -195,12 +201,21 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
     return found
 
 
+def drop_unused_while_withholding(draft: Draft, facts: Facts) -> Draft:
+    if not facts.is_withholding:
+        return draft
+    unused = frozenset(device.name for device in draft.pool.devices).difference(facts.in_use)
+    return replace(draft, pool=removed_devices.without_devices(draft.pool, unused), unused=unused)
+
+
 STEPS: Final = (
     convert_node_resources,
     drop_missing_features,
+    taint_while_withholding,
     drop_rejected_devices,
     count_former_forms,
     retain_devices_in_use,
+    drop_unused_while_withholding,
 )
 
 

@@ -1,11 +1,14 @@
 """When the taint of an unhealthy device comes and goes."""
 
 import itertools
+from unittest.mock import Mock
 
 import pytest
 
+from dra_core.errors import StorageError
 from dra_driver.api import Health
 from dra_driver.health.faults import Faults
+from dra_driver.linux import files
 
 GPU = ("node", "gpu-0")
 GOOD, UNKNOWN = Health("Healthy"), Health("Unknown")
@@ -29,6 +32,17 @@ def faults(tmp_path):
 def test_the_taint_comes_at_once_and_goes_after_an_unbroken_recovery(faults):
     reports = [GOOD, BAD, GOOD, GOOD, UNKNOWN, GOOD, GOOD, GOOD]
     assert history(faults, reports) == [False, *[True] * 6, False]
+
+
+@pytest.mark.parametrize(("report", "is_tainted"), [(GOOD, False), (UNKNOWN, True)])
+def test_a_taint_that_was_lifted_on_a_full_disk_does_not_return_with_a_restart(
+    faults, tmp_path, monkeypatch, report, is_tainted
+):
+    history(faults, [BAD])
+    monkeypatch.setattr(files, "write_atomically", Mock(side_effect=StorageError("full")))
+    faults.update({GPU}, {("node", "other"): BAD}, 0.0)
+    history(faults, [report] * 3)
+    assert (GPU in Faults(tmp_path / "health.json", 20.0).tainted()) is is_tainted
 
 
 def test_without_an_effect_nothing_is_tainted_and_no_file_is_written(faults, tmp_path):

@@ -93,8 +93,11 @@ def test_a_retained_device_has_only_the_taint_of_the_present_reason(harness) -> 
     harness.publish(pool("a", "x"))
     harness.allocated = {identity("a", "x")}
     assert keys_after(DiscoveryResult()) == [TAINT]
-    assert keys_after(DiscoveryResult(is_unregistered=True)) == unregistered
-    assert keys_after(DiscoveryResult(error="after the registration")) == unregistered
+    harness.publisher.withhold(True)
+    assert keys_after(DiscoveryResult()) == [TAINT, *unregistered]
+    assert keys_after(DiscoveryResult((pool("a", "x"),))) == unregistered
+    harness.publisher.withhold(False)
+    assert keys_after(DiscoveryResult(error="after the registration")) == []
     assert keys_after(DiscoveryResult()) == [TAINT]
 
 

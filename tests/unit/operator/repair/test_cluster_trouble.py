@@ -7,6 +7,7 @@ import pytest
 from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.repair.repair_pods import role_of
 from dra_core.wire.metadata import created_at
+from dra_testing.card_world import CardWorld
 from dra_testing.fleet_world import DAY, HOUR, FleetWorld
 
 pytestmark = pytest.mark.variation
@@ -343,3 +344,21 @@ def test_late_result_of_a_reset_whose_pod_is_then_deleted_counts():
     world.crashing.clear()
     world.wait(HOUR)
     assert len(world.resets) == 1
+
+
+@pytest.mark.parametrize("is_withheld", [True, False])
+def test_a_missing_card_is_not_blamed_while_its_driver_withholds_devices(is_withheld):
+    world = CardWorld("plain", "plain", waitTimeout="30s", attempts=1)
+    card, other = world.cards
+    world.schedule(other)
+    world.fail(card)
+    world.run(25)
+    assert world.repair()["phase"] == "Recovering"
+    card.taint, card.published = None, False
+    if is_withheld:
+        other.taint = {"key": UNREGISTERED_KEY, "effect": "NoSchedule"}
+    world.run(100)
+    card.published, other.taint = True, None
+    world.seconds += HOUR
+    world.run(40)
+    assert world.repair()["phase"] == ("Returned" if is_withheld else "Failed")
