@@ -61,9 +61,9 @@ class Credentials:
             raise refusal(target.source, why) from error
 
     def _configure(self, cluster: Entry, user: Entry) -> None:
-        self._authority = _content(cluster, "certificate-authority")
+        self.authority = _content(cluster, "certificate-authority")
         self.verifies = not _is_true(cluster, "insecure-skip-tls-verify")
-        if self._authority and not self.verifies:
+        if self.authority and not self.verifies:
             raise ValueError("it has both a certificate authority and insecure-skip-tls-verify")
         self.url = _url(str(cluster["server"]))
         #: The name that the server's certificate must have, if it is not that in the URL.
@@ -81,13 +81,13 @@ class Credentials:
             raise ValueError("the user has both exec and auth-provider")
         static = self._token_of_kubeconfig() or user.get("username") or self._certificate[0]
         if user.get("exec"):
-            plugin = ExecPlugin(user["exec"], cluster, base64.b64encode(self._authority).decode())
+            plugin = ExecPlugin(user["exec"], cluster, base64.b64encode(self.authority).decode())
             if not static:
                 kuberc.check_plugin(str(user["exec"]["command"]), self.target.kuberc)
                 self._plugin = plugin
         elif user.get("auth-provider") and not static:
             self._provider = _provider(user["auth-provider"], self.target.origin)
-        self._tls = self._certificate, self._context(self._authority, *self._certificate)
+        self._tls = self._certificate, self._context(self.authority, *self._certificate)
         self._transport = _new_transport(self.url, self.proxy, self._tls[1], self.server_name)
 
     def transport(self) -> Transport:
@@ -115,17 +115,21 @@ class Credentials:
             return False
         return before != self._certificate or rejected != self._authorization()
 
+    def client_certificate(self) -> tuple[bytes, bytes]:
+        """Returns the certificate and its key as PEM. Both are empty if the user has none."""
+        found = self._plugin.credential(even_expired=True) if self._plugin else None
+        return (found.certificate, found.key) if found else self._certificate
+
     def tls(self) -> ssl.SSLContext:
         """Returns the same object until the client certificate or the authority changes.
 
         Call :meth:`headers` first, which renews the answer of a plugin.
         """
-        found = self._plugin.credential(even_expired=True) if self._plugin else None
-        pair = (found.certificate, found.key) if found else self._certificate
+        pair = self.client_certificate()
         with self._lock:
             if self._tls is None or self._tls[0] != pair:
                 try:
-                    self._tls = pair, self._context(self._authority, *pair)
+                    self._tls = pair, self._context(self.authority, *pair)
                 except OSError as error:
                     raise ApiUnauthorized(_tls_problem(error)) from error
             if time.monotonic() > self._read_at + _REREAD:
@@ -133,9 +137,9 @@ class Credentials:
                 # A file that is missing, empty or half written leaves the old authority in place.
                 with contextlib.suppress(OSError, ValueError):
                     authority = _content(self.target.cluster, "certificate-authority")
-                    if authority and authority != self._authority:
+                    if authority and authority != self.authority:
                         self._tls = pair, self._context(authority, *pair)
-                        self._authority = authority
+                        self.authority = authority
             return self._tls[1]
 
     def _authorization(self) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ssl
 import warnings
 from collections.abc import Mapping
+from contextvars import ContextVar
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
@@ -21,6 +22,8 @@ from dra_service.kube import deadlines
 _CONNECTIONS: Final = 16
 #: Seconds to connect.
 _CONNECT: Final = 5.0
+#: Tells urllib3's log lines about our requests from those about a user's.
+IS_SENDING: Final = ContextVar("is_sending", default=False)
 
 
 class Transport:
@@ -31,22 +34,12 @@ class Transport:
         verifies = tls.verify_mode != ssl.CERT_NONE
         if not verifies:
             warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
-        # A vendor's code may have set the package's default configuration, so this is a new one.
-        # The package reads the environment if proxy or no_proxy is None, and not as kubectl does.
-        configuration = kubernetes.client.Configuration(
-            host=url,
-            # As with kubectl, the proxy looks up the name of the server.
-            proxy=proxy.replace("socks5://", "socks5h://"),
-            no_proxy="",
-            proxy_headers=_proxy_headers(proxy),
-            verify_ssl=verifies,
-            tls_server_name=server_name,
-            # By default, urllib3 follows redirects and repeats a PUT or DELETE without an answer.
-            retries=False,
-            connection_pool_maxsize=_CONNECTIONS,
-            # A dead connection is noticed after 25 seconds.
-            socket_options=tcp_keepalive_socket_options(idle=10, interval=5, count=3),
-        )
+        configuration = configuration_for(url, proxy, server_name, verifies=verifies)
+        # By default, urllib3 follows redirects and repeats a PUT or DELETE without an answer.
+        configuration.retries = False
+        configuration.connection_pool_maxsize = _CONNECTIONS
+        # A dead connection is noticed after 25 seconds.
+        configuration.socket_options = tcp_keepalive_socket_options(idle=10, interval=5, count=3)
         self._client: Any = kubernetes.client.ApiClient(configuration)
         pools = self._client.rest_client.pool_manager
         # A configuration takes keys only as files, and cannot verify certificates as Go does.
@@ -69,6 +62,7 @@ class Transport:
         server sends nothing for ``silence`` seconds.
         """
         timeouts = (min(_CONNECT, silence), silence)
+        sending = IS_SENDING.set(True)
         try:
             answer = self._client.call_api(
                 method, url, headers, body=body, post_params=form, _request_timeout=timeouts
@@ -76,11 +70,29 @@ class Transport:
         except kubernetes.client.ApiException as error:
             # The package turns an error of TLS into text, but callers give advice by its cause.
             raise urllib3.exceptions.HTTPError(error.__context__ or error.reason) from None
+        finally:
+            IS_SENDING.reset(sending)
         response: urllib3.BaseHTTPResponse = answer.response
         return response
 
     def close(self) -> None:
         self._client.close()
+
+
+def configuration_for(
+    url: str, proxy: str, server_name: str, *, verifies: bool
+) -> kubernetes.client.Configuration:
+    """Returns a new one, since a vendor's code may have set the package's default."""
+    return kubernetes.client.Configuration(
+        host=url,
+        # As with kubectl, the proxy looks up the name of the server.
+        proxy=proxy.replace("socks5://", "socks5h://"),
+        # The package reads the environment if proxy or no_proxy is None, and not as kubectl does.
+        no_proxy="",
+        proxy_headers=_proxy_headers(proxy),
+        verify_ssl=verifies,
+        tls_server_name=server_name,
+    )
 
 
 def _proxy_headers(proxy: str) -> dict[str, str] | None:
