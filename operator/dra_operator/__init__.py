@@ -5,4 +5,4 @@ import sys
 if "kopf.cli" in sys.modules:  # `kopf run -m dra_operator` imports nothing but this file
     from dra_operator import own_handlers
 
-    own_handlers.refuse_other_modules()
+    own_handlers.warn_of_other_modules()

@@ -19,6 +19,7 @@ from dra_operator.controllers import (
     pending_pods,
     repairs,
 )
+from dra_operator.embedding import handlers_file
 from dra_operator.manager import Manager
 from dra_operator.process import config
 from dra_operator.process.config import Settings
@@ -46,31 +47,44 @@ def main(arguments: Sequence[str] | None = None) -> int:
             settings = config.parse(list(sys.argv[1:] if arguments is None else arguments))
         if not isinstance(settings, Settings):
             return settings
-        own_handlers.refuse_in_default_registry()
-        logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
-        logs.forward_vendor_logs(settings.log_level)
-        logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
-        for handler in logging.getLogger("kopf").handlers:
-            # Our own CRDs are optional, and the watches report other missing resources.
-            handler.addFilter(lambda record: UNRESOLVED not in str(record.msg))
+        _configure_logs(settings)
         # A page of a list is 100,000 objects that die young. cache/garbage.py collects by bytes.
         gc.freeze()
         gc.set_threshold(200_000, 2, 2)
+        if settings.handlers is None:
+            own_handlers.warn_of_default_registry()
         return run(settings, control)
 
     return program.main(config.PROGRAM, start)
 
 
+def _configure_logs(settings: Settings) -> None:
+    logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
+    logs.forward_vendor_logs(settings.log_level)
+    logs.forward_library_logs("asyncio", "aiohttp", "urllib3", "kubernetes")
+    if settings.handlers:
+        return  # kopf's loggers are those of the handlers, so they count as a vendor's
+    logs.forward_library_logs("kopf")
+    for handler in logging.getLogger("kopf").handlers:
+        # Our own CRDs are optional, and the watches report other missing resources.
+        handler.addFilter(lambda record: UNRESOLVED not in str(record.msg))
+
+
 def run(settings: Settings, control: program.Control) -> int:
-    """Run the operator until it stops. Handles no signals, so any thread can call this function."""
+    """Run the operator until it stops. Without ``handlers``, any thread can call this function."""
     with control.interruptible():
+        if settings.handlers:
+            handlers_file.load(settings.handlers)
         manager = build(settings, control)
-    manager.run()
+    if settings.handlers:
+        handlers_file.run(manager, control)
+    else:
+        manager.run()
     return 0
 
 
 def build(settings: Settings, control: program.Control) -> Manager:
-    own_handlers.refuse_in(handlers.REGISTRY, handlers.__name__)
+    own_handlers.warn_of_operators_registry(handlers.REGISTRY)
     manager = Manager(settings, control, handlers.REGISTRY)
     for setup in CONTROLLERS:
         setup(manager)

@@ -20,14 +20,11 @@ import kopf
 
 from dra_core.control.maintenance import GROUP as OWN_GROUP
 from dra_core.wire.versions import GROUP as DRA_GROUP
-from dra_operator import own_handlers
 from dra_operator.cache.watches import watched
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 
 #: Not kopf's default registry: the operator can run inside a program that uses kopf, too.
 REGISTRY: Final = kopf.OperatorRegistry()
-
-own_handlers.warn_unless_started()
 
 
 @kopf.on.login(registry=REGISTRY)

@@ -102,6 +102,8 @@ class Manager:
         self._work_ended = threading.Condition()
         #: Lines of ``/readyz`` that are for information, by name.
         self.details: dict[str, Callable[[], str]] = {}
+        #: Further checks of ``/healthz``.
+        self.health_checks: list[Callable[[], CheckResult]] = []
         self.clock = _Clock()
         self.metrics = Metrics()
         self.api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
@@ -194,6 +196,13 @@ class Manager:
         """Returns a number that grows each time this instance becomes leader; None if it is not."""
         return 0 if self._election is None else self._election.term
 
+    def lease_holder(self) -> str:
+        return "" if self._election is None else self._election.holder
+
+    def lease_expiry(self) -> float | None:
+        """Returns the monotonic time before which nobody takes over; None without the Lease."""
+        return None if self._election is None else self._election.expiry
+
     def sleep(self, seconds: float) -> bool:
         """Returns False as soon as the operator stops."""
         return not self._stop.wait(seconds)
@@ -203,6 +212,8 @@ class Manager:
     def run(self) -> None:
         """Run until ``control`` says to stop."""
         s = self.settings
+        for loop in self._loops:  # a user's startup handlers may have taken their time
+            loop.begun_at = time.monotonic()
         with ExitStack() as stack:
             if s.http_address is not None:
                 checks: dict[str, Check] = {"/healthz": self.health, "/readyz": self._readiness}
@@ -296,6 +307,7 @@ class Manager:
                 "MainLoopRunning", seconds < _STALLED, f"last iteration {seconds:.1f} s ago: {name}"
             ),
             CheckResult("WatchesHealthy", not fault, fault or self.watches.describe()),
+            *(check() for check in self.health_checks),
         ]
 
     def _readiness(self) -> list[CheckResult]:

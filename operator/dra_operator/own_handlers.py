@@ -1,53 +1,81 @@
-"""Ends each way of adding kopf handlers that would fail in silence, and names the right one."""
+"""Finds a user's kopf handlers, and warns of those that will not work as they would with kopf."""
 
 from __future__ import annotations
 
-import asyncio
+import logging
 import sys
-import threading
 from pathlib import Path
 from typing import Any, Final
 
 import click
 import kopf
+import structlog
 
-from dra_core.errors import InvalidValue
+from dra_core.wire.versions import GROUP
+from dra_operator.process.resources import RULES
+
+_log = structlog.get_logger(__name__)
 
 EMBEDDED: Final = "dra_operator.embedded"
 HOW: Final = (
     f"to run the operator beside your own handlers, use: kopf run -A -m {EMBEDDED} my_handlers.py"
 )
 _PACKAGE: Final = Path(__file__).resolve().parent
-#: Seconds that a startup handler gets to start the operator by itself.
-_START: Final = 5.0
 
 
 def handlers_in(registry: kopf.OperatorRegistry) -> list[Any]:
-    """Leaves out kopf's own. kopf has no public way to list them: each kind has an attribute."""
+    """Leaves out kopf's and ours. kopf has no public list: each kind has an attribute."""
     kinds = (item for item in vars(registry).values() if hasattr(item, "get_all_handlers"))
     found = (handler for kind in kinds for handler in kind.get_all_handlers())
-    return [handler for handler in found if not _module_of(handler).startswith("kopf.")]
+    return [handler for handler in found if _package_of(handler) not in ("kopf", _PACKAGE.name)]
 
 
-def _module_of(handler: Any) -> str:
-    return str(getattr(handler.fn, "__module__", ""))
+def remove_operator_from(registry: kopf.OperatorRegistry) -> None:
+    activities = registry._activities._handlers  # noqa: SLF001 - kopf can only add handlers
+    activities[:] = [handler for handler in activities if _package_of(handler) != _PACKAGE.name]
 
 
-def refuse_in_default_registry() -> None:
-    """Raises InvalidValue."""
+def _package_of(handler: Any) -> str:
+    return str(getattr(handler.fn, "__module__", "")).partition(".")[0]
+
+
+def warn_of_default_registry() -> None:
+    if names := [handler.id for handler in handlers_in(kopf.get_default_registry())]:
+        _log.warning("the operator does not run these kopf handlers", handlers=names, advice=HOW)
+
+
+def warn_of_operators_registry(registry: kopf.OperatorRegistry) -> None:
+    if names := [handler.id for handler in handlers_in(registry)]:
+        _log.warning(
+            "kopf handlers in the operator's registry see only some objects and store no state",
+            handlers=names,
+            advice=f"remove registry=REGISTRY; {HOW}",
+        )
+
+
+def warn_of_finalizers_on_rules() -> None:
     for handler in handlers_in(kopf.get_default_registry()):
-        if _module_of(handler) != __name__:
-            raise InvalidValue(f"the kopf handler {handler.id!r} would never be called; {HOW}")
-
-
-def refuse_in(registry: kopf.OperatorRegistry, module: str) -> None:
-    """Raises InvalidValue if a handler is not of this module."""
-    for handler in handlers_in(registry):
-        if _module_of(handler) != module:
-            raise InvalidValue(
-                f"the kopf handler {handler.id!r} is in the operator's own registry, which sees "
-                f"only some objects and stores no state; remove registry=REGISTRY; {HOW}"
+        if getattr(handler, "requires_finalizer", False) and _selects_rules(handler.selector):
+            _log.warning(
+                "handler needs a finalizer on DeviceTaintRules",
+                handler=handler.id,
+                effect="a deleted rule would go on evicting, so the operator's admission policy "
+                "refuses the finalizer; kopf then calls no on.create, on.update or on.delete for "
+                "the rule",
+                advice="use kopf.on.event, which gets the type DELETED",
             )
+
+
+def _selects_rules(selector: Any) -> bool:
+    rules = kopf.Resource(
+        group=GROUP,
+        version=selector.version or "v1",
+        plural=RULES,
+        kind="DeviceTaintRule",
+        singular="devicetaintrule",
+        namespaced=False,
+    )
+    return bool(selector.check(rules))
 
 
 def kopf_command() -> click.Context | None:
@@ -59,27 +87,12 @@ def kopf_command() -> click.Context | None:
     return context if is_kopf else None
 
 
-def refuse_other_modules() -> None:
-    """Raises a UsageError if ``kopf run`` names one. kopf would log in, and then do nothing."""
+def warn_of_other_modules() -> None:
+    """Warn if ``kopf run`` names another of our modules. Only kopf's log is configured then."""
     command = kopf_command()
     if command is None or EMBEDDED in (*command.params["modules"], *sys.modules):
         return
     names = [name for name in command.params["modules"] if name.split(".")[0] == _PACKAGE.name]
     names += [path for path in command.params["paths"] if _PACKAGE in Path(path).resolve().parents]
     if names:
-        raise click.UsageError(f"{names[0]} does not start the operator; {HOW}")
-
-
-def warn_unless_started() -> None:
-    """A file of ``kopf run`` that imports the operator may also start it, with ``app.run``."""
-    if kopf_command() and EMBEDDED not in sys.modules:
-        kopf.on.startup(id="dra-operator-check")(_warn_later)
-
-
-async def _warn_later(logger: kopf.Logger, **_: Any) -> None:
-    def warn() -> None:
-        if not any(thread.name == "watches" for thread in threading.enumerate()):
-            logger.error("dra_operator is imported, but the operator does not run; %s", HOW)
-
-    if EMBEDDED not in sys.modules:
-        asyncio.get_running_loop().call_later(_START, warn)
+        logging.getLogger(__name__).warning("%s does not start the operator; %s", names[0], HOW)

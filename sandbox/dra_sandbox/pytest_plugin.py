@@ -1,4 +1,4 @@
-"""A pytest plugin with the fixture ``dra_sandbox``. pytest loads it if dragoman is installed."""
+"""A pytest plugin with fixtures for sandboxes. pytest loads it if dragoman is installed."""
 
 from __future__ import annotations
 
@@ -51,6 +51,23 @@ def dra_sandbox(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
     """A new sandbox with the node ``node-1``. The marker ``dra_sandbox`` changes its settings."""
     with running(request) as sandbox:
         yield sandbox
+
+
+@pytest.fixture
+def dra_default_sandbox(dra_sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch) -> Sandbox:
+    """``dra_sandbox`` in place of the shell's cluster: for kopf, the official client, kubectl."""
+    path = str(dra_sandbox.kubeconfig)
+    # The package kubernetes reads KUBECONFIG once, when it is imported, so this comes first.
+    monkeypatch.setattr("kubernetes.config.kube_config.KUBE_CONFIG_DEFAULT_LOCATION", path)
+    monkeypatch.setattr("kubernetes.client.Configuration._default", None)
+    monkeypatch.setattr("kubernetes.client.ApiClient._default", None)
+    monkeypatch.setenv("KUBECONFIG", path)
+    monkeypatch.setenv("DRA_OPERATOR_KUBECONFIG", path)
+    # A sandbox lacks the namespace of an installed operator.
+    monkeypatch.setenv("DRA_OPERATOR_LEASE_NAMESPACE", "default")
+    # If the tests run in a pod, kopf would prefer its service account.
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    return dra_sandbox
 
 
 @pytest.hookimpl(wrapper=True)

@@ -68,6 +68,7 @@ class Settings:
     log_level: str
     log_format: str
     config: Path | None
+    handlers: Path | None = None
 
 
 def parse(arguments: Sequence[str]) -> Settings | int:
@@ -248,6 +249,12 @@ def _parameters() -> list[click.Parameter]:
             help="File with the CA of Prometheus.  [default: the system's]",
         ),
         number("--prometheus-interval", 10.0, (0.1, 60.0), "Interval at which alerts are read."),
+        click.Option(
+            ["--handlers"],
+            type=settings.PATH,
+            help="A Python file with kopf handlers of your own. They run on the instance that "
+            "holds the Lease.  [default: none]",
+        ),
         flag(
             "--leader-election/--no-leader-election",
             True,

@@ -140,6 +140,14 @@ class LeaderElection:
         return self._monotonic() < self._leader_until
 
     @property
+    def expiry(self) -> float | None:
+        """The monotonic time before which no other instance takes over. None if not the leader."""
+        leader_until = self._leader_until
+        if self._monotonic() >= leader_until:
+            return None
+        return leader_until - _TRUST + _DURATION
+
+    @property
     def holder(self) -> str:
         return self._seen.holder if self._seen else ""
 

@@ -100,9 +100,10 @@ class _VendorBridge(logging.Handler):
             message = record.getMessage()
         except Exception:  # noqa: BLE001 - as in logging, a wrong format must not fail the caller
             message = str(record.msg)
-        structlog.get_logger().log(
-            level, message, logger=record.name, exc_info=record.exc_info or None
-        )
+        log = structlog.get_logger().bind(logger=record.name)
+        if subject := getattr(record, "k8s_ref", None):  # from the logger of a kopf handler
+            log = log.bind(object=subject)
+        log.log(level, message, exc_info=record.exc_info or None)
 
 
 def forward_vendor_logs(level: str) -> None:

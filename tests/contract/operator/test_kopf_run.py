@@ -1,181 +1,237 @@
-"""``kopf run`` with the operator and a user's handlers, and the ways that are refused."""
+"""A user's kopf handlers do beside the operator what they do under plain kopf."""
 
 import contextlib
 import json
 import re
-import socket
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-from dra_testing import operator_harness
-from dra_testing.driver_process import DriverProcess, plain_environment
+from dra_testing.driver_process import plain_environment
 from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.operator_harness import NAMESPACE, EvictionHarness
+from dra_testing.kopf_replica import (
+    EMBEDDED,
+    HANDLER,
+    KOPF_RUN,
+    WAYS,
+    HandlersHarness,
+    Replica,
+    running_cluster,
+    settings,
+)
 from dra_testing.troubled_operator import LONG
-from testcluster import fixtures
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
 
-PAGE = (Path(__file__).parents[3] / "docs/build/kopf.md").read_text()
-HANDLER = re.search(r"```python\n(# my_handlers.py\n.*?)```", PAGE, re.DOTALL)[1]
-KOPF_RUN = sys.executable, "-m", "kopf", "run"
-EMBEDDED = "-A", "-m", "dra_operator.embedded"
-HOW = "kopf run -A -m dra_operator.embedded my_handlers.py"
-LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/dragoman-operator"
-OTHER_KINDS = """
-import kopf
-
-CLAIMS = "resource.k8s.io", "v1", "resourceclaims"
-
-@kopf.on.update(*CLAIMS)
-def updated(name, **_):
-    print("updated", name, flush=True)
-
-@kopf.on.delete(*CLAIMS)
-def deleted(name, **_):
-    print("deleted", name, flush=True)
-
-@kopf.on.event("pods")
-def seen(name, **_):
-    print("seen", name, flush=True)
-
-@kopf.on.login()
-def own_login(**kwargs):
-    print("own login", flush=True)
-    return kopf.login_with_kubeconfig(**kwargs)
-"""
-
 
 @pytest.fixture(scope="module")
 def cluster(pytestconfig):
-    controllers = "*,-device-taint-eviction-controller"
-    with fixtures.running(pytestconfig, controllers=controllers, without=("kube-scheduler",)) as it:
-        operator_harness.install(it)
-        yield it
+    with running_cluster(pytestconfig) as made:
+        yield made
 
 
 @pytest.fixture
 def harness(cluster, tmp_path):
-    with contextlib.closing(EvictionHarness(cluster, tmp_path)) as made:
+    with contextlib.closing(HandlersHarness(cluster, tmp_path)) as made:
         yield made
-
-
-def settings(kubeconfig, **more):
-    return {
-        "KUBECONFIG": str(kubeconfig),
-        "DRA_OPERATOR_MODE": "evict",
-        "DRA_OPERATOR_LEASE_NAMESPACE": NAMESPACE,
-        **more,
-    }
-
-
-class Replica(DriverProcess):
-    def __init__(self, folder, name, source, kubeconfig, program=KOPF_RUN):
-        (folder / "my_handlers.py").write_text(source)
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.port = free.getsockname()[1]
-        liveness = f"--liveness=http://127.0.0.1:{self.port}/healthz"
-        arguments = *EMBEDDED, liveness, str(folder / "my_handlers.py")
-        environment = settings(kubeconfig, DRA_OPERATOR_IDENTITY=name)
-        super().__init__(arguments, folder / f"{name}.log", environment, program)
-
-    def count(self, text):
-        return self._log.read_text().count(text)
-
-    def liveness(self):
-        wait_for("it answers --liveness", lambda: self.get("/healthz")[0] == 200, LONG)
-        return json.loads(self.get("/healthz")[1])
-
-
-def wait_labelled(harness, claim):
-    def team():
-        return harness.read_claim(claim)["metadata"]["labels"]["team"]
-
-    assert wait_for(f"{claim} has its label", team, LONG) == harness.name
-
-
-def create_claim(harness, name):
-    spec = {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "any"}}]}}
-    path = f"{operator_harness.GROUP}/namespaces/{harness.name}/resourceclaims"
-    harness.cluster.api("POST", path, {"metadata": {"name": name}, "spec": spec})
-    return f"{path}/{name}"
 
 
 def test_the_handler_of_the_page_runs_beside_the_operator(harness):
     harness.pod_with("dev-0", "train")
-    with Replica(harness.folder, "only", HANDLER, harness.cluster.kubeconfig) as replica:
-        wait_labelled(harness, "train")
+    with Replica(harness, HANDLER, probes="kopf") as replica:
+        harness.wait_labelled("train")
         harness.rule("r")
         wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
-        assert replica.liveness()["dra-operator"].keys() == {"MainLoopRunning", "WatchesHealthy"}
+        checks = replica.liveness()["dra-operator"]
+        assert checks.keys() == {"MainLoopRunning", "WatchesHealthy", "HandlersRunning"}
         assert replica.stop() == 0
         assert replica.count(f"[{harness.name}/train] new claim") == 1
         assert not replica.count("Traceback")
-    assert not harness.cluster.api("GET", LEASE)["spec"]["holderIdentity"]
+    assert not harness.lease_holder()
 
 
-@pytest.mark.variation
-def test_of_two_replicas_one_handles_each_claim(harness):
-    kubeconfig = harness.cluster.kubeconfig
-    with Replica(harness.folder, "first", HANDLER, kubeconfig) as first:
-        first.wait_for("became leader", timeout=LONG)
-        with Replica(harness.folder, "second", HANDLER, kubeconfig) as second:
-            second.wait_for("caches synced", timeout=LONG)
-            assert "dra-operator" in second.liveness()
-            create_claim(harness, "early")
-            wait_labelled(harness, "early")
-            assert first.stop() == 0
-            create_claim(harness, "late")
-            wait_labelled(harness, "late")
-            assert second.stop() == 0
-    seen = [[it.count(f"new claim {name}") for name in ("early", "late")] for it in (first, second)]
-    assert seen == [[1, 0], [0, 1]]
+EACH_KIND = """
+import os
+import kopf
+from kubernetes import client
+
+CLAIMS = "resource.k8s.io", "v1", "resourceclaims"
+
+def say(text):
+    os.write(1, f"<{text}>\\n".encode())
+
+@kopf.on.startup()
+def started(memo, **_):
+    memo.word = "memo"
+    say("startup")
+
+@kopf.index(*CLAIMS)
+def by_name(name, **_):
+    return {name: "indexed"}
+
+@kopf.on.resume(*CLAIMS)
+def resumed(name, **_):
+    say(f"resume {name}")
+
+@kopf.on.create(*CLAIMS)
+def created(name, namespace, by_name, memo, retry, **_):
+    if not retry:
+        raise kopf.TemporaryError("once more", delay=0.1)
+    note = {"metadata": {"name": name}}
+    kopf.adopt(note)
+    made = client.CoreV1Api().create_namespaced_config_map(namespace, note)
+    say(f"create {name} {list(by_name[name])} {memo.word} {made.metadata.owner_references[0].kind}")
+
+@kopf.on.update(*CLAIMS)
+async def updated(name, **_):
+    @kopf.subhandler(id="part")
+    def part(**_):
+        say(f"update {name}")
+
+@kopf.on.field(*CLAIMS, field="metadata.labels.a")
+def changed(old, new, **_):
+    say(f"field {old} {new}")
+
+@kopf.timer(*CLAIMS, interval=3600, labels={"a": "b"})
+def timed(name, **_):
+    say(f"timer {name}")
+
+@kopf.daemon(*CLAIMS, labels={"a": "b"}, cancellation_polling=0.2)
+def running(name, stopped, **_):
+    say(f"daemon {name}")
+    stopped.wait()
+    say("daemon stopped")
+
+@kopf.on.delete(*CLAIMS)
+def deleted(name, **_):
+    say(f"delete {name}")
+
+@kopf.on.event("pods", when=lambda name, **_: name == "without-devices")
+def seen(type, **_):
+    if type == "ADDED":
+        say("event")
+
+@kopf.on.cleanup()
+def cleaned(**_):
+    say("cleanup")
+"""
 
 
-@pytest.mark.variation
-def test_handlers_have_the_meaning_that_kopf_gives_them(harness):
+@pytest.mark.variation(keep=1)
+@pytest.mark.parametrize("way", ["flag", "embedded", "plain"])
+def test_each_kind_of_handler_has_the_meaning_that_kopf_gives_it(harness, way):
     api = harness.cluster.api
-    with Replica(harness.folder, "only", OTHER_KINDS, harness.cluster.kubeconfig) as replica:
-        path = create_claim(harness, "c")
-        wait_for("kopf knows it", lambda: api("GET", path)["metadata"]["annotations"], LONG)
+    known = harness.create_claim("known")
+    handled = json.dumps({"spec": api("GET", known)["spec"]})
+    annotations = {"kopf.zalando.org/last-handled-configuration": handled}
+    api("PATCH", known, {"metadata": {"annotations": annotations}})
+    with Replica(harness, EACH_KIND, WAYS[way]) as replica:
+        replica.wait_printed("<resume known>")
+        path = harness.create_claim("c")
+
+        def stored():
+            return api("GET", path)["metadata"]["annotations"].keys()
+
+        wait_for("kopf has handled it", lambda: stored() == annotations.keys(), LONG)
         api("PATCH", path, {"metadata": {"labels": {"a": "b"}}})
-        wait_for("on.update runs", lambda: replica.count("updated c"), LONG)
+        for kind in ("update", "field", "timer", "daemon"):
+            replica.wait_printed(f"<{kind} ")
+        wait_for("kopf has handled it", lambda: stored() == annotations.keys(), LONG)
         api("DELETE", path)
-        wait_for("it is gone", lambda: harness.cluster.client.call("GET", path).code == 404, LONG)
+        replica.wait_printed("<delete c>")
         spec = {"containers": [{"name": "c", "image": "none"}]}
         pods = f"/api/v1/namespaces/{harness.name}/pods"
         api("POST", pods, {"metadata": {"name": "without-devices"}, "spec": spec})
-        wait_for("on.event runs", lambda: replica.count("seen without-devices"), LONG)
+        replica.wait_printed("<event>")
         assert replica.stop() == 0
-    assert [replica.count(it) for it in ("updated c", "deleted c", "own login")] == [1, 1, 1]
+    assert set(re.findall("^<(.*)>$", replica.text(), re.MULTILINE)) == {
+        "startup",
+        "resume known",
+        "create c ['indexed'] memo ResourceClaim",
+        "update c",
+        "field None b",
+        "timer c",
+        "daemon c",
+        "daemon stopped",
+        "delete c",
+        "event",
+        "cleanup",
+    }
+    assert replica.count("<create") == 1
+    assert not replica.count("Unclosed")
+
+
+OWN_ACTIVITIES = """
+@kopf.on.login()
+def own_login(**kwargs):
+    print("own login")
+    return kopf.login_with_kubeconfig(**kwargs)
+
+@kopf.on.probe()
+def answer(**_):
+    return 42
+
+async def review_one(webhook):
+    resource = {"group": "resource.k8s.io", "version": "v1", "resource": "resourceclaims"}
+    request = {"uid": "u", "operation": "CREATE", "resource": resource, "userInfo": {}}
+    review = await webhook({"request": request | {"object": {"metadata": {"name": "c"}}}})
+    print("reviewed", review["response"]["warnings"])
+    yield {}
+    await __import__("asyncio").Event().wait()
+
+@kopf.on.startup()
+def serve(settings, **_):
+    settings.admission.server = review_one
+
+@kopf.on.validate("resourceclaims")
+def validated(warnings, **_):
+    warnings.append("validate")
+
+@kopf.on.mutate("resourceclaims")
+def mutated(warnings, **_):
+    warnings.append("mutate")
+"""
+
+
+@pytest.mark.variation
+@pytest.mark.parametrize("way", ["embedded", "plain"])
+def test_so_have_logins_probes_and_admission_handlers(harness, way):
+    with Replica(harness, HANDLER + OWN_ACTIVITIES, WAYS[way], probes="kopf") as replica:
+        replica.wait_printed("reviewed ['validate', 'mutate']")
+        assert replica.liveness()["answer"] == 42
+        assert replica.stop() == 0
+    assert replica.count("own login") == 1
     assert not replica.count("Unclosed")
 
 
 @pytest.mark.variation
-def test_a_replica_that_loses_the_lease_ends(harness):
-    with Replica(harness.folder, "only", HANDLER, harness.cluster.kubeconfig) as replica:
-        create_claim(harness, "c")
-        wait_labelled(harness, "c")
-        harness.cluster.api("PATCH", LEASE, {"spec": {"holderIdentity": "other"}})
-        assert replica.process.wait(LONG) == 1
-    harness.cluster.api("DELETE", LEASE)
-    assert replica.count("Error: dra-operator: the Lease is lost") == 1
-    assert not replica.count("Traceback")
+def test_the_client_reaches_the_operators_cluster_and_verbose_shows_only_its_requests(harness):
+    ours = str(harness.cluster.kubeconfig)
+    command = *WAYS["embedded"], "--verbose"
+    with contextlib.closing(FaultProxy(administrator(harness.cluster), harness.folder)) as other:
+        other.add(lambda _: True, status=403)
+        shell = {"KUBECONFIG": str(other.kubeconfig), "DRA_OPERATOR_KUBECONFIG": ours}
+        with Replica(harness, EACH_KIND, command, **shell) as replica:
+            harness.create_claim("c")
+            replica.wait_printed("<create c")
+    assert replica.count(f"POST /api/v1/namespaces/{harness.name}/configmaps") == 1
+    assert not replica.count("/leases")
 
 
 @pytest.mark.variation
-def test_liveness_fails_with_the_operator(harness):
-    impatient = "from dra_operator.cache import watches\nwatches.LIMIT = 1.0\n"
-    with contextlib.closing(FaultProxy(administrator(harness.cluster), harness.folder)) as proxy:
-        proxy.add(lambda _: True, status=401)
-        with Replica(harness.folder, "only", impatient, proxy.kubeconfig) as replica:
-            wait_for("it fails", lambda: replica.get("/healthz")[0] == 500, LONG)
-            assert replica.count("WatchesHealthy: no resource can be watched")
+def test_the_flags_of_the_operator_apply_to_its_handlers(harness):
+    harness.create_claim("inside")
+    with contextlib.closing(HandlersHarness(harness.cluster, harness.folder)) as other:
+        other.create_claim("outside")
+        command = *WAYS["flag"][:-1], f"--namespace={harness.name}", "--handlers"
+        with Replica(harness, "\ufeff" + HANDLER.replace("\n", "\r\n"), command) as replica:
+            harness.wait_labelled("inside")
+            assert replica.stop() == 0
+    assert replica.events("new claim inside")[0]["object"]["namespace"] == harness.name
+    assert not replica.count("outside")
+    assert not [record for record in replica.records() if record.get("raw")]
 
 
 def run(folder, command, source="", **environment):
@@ -183,70 +239,110 @@ def run(folder, command, source="", **environment):
     return subprocess.run(
         command,
         cwd=folder,
-        env=plain_environment(environment | {"PYTHONWARNINGS": ""}),  # kopf warns if it fails
+        env=plain_environment(environment),
         capture_output=True,
         text=True,
-        timeout=LONG,
+        timeout=5 * LONG,
         check=False,
     )
 
 
-PLAIN = "import kopf\n@kopf.on.create('pods')\ndef mine(**_): ...\n"
-IN_REGISTRY = """
-import kopf
-from dra_operator.handlers import REGISTRY
-@kopf.on.{}('pods', registry=REGISTRY)
-def mine(**_): ...
-"""
-MAIN = "from dra_operator.app import main\nraise SystemExit(main([]))\n"
-
-
 @pytest.mark.variation
 @pytest.mark.parametrize(
-    ("command", "source", "message"),
+    ("command", "message"),
     [
-        ((*KOPF_RUN, "-A", "-m", "dra_operator.handlers"), "", HOW),
-        ((*KOPF_RUN, "-A", "-m", "dra_operator", "mine.py"), PLAIN, HOW),
-        ((sys.executable, "mine.py"), PLAIN + MAIN, HOW),
-        ((sys.executable, "mine.py"), IN_REGISTRY.format("delete") + MAIN, HOW),
-        ((*KOPF_RUN, *EMBEDDED, "mine.py"), IN_REGISTRY.format("event"), "remove registry="),
-        ((*KOPF_RUN, "-n", "a", *EMBEDDED[1:]), "", "set DRA_OPERATOR_NAMESPACE"),
-        (("env", "DRA_OPERATOR_MODE=all", *KOPF_RUN, *EMBEDDED), "", "'all' is not one of"),
+        ((*KOPF_RUN, "-n", "a", *EMBEDDED[1:]), "set DRA_OPERATOR_NAMESPACE"),
+        (("env", "DRA_OPERATOR_MODE=all", *KOPF_RUN, *EMBEDDED), "'all' is not one of"),
+        (("env", "DRA_OPERATOR_HANDLERS=mine.py", *KOPF_RUN, *EMBEDDED), "is for dra-operator"),
+        ((*WAYS["flag"], "mine.py"), "mine.py cannot be loaded: SyntaxError"),
+        ((*WAYS["flag"], "other.py"), "other.py is not a file"),
     ],
-    ids=["handlers", "package", "main", "registry", "embedded registry", "namespace", "setting"],
+    ids=["namespace", "setting", "two ways", "broken file", "no file"],
 )
-def test_a_way_that_would_not_work_ends_with_a_message(cluster, tmp_path, command, source, message):
-    done = run(tmp_path, command, source, **settings(cluster.kubeconfig))
+def test_a_wrong_setting_ends_with_a_message(cluster, tmp_path, command, message):
+    done = run(tmp_path, command, "def (", **settings(cluster.kubeconfig))
     assert (done.returncode, "Traceback" in done.stderr) == (2, False), done.stderr
     assert message in done.stderr.splitlines()[-1]
 
 
-@pytest.mark.variation
-def test_an_import_alone_is_reported(cluster, tmp_path):
-    (tmp_path / "mine.py").write_text("import dra_operator.handlers")
-    arguments = "-A", str(tmp_path / "mine.py")
-    with DriverProcess(arguments, tmp_path / "log", settings(cluster.kubeconfig), KOPF_RUN):
-        wait_for("it names the way", lambda: HOW in (tmp_path / "log").read_text(), LONG)
-
-
-WITH_KOPF_RUNNER = f"""
-import os, sys, time
-from kopf.testing import KopfRunner
-with KopfRunner(["run", *{EMBEDDED}, sys.argv[-1]]) as runner:
-    while not os.path.exists(sys.argv[-1] + ".end"):
-        time.sleep(0.1)
-sys.exit(runner.exit_code)
+HOW = "kopf run -A -m dra_operator.embedded my_handlers.py"
+MAIN = "from dra_operator.app import main\nraise SystemExit(main([]))\n"
+OWN_KOPF = """
+import threading
+threading.Thread(target=lambda: kopf.run(clusterwide=True), daemon=True).start()
+"""
+IN_REGISTRY = """
+import kopf
+from dra_operator.handlers import REGISTRY
+@kopf.on.event("resourceclaims", registry=REGISTRY)
+def mine(name, **_):
+    print("new claim", name)
 """
 
 
 @pytest.mark.variation
-def test_it_runs_in_kopfs_runner_for_tests(harness):
+@pytest.mark.parametrize("kind", ["imports handlers", "own kopf", "our registry"])
+def test_a_program_with_handlers_may_call_main(harness, kind):
+    sources = {"imports handlers": HANDLER, "own kopf": HANDLER + OWN_KOPF}
     harness.pod_with("dev-0", "train")
-    harness.rule("r")
-    program = sys.executable, "-c", WITH_KOPF_RUNNER
-    with Replica(harness.folder, "only", HANDLER, harness.cluster.kubeconfig, program) as replica:
-        wait_labelled(harness, "train")
+    with Replica(harness, sources.get(kind, IN_REGISTRY) + MAIN, (sys.executable,)) as replica:
+        if kind == "own kopf":
+            harness.wait_labelled("train")
+        if kind == "our registry":
+            replica.wait_printed("new claim train")
+        harness.rule("r")
         wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
-        (harness.folder / "my_handlers.py.end").touch()
-        assert replica.process.wait(LONG) == 0
-    assert not harness.cluster.api("GET", LEASE)["spec"]["holderIdentity"]
+        assert replica.stop() == 0
+    assert replica.count(HOW) == 1
+
+
+@pytest.mark.variation
+def test_another_module_of_the_operator_gets_a_warning(harness):
+    harness.create_claim("c")
+    with Replica(harness, HANDLER, (*KOPF_RUN, "-A", "-m", "dra_operator.handlers")) as replica:
+        harness.wait_labelled("c")
+    assert replica.count("dra_operator.handlers does not start the operator") == 1
+
+
+USERS_TESTS = f"""
+import threading, time
+import pytest
+from kopf.testing import KopfRunner
+from kubernetes import client
+
+CLAIM = dict(apiVersion="resource.k8s.io/v1", kind="ResourceClaim", metadata=dict(name="c"))
+REQUEST = dict(name="r", exactly=dict(deviceClassName="any"))
+
+def wait_handled(sandbox):
+    sandbox.apply(CLAIM | dict(spec=dict(devices=dict(requests=[REQUEST]))))
+    sandbox.wait("a label", lambda: sandbox.objects("resourceclaims")[0]["metadata"].get("labels"))
+
+def runs_operator():
+    return any(thread.name == "operator" for thread in threading.enumerate())
+
+@pytest.mark.parametrize("arguments", [{EMBEDDED}, ["-A"]])
+def test_with_and_without(dra_default_sandbox, arguments):
+    with KopfRunner(["run", *arguments, "handlers.py"]) as runner:
+        wait_handled(dra_default_sandbox)
+        assert runs_operator() is ("-m" in arguments)
+        assert client.ResourceV1Api().read_namespaced_resource_claim("c", "default")
+    assert runner.exit_code == 0
+    assert not runs_operator()
+
+def test_a_lost_lease_ends_the_runner_alone(dra_default_sandbox):
+    with KopfRunner(["run", *{EMBEDDED}, "handlers.py"], reraise=False) as runner:
+        wait_handled(dra_default_sandbox)
+        taken = [dict(op="replace", path="/spec/holderIdentity", value="other")]
+        client.CoordinationV1Api().patch_namespaced_lease("dragoman-operator", "default", taken)
+        dra_default_sandbox.wait("the operator ends", lambda: not runs_operator())
+    assert runner.exit_code == 1
+    assert "the Lease is lost" in runner.output
+"""
+
+
+@pytest.mark.variation
+def test_it_runs_in_kopfs_runner_for_tests_in_any_order(tmp_path):
+    (tmp_path / "handlers.py").write_text(HANDLER)
+    command = sys.executable, "-m", "pytest", "-q", "mine.py"
+    done = run(tmp_path, command, USERS_TESTS, KUBECONFIG=str(tmp_path / "none"), PYTHONWARNINGS="")
+    assert "3 passed" in done.stdout, done.stdout + done.stderr

@@ -1,0 +1,167 @@
+"""A user's kopf handlers run on one replica at a time, and the probes speak for them."""
+
+import contextlib
+import signal
+
+import pytest
+
+from dra_testing.fault_proxy import FaultProxy, administrator
+from dra_testing.kopf_replica import (
+    HANDLER,
+    LEASE,
+    WAYS,
+    HandlersHarness,
+    Replica,
+    running_cluster,
+)
+from dra_testing.troubled_operator import LONG
+from testcluster.polling import wait_for
+
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+
+
+@pytest.fixture(scope="module")
+def cluster(pytestconfig):
+    with running_cluster(pytestconfig) as made:
+        yield made
+
+
+@pytest.fixture
+def harness(cluster, tmp_path):
+    with contextlib.closing(HandlersHarness(cluster, tmp_path)) as made:
+        yield made
+
+
+def working(
+    decorator,
+    define="def",
+    work="while not os.path.exists(__file__ + '.end'): time.sleep(0.1)",
+    **limits,
+):
+    """A handler that ignores kopf's wish to stop. ``limits`` are those of the supervisor."""
+    return f"""
+import ctypes, os, time, kopf
+from dra_operator.embedding import supervisor
+vars(supervisor).update({limits})
+
+@kopf.{decorator}("resourceclaims")
+{define} work(**_):
+    print("at work")
+    {work}
+"""
+
+
+def test_of_two_replicas_one_handles_each_claim(harness):
+    with Replica(harness, HANDLER, name="first") as first:
+        first.wait_for("became leader", timeout=LONG)
+        with Replica(harness, HANDLER, WAYS["flag"], name="second") as second:
+            assert second.wait_for("handlers wait for the Lease", timeout=LONG)["holder"] == "first"
+            wait_for("the standby is ready", lambda: second.get("/readyz")[0] == 200, LONG)
+            harness.create_claim("early")
+            harness.wait_labelled("early")
+            assert first.stop() == 0
+            harness.create_claim("late")
+            harness.wait_labelled("late")
+            assert second.stop() == 0
+    seen = [[it.count(f"new claim {name}") for name in ("early", "late")] for it in (first, second)]
+    assert seen == [[1, 0], [0, 1]]
+    assert len(second.events("handlers wait for the Lease")) == 1
+
+
+FAILS_TO_START = """
+import os
+@kopf.on.startup()
+def check(**_):
+    if not os.path.exists(__file__ + ".end"):
+        raise kopf.TemporaryError("a variable is missing", delay=0.3)
+"""
+
+
+def test_a_replica_is_not_ready_and_has_no_lease_until_its_startup_succeeds(harness):
+    with Replica(harness, HANDLER + FAILS_TO_START) as replica:
+        replica.wait_printed("a variable is missing", times=8)
+        assert replica.get("/readyz")[0] == 0
+        assert harness.cluster.client.call("GET", LEASE).code == 404
+        (harness.folder / "only.py.end").touch()
+        wait_for("it is ready", lambda: replica.get("/readyz")[0] == 200, LONG)
+        assert wait_for("it leads", harness.lease_holder, LONG) == "only"
+
+
+@pytest.mark.parametrize("way", ["embedded", "flag"])
+def test_the_lease_is_renewed_until_the_last_handler_has_ended(harness, way):
+    harness.create_claim("c")
+    cleanup = "@kopf.on.cleanup()\ndef cleaned(**_): print('cleaned up')"
+    renewals = set()
+
+    def count_renewals():
+        renewals.add(harness.cluster.api("GET", LEASE)["spec"]["renewTime"])
+        return len(renewals)
+
+    with Replica(harness, working("timer") + cleanup, WAYS[way]) as replica:
+        replica.wait_printed("at work")
+        replica.signal(signal.SIGTERM)
+        replica.wait_printed("cleaned up")
+        wait_for("it renews the Lease", lambda: count_renewals() > 2, LONG)
+        assert harness.lease_holder() == "only"
+        (harness.folder / "only.py.end").touch()
+        assert replica.process.wait(LONG) == 0
+    assert not harness.lease_holder()
+
+
+HANDLERS = [("daemon", "def"), ("on.create", "async def")]
+
+
+@pytest.mark.parametrize("handler", HANDLERS, ids=" ".join)
+def test_a_handler_that_does_not_stop_ends_the_process_and_the_lease_stays(harness, handler):
+    harness.create_claim("c")
+    with Replica(harness, working(*handler, GRACE=1)) as replica:
+        replica.wait_printed("at work")
+        assert replica.stop() == 1
+    assert harness.lease_holder() == "only"
+    assert replica.count("Error: dra-operator: a handler still works 1 s after") == 1
+
+
+@pytest.mark.parametrize("handler", HANDLERS, ids=" ".join)
+def test_a_replica_that_loses_the_lease_ends_whatever_its_handlers_do(harness, handler):
+    harness.create_claim("c")
+    with Replica(harness, working(*handler)) as replica:
+        replica.wait_printed("at work")
+        harness.cluster.api("PATCH", LEASE, {"spec": {"holderIdentity": "other"}})
+        assert replica.process.wait(LONG) == 1
+    assert replica.count("Error: dra-operator: the Lease is lost") == 1
+    assert not replica.count("Traceback")
+    assert not list(harness.folder.glob("tmp*")), "the client's key is left"
+
+
+def test_a_handler_that_stops_all_threads_ends_the_process_within_the_lease(harness):
+    harness.create_claim("c")
+    with Replica(harness, working("daemon", work="ctypes.PyDLL(None).sleep(600)")) as replica:
+        replica.wait_printed("at work")
+        assert replica.process.wait(15) == 1
+    assert replica.count(" in work")
+
+
+def test_healthz_fails_for_a_blocked_event_loop_but_not_for_a_long_handler(harness):
+    long = "time.sleep(5); print('still at work'); time.sleep(600)"
+    source = working("daemon", work=long, STALLED=4) + working("on.update", "async def")
+    claim = harness.create_claim("c")
+    with Replica(harness, source) as replica:
+        replica.wait_printed("still at work")
+        assert replica.liveness()["ok"]
+        harness.cluster.api("PATCH", claim, {"metadata": {"labels": {"a": "b"}}})
+        wait_for("it fails", lambda: replica.get("/healthz")[0] == 503, LONG)
+        assert "must not block" in replica.conditions("/healthz")["HandlersRunning"][1]
+        (harness.folder / "only.py.end").touch()
+        assert replica.liveness()["ok"]
+        replica.kill()
+
+
+def test_liveness_fails_with_the_operator(harness):
+    impatient = "from dra_operator.cache import watches\nwatches.LIMIT = 1.0\n"
+    with contextlib.closing(FaultProxy(administrator(harness.cluster), harness.folder)) as proxy:
+        proxy.add(lambda _: True, status=401)
+        with Replica(
+            harness, impatient, probes="kopf", KUBECONFIG=str(proxy.kubeconfig)
+        ) as replica:
+            wait_for("it fails", lambda: replica.get("/healthz")[0] == 500, LONG)
+            assert replica.count("WatchesHealthy: no resource can be watched")
