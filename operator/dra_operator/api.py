@@ -108,10 +108,11 @@ class AttachRequest:
     device: DeviceId
     #: The node that the scheduler has chosen.
     node: str
-    #: The claim. The fabric must store it with the attachment.
+    #: The claim. The fabric must store it with the attachment. If several claims of the node have
+    #: the device, this is the first of them, also after it has ended.
     owner: AttachmentOwner
-    #: The claim's allocation results for the device. There are several if the device allows
-    #: multiple allocations and the claim has more than one of them.
+    #: The allocation results for the device, of each claim that uses the attachment. There can be
+    #: several with admin access, or if the device allows multiple allocations.
     results: tuple[AllocationResult, ...] = ()
 
 

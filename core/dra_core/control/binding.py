@@ -29,6 +29,8 @@ from dra_core.names import DriverName
 #: Syntax and limits of ``reason`` and ``message`` (metav1.Condition).
 _REASON: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", re.ASCII)
 _REASON_MAX, _MESSAGE_MAX = 1024, 1024
+#: The reason of a failure condition that keeps a pod from a tainted device.
+TAINTED: Final = "NoExecuteTaint"
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +72,8 @@ class Action(enum.Enum):
     KEEP = "keep"
     #: Taint the device, report the failure, then detach.
     FAIL = "fail"
+    #: Report a failure without blaming the device, so that the pod gets other devices.
+    REJECT = "reject"
     #: The failure is reported already: detach the device.
     ROLL_BACK = "roll back"
     #: Do nothing until the claim is deallocated.
@@ -139,16 +143,33 @@ def is_awaited(target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
     return condition_state(whole, devices) is ConditionState.PENDING
 
 
+def has_failure(claim: ClaimInUse) -> bool:
+    """Whether a failure condition of any of the claim's devices is True."""
+    for result in claim.results:
+        for name, item in _conditions(result.device_id, result.share_id, claim.devices).items():
+            if name in result.binding_failure_conditions and item.status == "True":
+                return True
+    return False
+
+
 def next_action(
-    target: AttachTarget | None, state: ConditionState, failed: bool, expired: bool
+    target: AttachTarget | None,
+    state: ConditionState,
+    failed: bool,
+    expired: bool,
+    *,
+    would_be_evicted: bool = False,
 ) -> Action:
     """Decides what the operator does next with a device that has binding conditions.
 
     ``target`` is None if the device is no longer allocated. ``failed`` means that the device cannot
     be attached, ``expired`` that the time limit for attaching it has passed.
+    ``would_be_evicted`` means that a pod waits for the device, and a taint would evict it at once.
     """
     if target is None:
         return Action.DETACH
+    if would_be_evicted and not failed:
+        return Action.REJECT
     if state is ConditionState.READY:
         return Action.KEEP  # a pod may be using it: only deallocation ends the attachment
     if state is ConditionState.FAILED:
@@ -178,6 +199,13 @@ class StatusReport:
     state: ReportedState
     reason: str
     message: str = ""
+
+
+def may_report(report: StatusReport, target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
+    """Ready and failed are final. Only a taint undoes ready, while the pod waits for others."""
+    if report.reason == TAINTED:
+        return is_awaited(target, devices)
+    return condition_state(target, devices) is ConditionState.PENDING
 
 
 def valid_reason(reason: object) -> str:

@@ -6,12 +6,14 @@ the claim is read and checked before each write. The write fails if the claim ha
 
 from __future__ import annotations
 
+import threading
+import weakref
 from collections.abc import Callable
 from datetime import datetime
 from typing import Final
 
 from dra_core.control import binding
-from dra_core.control.binding import AttachTarget, ConditionState, ExternalConditions, StatusReport
+from dra_core.control.binding import AttachTarget, ExternalConditions, StatusReport
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import DeviceId
@@ -48,6 +50,11 @@ class ConditionWriter:
             for result in ("written", "conflict"):
                 metrics.claim_condition_writes_total.labels(state=state.value, result=result)
         self._now = now
+        self._lock = threading.Lock()
+        #: By UID of a claim. Writes for its devices would only make each other fail.
+        self._turns: weakref.WeakValueDictionary[str, threading.Lock] = (
+            weakref.WeakValueDictionary()
+        )
 
     def write(
         self, target: AttachTarget, report: StatusReport, deadline: datetime | None = None
@@ -57,6 +64,14 @@ class ConditionWriter:
         Raises ClaimChanged if the device was deallocated, the deadline has passed, or the
         conditions already report that the device is ready or has failed.
         """
+        with self._lock:
+            turn = self._turns.setdefault(target.claim.uid, threading.Lock())
+        with turn:
+            return self._write(target, report, deadline)
+
+    def _write(
+        self, target: AttachTarget, report: StatusReport, deadline: datetime | None
+    ) -> ClaimInUse:
         attempt = 1
         while True:
             try:
@@ -67,9 +82,8 @@ class ConditionWriter:
             allocated = binding.attach_targets(claim, self._external).get(target.device)
             if allocated is None or not allocated.same_allocation(target):
                 raise ClaimChanged(claim)
-            state = binding.condition_state(allocated, claim.devices)
             late = deadline is not None and self._now() >= deadline
-            if state is not ConditionState.PENDING or late:
+            if late or not binding.may_report(report, allocated, claim.devices):
                 raise ClaimChanged(claim)
             entries = binding.status_entries(allocated, report, claim.devices, self._now())
             try:

@@ -3,16 +3,16 @@
 If the allocation of a device has binding conditions, the operator attaches and verifies the device,
 and then sets the conditions to True. If attaching fails or takes longer than ``--attach-deadline``,
 the operator first taints the device, then sets the failure condition, then detaches the device: in
-this order the scheduler cannot allocate the same device again. When the claim is deallocated or
-deleted, the operator detaches the device.
+this order the scheduler cannot allocate the same device again. When the last claim that uses the
+attachment (see ``sharing.py``) is deallocated or deleted, the operator detaches the device.
 
 The operator regularly lists the attachments in the fabric and removes those that no claim needs.
 This includes attachments whose claim was deleted while the operator was not running.
 
 The store calls :meth:`AttachmentController.update` from the watches' thread, and the manager calls
 :meth:`AttachmentController.run_due`. Attachers are called in the threads of ``submit_for``, one
-call at a time for each device of a claim. One lock guards all data; it is never held during a call
-to an attacher or the API server.
+call at a time for each device. One lock guards all data; it is never held during a call to an
+attacher or the API server.
 """
 
 from __future__ import annotations
@@ -130,6 +130,14 @@ class AttachmentController:
                     self._taints.remove(uid)
         self._dependencies.wake()
 
+    def note_taints(self) -> None:
+        """Look again at attached devices whose pods wait for others; they have no step due."""
+        with self._lock:
+            for record in self._records.records.values():
+                if record.due == NEVER and _state(record) == "pending":
+                    record.due = NOW
+        self._dependencies.wake()
+
     # -- work
 
     def run_due(self) -> float:
@@ -138,7 +146,7 @@ class AttachmentController:
             now = self._dependencies.clock.monotonic()
             self._report(now)
             if not self._dependencies.may_write():
-                self._records.remove_released()
+                self._records.stand_by()
                 return NEVER
             self._start_steps(now)
             for driver, at in self._list_at.items():
@@ -163,7 +171,8 @@ class AttachmentController:
 
     def _may_start(self, record: AttachmentRecord) -> bool:
         running = self._running[record.device.driver]
-        return not record.busy and running.has_room(record.owner.namespace)
+        is_busy = record.device in self._records.busy_devices
+        return not is_busy and running.has_room(record.owner.namespace)
 
     def _delete_rule(self, name: str, uid: str) -> None:
         if self._dependencies.may_write():

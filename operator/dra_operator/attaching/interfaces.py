@@ -87,5 +87,7 @@ class Dependencies:
     clock: Clock
     submit_for: SubmitFor
     submit: Submit
+    #: By UID of a claim: describes a taint that would evict its first pod at once, or returns "".
+    evicting_taint: Callable[[str], str]
     may_write: Callable[[], bool] = lambda: True
     wake: Callable[[], None] = lambda: None

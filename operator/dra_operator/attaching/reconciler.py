@@ -1,8 +1,8 @@
 """Attaches or detaches one device of one claim.
 
 Each call of :meth:`Reconciler.reconcile` (a "step") makes one attempt. Calls for the same device
-and claim never overlap. The controller's lock is held only while an :class:`.AttachmentRecord`
-changes, never during a call to an attacher or the API server.
+never overlap. The controller's lock is held only while records are compared or changed,
+never during a call to an attacher or the API server.
 """
 
 from __future__ import annotations
@@ -15,10 +15,25 @@ from typing import Final
 import structlog
 
 from dra_core.control import binding
-from dra_core.control.binding import Action, AttachTarget, ReportedState, StatusReport
+from dra_core.control.binding import (
+    Action,
+    AttachTarget,
+    ConditionState,
+    ReportedState,
+    StatusReport,
+)
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, DraError, printable
 from dra_core.names import DriverName
-from dra_operator.api import Attacher, AttachFailed
+from dra_operator.api import (
+    Attacher,
+    AttachFailed,
+    Attachment,
+    AttachmentOwner,
+    AttachProgress,
+    AttachRequest,
+    RetryLater,
+)
+from dra_operator.attaching import sharing
 from dra_operator.attaching.condition_writer import ClaimChanged, ConditionWriter
 from dra_operator.attaching.device_taints import DeviceTaints
 from dra_operator.attaching.interfaces import ConditionConflict, Dependencies, Limits
@@ -32,6 +47,8 @@ LOST: Final = "DeviceAttachmentLost"
 _PROGRESS_PERIOD: Final = 10.0
 #: Failed calls after which a failure is reported even if the device could not be tainted.
 _TAINT_ATTEMPTS: Final = 3
+_NOT_WRITTEN: Final = "ConditionNotWritten"
+_OTHER_CLAIM: Final = "AttachedForOtherClaim"
 
 
 class Reconciler:
@@ -53,6 +70,7 @@ class Reconciler:
         self._metrics = dependencies.metrics
         self._events = dependencies.events
         self._clock = dependencies.clock
+        self._evicting_taint = dependencies.evicting_taint
         self._limits = limits
         self._lock = lock
         #: Each is logged once.
@@ -65,6 +83,8 @@ class Reconciler:
         """
         self._report_withdrawals(record)
         try:
+            if target is None:
+                return self._release(record)
             return self._run_step(record, target)
         except ClaimChanged as changed:
             with self._lock:
@@ -76,20 +96,24 @@ class Reconciler:
             _log.warning("attacher call failed", **_fields(record), error=describe(error))
         return self._retry_delay(record, target)
 
-    def _run_step(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
-        if target is None:
-            return self._release(record)
+    def _run_step(self, record: AttachmentRecord, target: AttachTarget) -> float:
         late = self._clock.now() >= self._deadline(record, target)
         failed = record.failure is not None
-        action = binding.next_action(target, record.condition_state, failed, late)
+        is_awaited = binding.is_awaited(target, record.statuses)
+        taint = self._evicting_taint(target.claim.uid) if is_awaited else ""
+        state = record.condition_state
+        action = binding.next_action(target, state, failed, late, would_be_evicted=bool(taint))
         if action is Action.ATTACH:
             return self._attach(record, target)
         if action is Action.KEEP:
             return self._reattach_if_lost(record, target)
+        if action is Action.REJECT:
+            return self._reject(record, target, taint)
         if action is Action.FAIL:
             return self._fail(record, target)
         if action is Action.WAIT:
-            self._taint(record, target)
+            if not self._is_waiting(record):
+                self._taint(record, target)
             return NEVER
         return self._detach(record)
 
@@ -108,18 +132,17 @@ class Reconciler:
             _log.info("attachment started", **_fields(record), node=target.node)
             note = f"attaching {record.device} to node {target.node}"
             self._record_event(record, "Normal", "DeviceAttaching", note)
-        attacher, request = self._attachers[record.device.driver], record.request(target)
         reason = "AttachDelayed"
         record.unwritten = False
         try:
             _check_node(target)
-            progress = attacher.attach(request, self._limits.call)
+            request, progress = self._call_attach(record, target)
             if not progress.done:
                 record.failures = 0
                 self._report_progress(record, target, "Attaching", progress.message)
                 return self._limit_to_deadline(record, target, self._limits.poll)
             reason = "NotVerified"
-            attacher.verify(request, self._limits.call)
+            self._attachers[record.device.driver].verify(request, self._limits.call)
         except AttachFailed as error:
             report = StatusReport(ReportedState.FAILED, error.reason, str(error))
             self._set_failure(record, target, report)
@@ -131,6 +154,8 @@ class Reconciler:
             _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
             self._report_progress(record, target, reason, message)
             return self._retry_delay(record, target)
+        if self._evicting_taint(target.claim.uid):  # it came during the calls
+            return NOW
         ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
         try:
             self._report(record, target, ready)
@@ -140,11 +165,41 @@ class Reconciler:
         self._record_success(record, target)
         return NEVER
 
+    def _call_attach(
+        self, record: AttachmentRecord, target: AttachTarget
+    ) -> tuple[AttachRequest, AttachProgress]:
+        with self._lock:
+            others = self._records.others(record)
+            if record.attachment is None and record.has_allocation(target):
+                record.attachment = sharing.attachment_to_join(target.node, others)
+            if sharing.is_waiting(record, others):
+                record.waited_at = self._clock.monotonic()
+            request = sharing.request(record, target, others)
+        if request is None:
+            raise RetryLater("the device is attached to another node, for another claim")
+        progress = self._attachers[record.device.driver].attach(request, self._limits.call)
+        with self._lock:
+            if record.has_allocation(target):
+                record.attachment = Attachment(request.device, request.node, request.owner)
+        return request, progress
+
+    def _is_waiting(self, record: AttachmentRecord) -> bool:
+        with self._lock:
+            return sharing.is_waiting(record, self._records.others(record))
+
+    def _reject(self, record: AttachmentRecord, target: AttachTarget, taint: str) -> float:
+        """The device is detached only once the claim shows the failure: its pod may be quicker."""
+        failure = StatusReport(ReportedState.FAILED, binding.TAINTED, taint)
+        if record.reported != failure:
+            self._report(record, target, failure)
+            self._record_failure(record, failure)
+        return self._limits.poll
+
     def _set_failure(
         self, record: AttachmentRecord, target: AttachTarget, report: StatusReport
     ) -> None:
         with self._lock:
-            if record.target is not None and record.target.same_allocation(target):
+            if record.has_allocation(target):
                 record.failure = report
 
     def _retry_delay(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
@@ -178,8 +233,8 @@ class Reconciler:
                 f"{record.device} is no longer attached to node {target.node}; attaching it again"
             )
             self._record_event(record, "Warning", LOST, note)
-        attacher = self._attachers[record.device.driver]
-        if not attacher.attach(record.request(target), self._limits.call).done:
+        _, progress = self._call_attach(record, target)
+        if not progress.done:
             return self._limits.poll
         record.misplaced = record.lost = False
         record.reported_reasons.discard(LOST)
@@ -189,14 +244,14 @@ class Reconciler:
         """Give up attaching: taint the device, set the failure condition, and detach the device.
 
         The taint comes first, so that the scheduler does not allocate the same device again. A
-        device that was attached is sound, and gets none, although its condition was not written.
+        device that was attached, for this claim or another, is sound and gets none.
         """
         if record.failure is None:
             self._set_failure(record, target, self._timeout(record))
         failure, api_error = record.failure, None
         if failure is None:
             return NOW
-        if not record.unwritten:
+        if failure.reason not in (_NOT_WRITTEN, _OTHER_CLAIM):
             self._taint(record, target)
         if record.reported != failure:
             try:
@@ -213,7 +268,11 @@ class Reconciler:
         within = f"within {self._limits.deadline:g} s of the allocation"
         if record.unwritten:
             message = f"attached, but its condition could not be written {within}"
-            return StatusReport(ReportedState.FAILED, "ConditionNotWritten", message)
+            return StatusReport(ReportedState.FAILED, _NOT_WRITTEN, message)
+        own_seconds = self._clock.monotonic() - record.waited_at
+        if self._is_waiting(record) or own_seconds < self._limits.deadline / 2:
+            message = f"not attached {within}, because it was attached for another claim"
+            return StatusReport(ReportedState.FAILED, _OTHER_CLAIM, message)
         return StatusReport(ReportedState.FAILED, "AttachTimedOut", f"not attached {within}")
 
     def _record_failure(self, record: AttachmentRecord, failure: StatusReport) -> None:
@@ -230,14 +289,38 @@ class Reconciler:
             return
         note = self._taints.taint(record.device, retry=record.failures < _TAINT_ATTEMPTS)
         with self._lock:
-            record.tainted = record.target is not None and record.target.same_allocation(target)
+            record.tainted = record.has_allocation(target)
         self._record_event(record, "Normal", "DeviceTainted", note)
 
     def _detach(self, record: AttachmentRecord) -> float:
-        attacher = self._attachers[record.device.driver]
-        progress = attacher.detach(record.device, record.owner, self._limits.call)
-        record.failures = 0
-        return NEVER if progress.done else self._limits.poll
+        """Stop using the attachment, and detach the device unless another claim uses it."""
+        owner = record.attachment_owner
+        if not self._is_used_by_others(record, owner):
+            if self._has_outdated_neighbour(record):
+                return self._limits.poll
+            attacher = self._attachers[record.device.driver]
+            progress = attacher.detach(record.device, owner, self._limits.call)
+            record.failures = 0
+            if not progress.done:
+                return self._limits.poll
+        with self._lock:
+            record.attachment = None
+        return NEVER
+
+    def _is_used_by_others(self, record: AttachmentRecord, owner: AttachmentOwner) -> bool:
+        with self._lock:
+            return bool(sharing.users_of(owner, self._records.others(record)))
+
+    def _has_outdated_neighbour(self, record: AttachmentRecord) -> bool:
+        """Asks the API server whether the last leader has let a waiting claim use the device."""
+        with self._lock:
+            others = self._records.others(record)
+            pending = [it.target for it in others if it.condition_state is ConditionState.PENDING]
+        for target in filter(None, pending):
+            claim = self._conditions.find_claim(target.claim, target.device)
+            if claim and binding.condition_state(target, claim.devices) is ConditionState.READY:
+                return True
+        return False
 
     def _release(self, record: AttachmentRecord) -> float:
         """Detach the device unless the claim, read again from the API server, still needs it."""
@@ -246,12 +329,15 @@ class Reconciler:
             with self._lock:
                 is_taken = self._records.take_answer(record, claim, self._clock.now())
                 return NEVER if is_taken and record.target is None else NOW
+        stays_attached = self._is_used_by_others(record, record.attachment_owner)
         if (pause := self._detach(record)) != NEVER:
             return pause
         with self._lock:
             if record.target is not None:
                 return NOW
-            del self._records.records[record.key]
+            self._records.delete(record)
+        if stays_attached:
+            return NEVER
         if record.listed or record.started_at is not None:
             self._metrics.detached_total.labels(driver=record.device.driver).inc()
             _log.info("device detached", **_fields(record))
@@ -265,7 +351,7 @@ class Reconciler:
         deadline = None if failed else self._deadline(record, target)
         claim = self._conditions.write(target, report, deadline)
         with self._lock:
-            if record.target is not None and record.target.same_allocation(target):
+            if record.has_allocation(target):
                 record.reported, record.failures = report, 0
                 record.reported_at = self._clock.monotonic()
             self._records.take_answer(record, claim, self._clock.now())

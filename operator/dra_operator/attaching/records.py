@@ -18,7 +18,7 @@ from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import ClaimUID
-from dra_operator.api import Attachment, AttachmentOwner, AttachRequest
+from dra_operator.api import Attachment, AttachmentOwner
 from dra_operator.cache.cluster import discard
 
 #: The UID of a claim, and one of its devices.
@@ -42,6 +42,10 @@ class AttachmentRecord:
     target: AttachTarget | None = None
     #: ``status.devices`` of the claim.
     statuses: tuple[DeviceStatus, ...] = ()
+    #: The attachment that the claim uses, if one is known. Its owner can be another claim.
+    attachment: Attachment | None = None
+    #: When an attachment of another claim was last in the way.
+    waited_at: float = NOW
     #: When to run the next step.
     due: float = NOW
     #: Whether a step is running.
@@ -90,13 +94,32 @@ class AttachmentRecord:
         is_pending = self.condition_state is ConditionState.PENDING and self.failure is None
         return self.target is not None and self.started_at is not None and is_pending
 
-    def request(self, target: AttachTarget) -> AttachRequest:
-        return AttachRequest(self.device, target.node, self.owner, target.results)
+    @property
+    def has_failed(self) -> bool:
+        """Whether the operator has given up this allocation."""
+        if self.condition_state is ConditionState.PENDING:
+            return self.failure is not None
+        return self.condition_state is ConditionState.FAILED
+
+    @property
+    def has_unknown_attachment(self) -> bool:
+        """Whether another instance has attached the device, and no list has shown it yet."""
+        is_ready = self.condition_state is ConditionState.READY
+        return is_ready and self.attachment is None and not self.lost
+
+    @property
+    def attachment_owner(self) -> AttachmentOwner:
+        """The owner to name in calls of the attacher."""
+        return self.attachment.owner if self.attachment else self.owner
+
+    def has_allocation(self, target: AttachTarget) -> bool:
+        return self.target is not None and self.target.same_allocation(target)
 
     def reset(self, target: AttachTarget, now: datetime) -> None:
         """Clear all progress and failures. Call this when the device has a new allocation."""
         self.target, self.seen, self.started_at = target, now, None
-        self.failure = self.reported = None
+        self.failure = self.reported = self.attachment = None
+        self.waited_at = NOW
         self.failures, self.reported_at, self.due = 0, NOW, NOW
         self.unwritten = self.tainted = self.misplaced = self.lost = False
         self.reported_reasons.clear()
@@ -123,17 +146,39 @@ class AttachmentRecords:
         self._namespaces = frozenset(namespaces)
         self._devices_by_claim: dict[str, frozenset[DeviceId]] = {}
         self.records: dict[Key, AttachmentRecord] = {}
+        #: The UIDs of the claims that have a record of each device.
+        self._claims_by_device: dict[DeviceId, set[str]] = {}
         #: By UID of a claim: the devices for which a step is running.
         self._busy: dict[str, set[DeviceId]] = {}
+        #: The same for all claims.
+        self.busy_devices: set[DeviceId] = set()
         #: By UID of a claim: how often it has lost a device that was being attached.
         self._withdrawals: Counter[str] = Counter()
+        #: The UIDs of claims in which a failure condition is True, for a device of any driver.
+        self._failed_claims: set[str] = set()
+
+    def _add(self, record: AttachmentRecord) -> AttachmentRecord:
+        self.records[record.key] = record
+        self._claims_by_device.setdefault(record.device, set()).add(record.owner.uid)
+        return record
+
+    def delete(self, record: AttachmentRecord) -> None:
+        del self.records[record.key]
+        discard(self._claims_by_device, record.device, record.owner.uid)
+
+    def others(self, record: AttachmentRecord) -> list[AttachmentRecord]:
+        """Returns the records of other claims for the same device."""
+        uids = sorted(self._claims_by_device.get(record.device, ()))
+        return [self.records[uid, record.device] for uid in uids if uid != record.owner.uid]
 
     def begin_step(self, record: AttachmentRecord) -> None:
         record.busy, record.has_news, record.due = True, False, NEVER
         self._busy.setdefault(record.owner.uid, set()).add(record.device)
+        self.busy_devices.add(record.device)
 
     def end_step(self, record: AttachmentRecord) -> None:
         record.busy = False
+        self.busy_devices.discard(record.device)
         discard(self._busy, record.owner.uid, record.device)
 
     def take_answer(
@@ -162,10 +207,11 @@ class AttachmentRecords:
         return self._withdrawals.pop(uid) if self._withdrawals[uid] >= _WITHDRAWALS else 0
 
     def _count_withdrawal(self, uid: str, targets: Mapping[DeviceId, AttachTarget]) -> None:
+        if uid in self._failed_claims:
+            return  # that is why the scheduler withdraws all its devices
         for device in self._devices_by_claim.get(uid, ()):
             record = self.records[uid, device]
-            new = targets.get(device)
-            is_kept = new and record.target and record.target.same_allocation(new)
+            is_kept = device in targets and record.has_allocation(targets[device])
             if record.is_attaching and not is_kept:
                 self._withdrawals[uid] += 1
                 return
@@ -175,6 +221,9 @@ class AttachmentRecords:
         targets = binding.attach_targets(claim, self._external)
         self._note_news(claim.uid)
         self._count_withdrawal(claim.uid, targets)
+        self._failed_claims.discard(claim.uid)
+        if targets and binding.has_failure(claim):
+            self._failed_claims.add(claim.uid)
         before = self._devices_by_claim.pop(claim.uid, frozenset())
         for device in before - targets.keys():
             self._release(claim.uid, device)
@@ -190,7 +239,7 @@ class AttachmentRecords:
         record = self.records.get((claim.uid, device))
         if record is None:
             owner = AttachmentOwner(self._cluster, claim.namespace, claim.name, claim.uid)
-            record = self.records[claim.uid, device] = AttachmentRecord(device, owner, now)
+            record = self._add(AttachmentRecord(device, owner, now))
         before, state = record.target, record.condition_state
         record.statuses = claim.devices
         if before is None or not before.same_allocation(target):
@@ -203,6 +252,7 @@ class AttachmentRecords:
     def remove(self, uid: str) -> None:
         self._note_news(uid)
         self._withdrawals.pop(uid, None)
+        self._failed_claims.discard(uid)
         for device in self._devices_by_claim.pop(uid, frozenset()):
             self._release(uid, device)
 
@@ -210,34 +260,46 @@ class AttachmentRecords:
         record = self.records[uid, device]
         record.target, record.due = None, NOW
 
-    def remove_released(self) -> None:
-        """Forget devices that wait to be detached. For standby instances: the leader detaches."""
-        for record in [r for r in self.records.values() if r.target is None and not r.busy]:
-            del self.records[record.key]
+    def stand_by(self) -> None:
+        """Forget what is attached and what waits to be detached: the leader changes both."""
+        for record in [record for record in self.records.values() if not record.busy]:
+            record.attachment = None
+            record.misplaced = record.lost = False
+            if record.target is None:
+                self.delete(record)
 
     def compare(
         self, driver: str, attachments: Iterable[Attachment], listed_at: float, now: datetime
     ) -> None:
         """Compare the fabric's attachments with the claims, and schedule repairs of differences."""
-        listed: dict[Key, list[Attachment]] = {}
-        for item in attachments:
-            if item.device.driver == driver and self._is_ours(item.owner):
-                listed.setdefault((item.owner.uid, item.device), []).append(item)
-        for key, (item, *_) in listed.items():
-            if key not in self.records:
-                self.records[key] = AttachmentRecord(item.device, item.owner, now)
+        ours = [it for it in attachments if it.device.driver == driver and self._is_ours(it.owner)]
+        listed: dict[DeviceId, list[Attachment]] = {}
+        for item in ours:
+            listed.setdefault(item.device, []).append(item)
         for record in self.records.values():
-            outdated = record.busy or record.reconciled_at >= listed_at
-            if record.device.driver == driver and not outdated:
-                self._compare_record(record, listed.get(record.key, []))
+            if record.device.driver != driver:
+                continue
+            of_device = listed.get(record.device, [])
+            is_outdated = record.busy or record.reconciled_at >= listed_at
+            if record.attachment is None or not is_outdated:
+                record.attachment = _attachment_of(record, of_device) or record.attachment
+            if not is_outdated:
+                self._compare_record(record, of_device)
+        used = {record.attachment for record in self.records.values()}
+        for item in ours:
+            if item not in used and (item.owner.uid, item.device) not in self.records:
+                orphan = AttachmentRecord(
+                    item.device, item.owner, now, attachment=item, listed=True
+                )
+                self._add(orphan)
 
-    def _compare_record(self, record: AttachmentRecord, attachments: list[Attachment]) -> None:
-        record.listed = bool(attachments)
+    def _compare_record(self, record: AttachmentRecord, of_device: list[Attachment]) -> None:
+        nodes = [item.node for item in of_device if item.owner.uid == record.attachment_owner.uid]
+        record.listed = bool(nodes)
         target = record.target
         if target is None:
             record.due = NOW
         elif record.condition_state is ConditionState.READY:
-            nodes = [item.node for item in attachments]
             record.misplaced, record.lost = nodes != [target.node], target.node not in nodes
             record.due = NOW if record.misplaced else record.due
         elif record.listed and record.due == NEVER:
@@ -247,3 +309,14 @@ class AttachmentRecords:
         return owner.cluster == self._cluster and (
             not self._namespaces or owner.namespace in self._namespaces
         )
+
+
+def _attachment_of(record: AttachmentRecord, of_device: list[Attachment]) -> Attachment | None:
+    """Returns the claim's own. If it has none, and a pod may run, returns any on its node."""
+    candidates = [item for item in of_device if item.owner.uid == record.owner.uid]
+    if record.condition_state in (ConditionState.READY, ConditionState.FAILED_EXTERNALLY):
+        candidates += of_device
+    for item in candidates:
+        if record.target is None or item.node == record.target.node:
+            return item
+    return None

@@ -258,6 +258,19 @@ class ClusterCache:
             for decision in eviction.decide(claim, [pod], taints_of, self._semantics)
         ]
 
+    def taint_awaiting(self, claim_uid: str) -> eviction.Cause | None:
+        """For a claim without a pod on a node, returns a taint that would evict one at once."""
+        claim = self._claims.get(claim_uid)
+        if claim is None:
+            return None
+        _, pods = self._use(claim)
+        if pods:
+            return None
+        for cause in eviction.causes(claim, self.taints_of, self._semantics):
+            if cause.evict_at is not None and cause.evict_at <= self._now():
+                return cause
+        return None
+
     def find_claim(self, namespace: str, name: str) -> ClaimInUse | None:
         uids = self._claims_by_name.get((namespace, name))
         return self._claims[uids[-1]] if uids else None

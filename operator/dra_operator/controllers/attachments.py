@@ -12,7 +12,7 @@ from dra_operator.attaching.interfaces import Dependencies, Limits
 from dra_operator.cache.store import Change
 from dra_operator.manager import Manager, When
 from dra_operator.process import retries
-from dra_operator.process.resources import CLAIMS, RULES
+from dra_operator.process.resources import CLAIMS, RULES, SLICES
 
 NAME: Final = "attachments"
 #: Threads that delete expired taints.
@@ -29,6 +29,11 @@ def setup(manager: Manager) -> None:
     cluster_id = ""
     if attachers:
         cluster_id = retries.repeat(lambda: claim_client.cluster_id(api), manager.sleep, _TRIES)
+
+    def evicting_taint(claim_uid: str) -> str:
+        with manager.store.locked() as cluster:
+            return str(cluster.taint_awaiting(claim_uid) or "")
+
     controller = AttachmentController(
         attachers,
         Dependencies(
@@ -39,6 +44,7 @@ def setup(manager: Manager) -> None:
             clock=manager.clock,
             submit_for=lambda driver, work: workers[driver](work),
             submit=manager.workers(NAME, "attempt", _DELETING_THREADS),
+            evicting_taint=evicting_taint,
             may_write=manager.may_write,
             wake=manager.waker(NAME),
         ),
@@ -53,5 +59,12 @@ def setup(manager: Manager) -> None:
         elif isinstance(change.item, ClaimInUse | DeviceTaintRule):
             controller.update(change.item)
 
-    manager.store.subscribe(NAME, changed, RULES, *([CLAIMS] if attachers else []))
+    def taints_changed(change: Change) -> None:
+        if change.pods:
+            controller.note_taints()
+
+    manager.store.subscribe(NAME, changed, RULES)
+    if attachers:
+        manager.store.subscribe(NAME, changed, CLAIMS)
+        manager.store.subscribe(NAME, taints_changed, RULES, SLICES)
     manager.add(NAME, controller.run_due, When.SYNCED, vital=True)

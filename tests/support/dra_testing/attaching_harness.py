@@ -120,9 +120,11 @@ class AttachingHarness(NamespaceHarness):
         body = {"metadata": {"name": name}, "spec": spec}
         self.cluster.api("POST", f"{GROUP}/resourceslices", body)
 
-    def pod(self, name: str, *drivers: str, node: str = "") -> None:
+    def pod(self, name: str, *drivers: str, node: str = "", **fields: Any) -> None:
         """A pod, and a claim of the same name with a device of each driver."""
-        requests = [pods.request(f"r{i}", driver) for i, driver in enumerate(drivers or [DRIVER])]
+        requests = [
+            pods.request(f"r{i}", driver, **fields) for i, driver in enumerate(drivers or [DRIVER])
+        ]
         self.cluster.api("POST", self._claims, pods.claim(name, *requests))
         spec = operator_harness.pod_spec(name)
         if node:

@@ -244,6 +244,7 @@ class Fabric:
         self.unverified = False
         self.while_verifying: Callable[[], None] = lambda: None
         self.while_attaching: Callable[[], None] = lambda: None
+        self.on_removal: Callable[[Item], None] = lambda _: None
         self.calls: list[tuple[float, str, DeviceId]] = []
 
     def _run_delayed(self) -> None:
@@ -271,6 +272,9 @@ class Fabric:
         keep = [item for item in existing if item.node == request.node][:1]
         surplus = {id(item) for item in existing if not keep or item is not keep[0]}
         self.items = [item for item in self.items if id(item) not in surplus]
+        for item in existing:
+            if id(item) in surplus:
+                self.on_removal(item)
         if not keep:
             item = Item(
                 request.device, request.node, request.owner, self.clock.seconds + self.latency
@@ -295,6 +299,7 @@ class Fabric:
             raise RetryLater("no response")
         for item in self._find(where, owner):
             self.items.remove(item)
+            self.on_removal(item)
         return AttachProgress(True)
 
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:
@@ -326,6 +331,8 @@ class SimulationHarness:
         self.events: list[tuple[str, str]] = []
         self.exported = Metrics()
         self.leading = True
+        #: By UID of a claim.
+        self.evicting_taints: dict[str, str] = {}
         self.submitted: deque[Callable[[], None]] = deque()
         self.controller = self._create({DRIVER: self.fabric})
 
@@ -340,6 +347,7 @@ class SimulationHarness:
             clock=self.clock,
             submit_for=lambda _, work: self.submitted.append(work),
             submit=self.submitted.append,
+            evicting_taint=lambda uid: self.evicting_taints.get(uid, ""),
             may_write=lambda: self.leading,
         )
         return AttachmentController(attachers, dependencies, self.limits, CLUSTER, namespaces)

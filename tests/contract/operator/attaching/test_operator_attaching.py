@@ -132,6 +132,49 @@ def test_a_pod_gets_another_device_after_a_failure(
     assert {"DeviceTainted", "DeviceAttachFailed"} < set(harness.events("a"))
 
 
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.variation
+def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
+    labels = {"resource.kubernetes.io/admin-access": "true"}
+    harness.cluster.api(
+        "PATCH", f"/api/v1/namespaces/{harness.name}", {"metadata": {"labels": labels}}
+    )
+    harness.slice(2)
+    harness.pod("monitor", node="node-a", adminAccess=True, count=2)
+    wait_for("the monitor is bound", lambda: harness.node("monitor"), timeout=60)
+    harness.pod("work", node="node-a")
+    wait_for("the workload is bound", lambda: harness.node("work"), timeout=60)
+    harness.delete_pod("monitor")
+    wait_for("the other device is detached", lambda: len(fabric.attachments()) == 1, timeout=30)
+    assert fabric.attached() == {harness.devices("work")[0]: "monitor"}
+    harness.delete_pod("work")
+    wait_for("the device is detached", lambda: is_empty(fabric), timeout=30)
+    assert not harness.taints()
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.variation
+@pytest.mark.parametrize("reason", ["Attaching", "Attached"])
+def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(operator, fabric, harness, reason):
+    harness.slice(2, DRIVER, "fabric.example.com/NodeReady")
+    fabric.client.update_settings(stuck=["fab-0"] if reason == "Attaching" else [])
+    harness.pod("a")
+    wait_for(reason, lambda: reason in harness.conditions("a").get(READY, ()), timeout=30)
+    taint = {"key": "example.com/broken", "effect": "NoExecute"}
+    spec = {"deviceSelector": {"device": "fab-0"}, "taint": taint}
+    rules = f"{GROUP}/devicetaintrules"
+    harness.cluster.api("POST", rules, {"metadata": {"name": "broken"}, "spec": spec})
+    try:
+        wait_for("it has the other", lambda: fabric.attached() == {"fab-1": "a"}, timeout=60)
+    finally:
+        harness.cluster.api("DELETE", f"{rules}/broken")
+    assert harness.devices("a") == ["fab-1"]
+    assert {r["reason"] for r in operator.events("failed to attach device")} == {"NoExecuteTaint"}
+    assert not harness.taints()
+
+
 def test_a_device_that_is_not_attached_in_time_is_replaced(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:

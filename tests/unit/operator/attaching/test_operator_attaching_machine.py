@@ -53,12 +53,16 @@ class Machine(RuleBasedStateMachine):
         self.others: Conditions = {}
         self.violations: list[str] = []
         self.ready = self.steps = 0
+        self.has_lost = False
+        #: The UIDs of claims that became ready without the operator learning of it.
+        self.unanswered: set[str] = set()
 
     @initialize(latency=st.sampled_from([0.0, 3.0, 3.0, 50.0, 700.0]), rules=st.booleans())
     def begin(self, latency: float, rules: bool) -> None:
         self.harness.fabric.latency = latency
         self.server.rules_served = rules
         self.server.after_apply = self._check_write
+        self.harness.fabric.on_removal = self._check_removal
         self.server.allocate(NAMES[0], result(DEVICES[0], EXTERNAL), node=NODES[0])
         self.harness.run(5.0)
 
@@ -68,12 +72,26 @@ class Machine(RuleBasedStateMachine):
             self.violations.append(f"wrote {statuses}")
         if statuses.get(READY) == "True":
             self.ready += 1
+            if self.server.lost_responses:
+                self.unanswered.add(uid)
             node = self.server.claims[uid].claim.node
-            if self.harness.fabric.attached(where) != [(uid, node)]:
+            if [at for _, at in self.harness.fabric.attached(where)] != [node]:
                 self.violations.append(f"ready without being attached: {uid} {where}")
             late = self.harness.clock.now() - self._allocated_at(uid)
             if late.total_seconds() >= DEADLINE:
                 self.violations.append(f"ready after {late}")
+
+    def _check_removal(self, item) -> None:
+        """A late call of an earlier claim may leave a second attachment, which has to go."""
+        if any(
+            it.device == item.device and it.node == item.node for it in self.harness.fabric.items
+        ):
+            return
+        for uid, stored in self.server.claims.items():
+            is_ready = self.server.status(uid, item.device, READY) == "True"
+            is_known = uid not in self.unanswered
+            if is_ready and is_known and stored.claim.node == item.node and not self.has_lost:
+                self.violations.append(f"detached under {uid}: {item}")
 
     def _allocated_at(self, uid: str) -> datetime:
         found = self.server.claims[uid].claim.allocated_at
@@ -101,6 +119,16 @@ class Machine(RuleBasedStateMachine):
         more = (EXTERNAL,) if confirmed else ()
         self.server.allocate(name, *(result(d, *more) for d in free[:count]), node=node)
         self.harness.run(data.draw(st.sampled_from([0.0, 0.5, 5.0, 60.0])))
+
+    @precondition(lambda self: 0 < len(self._allocated()) < len(NAMES))
+    @rule(data=st.data(), elsewhere=_RARELY)
+    def allocate_devices_in_use(self, data: st.DataObject, elsewhere: bool) -> None:
+        """As with admin access."""
+        name = data.draw(st.sampled_from([n for n in NAMES if n not in self._allocated()]))
+        first = self.server.claims[min(self._allocated().values())].claim
+        node = NODES[first.node == NODES[0]] if elsewhere else first.node
+        self.server.allocate(name, *(result(r.device) for r in first.results), node=node)
+        self.harness.run(data.draw(st.sampled_from([0.0, 5.0, 60.0])))
 
     @precondition(lambda self: self._allocated())
     @rule(data=st.data())
@@ -176,6 +204,7 @@ class Machine(RuleBasedStateMachine):
     def attachment_is_lost(self) -> None:
         if self.harness.fabric.items:
             self.harness.fabric.items.pop()
+            self.has_lost = True
 
     @rule()
     def operator_restarts(self) -> None:
@@ -301,9 +330,10 @@ class Machine(RuleBasedStateMachine):
         }
         ready = {key for key in wanted if harness.server.status(key[0], key[1], READY) == "True"}
         failed = {key for key in wanted if harness.server.status(key[0], key[1], FAILED) == "True"}
-        attached = [(i.owner.uid, i.device, i.node) for i in harness.fabric.items]
+        attached = [(i.device, i.node) for i in harness.fabric.items]
+        needed = {(where, node) for _, where, node in ready}
         assert wanted == ready | failed, "a claim waits forever"
-        assert sorted(attached) == sorted(ready), "attached and ready devices differ"
+        assert sorted(attached) == sorted(needed), "attached and ready devices differ"
         assert not harness.server.rules, "a taint was not deleted"
 
 

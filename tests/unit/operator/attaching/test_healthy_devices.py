@@ -1,0 +1,194 @@
+"""Attaching taints no healthy device: claims share attachments, and avoid taints. Virtual time."""
+
+import threading
+import time
+
+import pytest
+
+from dra_testing.attaching_simulation import (
+    EXTERNAL,
+    FAILED,
+    READY,
+    SimulationHarness,
+    device,
+    result,
+)
+
+GPU = device("gpu-0")
+
+
+@pytest.fixture
+def harness():
+    made = SimulationHarness()
+    made.removed = []
+    made.fabric.on_removal = made.removed.append
+    return made
+
+
+def allocate(harness, name, *conditions, node="node-1", seconds=20):
+    uid = harness.server.allocate(name, result("gpu-0", *conditions), node=node)
+    harness.run(seconds)
+    return uid
+
+
+@pytest.mark.parametrize("restart", ["never", "before the second", "before the end", "at the end"])
+@pytest.mark.parametrize("ends_first", [0, 1])
+@pytest.mark.parametrize("pause", [0, 20])
+def test_an_attachment_serves_all_claims_until_the_last_ends(harness, pause, ends_first, restart):
+    owner = allocate(harness, "monitor", seconds=pause)
+    if restart == "before the second":
+        harness.restart()
+    uids = [owner, allocate(harness, "work", seconds=5)]
+    assert [harness.server.status(uid, GPU, READY) for uid in uids] == ["True", "True"]
+    if restart == "before the end":
+        harness.restart()
+    harness.server.delete_claim(uids.pop(ends_first))
+    if restart == "at the end":
+        harness.restart()
+    harness.run(600)
+    assert harness.fabric.attached(GPU) == [(owner, "node-1")]
+    assert not harness.removed
+    assert harness.metrics["attachments/fabric.example.com/detaching"] == 0
+    harness.server.deallocate(uids.pop())
+    harness.run(1)
+    assert not harness.fabric.items
+    reasons = [reason for _, reason in harness.events]
+    assert set(reasons) == {"DeviceAttaching", "DeviceAttached", "DeviceDetached"}
+    assert reasons.count("DeviceDetached") == 1
+
+
+def test_a_device_is_detached_between_claims_that_do_not_overlap(harness):
+    harness.server.deallocate(allocate(harness, "first"))
+    second = allocate(harness, "second")
+    assert harness.fabric.attached(GPU) == [(second, "node-1")]
+
+
+def test_a_lost_attachment_is_made_again_once_for_all(harness):
+    owner = allocate(harness, "first")
+    allocate(harness, "second")
+    harness.fabric.items.clear()
+    harness.run(60)
+    assert harness.fabric.attached(GPU) == [(owner, "node-1")]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_owner_does_not_take_the_attachment_along_to_another_node(harness, restarts):
+    owner = allocate(harness, "first")
+    guest = allocate(harness, "second")
+    harness.server.allocate("first", result("gpu-0"), node="node-2")
+    if restarts:
+        harness.restart()
+    harness.run(60)
+    assert harness.fabric.attached(GPU) == [(owner, "node-1")]
+    harness.server.deallocate(guest)
+    harness.run(60)
+    assert harness.fabric.attached(GPU) == [(owner, "node-2")]
+
+
+def test_a_new_leader_asks_the_server_whether_a_waiting_claim_is_ready(harness):
+    owner = allocate(harness, "first")
+    guest = harness.server.allocate("second", result("gpu-0"))
+    outdated = harness.server.claims[guest].read()
+    harness.run(5)
+    harness.restart()
+    harness.server.deallocate(owner)
+    harness.controller.update(outdated)
+    harness.run(60)
+    assert not harness.removed
+    assert harness.fabric.attached(GPU) == [(owner, "node-1")]
+
+
+@pytest.mark.parametrize(
+    ("waits", "reason", "taints"),
+    [
+        (545, "AttachedForOtherClaim", 0),
+        (500, "AttachedForOtherClaim", 0),
+        (5, "AttachTimedOut", 1),
+    ],
+)
+def test_the_time_of_waiting_for_another_claim_is_not_blamed_on_the_device(
+    harness, waits, reason, taints
+):
+    first = allocate(harness, "first")
+    harness.fabric.latency = 1000
+    second = allocate(harness, "second", node="node-2", seconds=waits)
+    assert harness.fabric.attached(GPU) == [(first, "node-1")]
+    harness.server.deallocate(first)
+    harness.run(545 - waits)
+    assert harness.server.reason(second, GPU, FAILED) == reason
+    assert len(harness.server.rules) == taints
+
+
+def test_a_claim_that_fails_leaves_the_attachment_to_the_other(harness):
+    first = allocate(harness, "first")
+    harness.fabric.broken.add(GPU)
+    second = allocate(harness, "second")
+    assert harness.server.reason(second, GPU, FAILED) == "PortDown"
+    assert harness.fabric.attached(GPU) == [(first, "node-1")]
+
+
+def test_unconfirmed_claims_do_not_keep_an_attachment_of_an_ended_one_for_ever(harness):
+    first = allocate(harness, "first", EXTERNAL)
+    second = allocate(harness, "second", EXTERNAL)
+    harness.server.deallocate(first)
+    third = allocate(harness, "third", EXTERNAL)
+    harness.server.deallocate(second)
+    harness.run(30)
+    assert harness.fabric.attached(GPU) == [(third, "node-1")]
+
+
+@pytest.mark.parametrize("moment", ["attaching", "verifying", "confirming"])
+def test_a_taint_fails_the_claim_of_a_pod_that_still_waits(harness, moment):
+    conditions = [EXTERNAL] if moment == "confirming" else []
+    uid = allocate(harness, "c", *conditions, seconds=20 if conditions else 1)
+
+    def taint():
+        harness.evicting_taints[uid] = "broken is not tolerated"
+        harness.controller.note_taints()
+
+    if moment == "verifying":
+        harness.fabric.while_verifying = taint
+    else:
+        taint()
+    harness.run(5)
+    assert harness.server.reason(uid, GPU, FAILED) == "NoExecuteTaint"
+    assert harness.server.status(uid, GPU, READY) == ""
+    assert not harness.fabric.items
+    assert not harness.server.rules
+
+
+def test_a_device_stays_attached_if_its_pod_is_quicker_than_that_failure(harness):
+    uid = allocate(harness, "c", EXTERNAL)
+    harness.evicting_taints[uid] = "broken is not tolerated"
+    harness.controller.note_taints()
+    harness.server.before_apply = lambda: harness.server.set(uid, GPU, EXTERNAL, "True")
+    harness.run(60)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+
+
+@pytest.mark.parametrize("fails", [True, False])
+def test_a_withdrawal_after_a_failure_is_no_timeout_of_the_scheduler(harness, fails):
+    harness.fabric.latency = 100
+    for name in ("gpu-1", "gpu-2", "gpu-3"):
+        if fails:
+            harness.fabric.broken.add(device(name))
+        uid = harness.server.allocate("c", result("gpu-0"), result(name))
+        harness.run(5)
+        harness.server.deallocate(uid)
+        harness.run(5)
+    assert (("c", "DeviceAllocationWithdrawn") in harness.events) is not fails
+
+
+def test_the_writes_for_the_devices_of_one_claim_do_not_conflict(harness):
+    harness.server.allocate("c", *(result(f"gpu-{number}") for number in range(16)))
+    harness.server.before_apply = lambda: time.sleep(0.002)  # lets the other threads run
+    harness.deliver()
+    harness.controller.run_due()
+    threads = [threading.Thread(target=step) for step in harness.submitted]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    assert harness.metrics["claim_condition_writes_total/waiting/written"] == 16
+    assert harness.metrics["claim_condition_writes_total/waiting/conflict"] == 0
