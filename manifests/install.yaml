@@ -2063,16 +2063,28 @@ spec:
       resources:
       - devicetaintrules
   validations:
-  - expression: variables.rule.metadata.name.startsWith('dragoman-')
+  - expression: request.operation != 'UPDATE' || object.metadata.?finalizers.orValue([])
+      == oldObject.metadata.?finalizers.orValue([]) || object.metadata.?finalizers.orValue([])
+      == oldObject.metadata.?finalizers.orValue([]).filter(name, !name.startsWith('kopf.zalando.org/'))
+    message: the operator may not set the finalizers of a rule, since a deleted rule
+      would go on evicting; use kopf.on.event
+  - expression: request.operation != 'UPDATE' || object.spec == oldObject.spec &&
+      object.metadata.?labels == oldObject.metadata.?labels && object.metadata.?ownerReferences
+      == oldObject.metadata.?ownerReferences && [variables.annotations, variables.oldAnnotations].all(annotations,
+      annotations.all(key, key.startsWith('kopf.zalando.org/') || variables.annotations[?key]
+      == variables.oldAnnotations[?key]))
+    message: the operator may change nothing of a rule but the annotations that begin
+      with kopf.zalando.org/
+  - expression: request.operation == 'UPDATE' || variables.rule.metadata.name.startsWith('dragoman-')
     messageExpression: '''the operator may write only its own rules, not '' + variables.rule.metadata.name'
-  - expression: request.operation == 'DELETE' || variables.rule.spec.taint.effect
+  - expression: request.operation != 'CREATE' || variables.rule.spec.taint.effect
       in ['None', 'NoSchedule'] || variables.ofMaintenance
     messageExpression: '''the operator may not create a rule with effect '' + variables.rule.spec.taint.effect'
-  - expression: request.operation == 'DELETE' || variables.rule.spec.taint.effect
+  - expression: request.operation != 'CREATE' || variables.rule.spec.taint.effect
       in ['None', 'NoSchedule'] || authorizer.group('').resource('pods').check('delete').allowed()
     message: a rule with effect NoExecute deletes pods, which the operator may do
       only with operator.allowPodDeletion
-  - expression: request.operation == 'DELETE' || variables.rule.spec.taint.effect
+  - expression: request.operation != 'CREATE' || variables.rule.spec.taint.effect
       == 'None' || variables.selectsOneDevice
     message: a rule of the operator that taints a device must select one device by
       driver, pool and device
@@ -2085,6 +2097,10 @@ spec:
   - expression: has(variables.rule.metadata.ownerReferences) && variables.rule.metadata.ownerReferences.exists(owner,
       owner.apiVersion.startsWith('dragoman.internal/') && owner.kind == 'DeviceMaintenance')
     name: ofMaintenance
+  - expression: object.metadata.?annotations.orValue({})
+    name: annotations
+  - expression: oldObject.metadata.?annotations.orValue({})
+    name: oldAnnotations
 
 ---
 # Source: dragoman/templates/operator-rbac.yaml

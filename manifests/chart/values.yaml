@@ -156,6 +156,10 @@ operator:
   #   fabric.example.com:
   #     name: fabric
   #     options: {url: "http://fabric-manager.default:8600"}
+  # Your own kopf handlers (docs/build/kopf.md): --set-file operator.handlers=my_handlers.py. Lets the operator patch claims.
+  handlers: ""
+  # More rules for the operator's ClusterRole, such as [{apiGroups: [""], resources: [configmaps], verbs: [create]}].
+  extraRules: []
   # Other settings (docs/reference/operator-settings.md), such as [--pods-per-second=5].
   extraArgs: []
   extraEnv: []

@@ -44,6 +44,17 @@ rules:
     resourceNames: {{ keys . | sortAlpha | toJson }}
     verbs: ["arbitrary-node:patch", "arbitrary-node:update"]
   {{- end }}
+  {{- if $values.handlers }}
+  # kopf stores its progress in annotations, and sends what a handler returns to the status.
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims, resourceclaims/status], verbs: [patch]}
+  # It notices new resources and namespaces, and posts Events.
+  - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+  {{- end }}
+  {{- with $values.extraRules }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

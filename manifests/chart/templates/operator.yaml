@@ -2,6 +2,20 @@
 {{- $values := .Values.operator }}
 {{- $name := printf "%s-operator" (include "dragoman.fullname" .) }}
 {{- $selector := dict "app.kubernetes.io/name" $name }}
+{{- $mounts := $values.extraVolumeMounts | default list }}
+{{- $volumes := $values.extraVolumes | default list }}
+{{- with $values.handlers }}
+{{- if regexMatch "^\\S+\\.py$" . }}
+{{- fail (printf "operator.handlers is %q, the name of a file and not its content; use --set-file operator.handlers=%s" . .) }}
+{{- end }}
+{{- if gt (len .) 200000 }}
+{{- fail (printf "operator.handlers has %d bytes, and the limit is 200000; put the code into an image of your own, and import it" (len .)) }}
+{{- end }}
+{{- /* The file is an annotation of the pod. A ConfigMap would change or vanish under the old pods in an upgrade. */}}
+{{- $file := dict "path" "handlers.py" "fieldRef" (dict "fieldPath" "metadata.annotations['dragoman.internal/handlers']") }}
+{{- $volumes = append $volumes (dict "name" "dragoman-handlers" "downwardAPI" (dict "items" (list $file))) }}
+{{- $mounts = append $mounts (dict "name" "dragoman-handlers" "mountPath" "/etc/dragoman-handlers" "readOnly" true) }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 {{ include "dragoman.metadata" (list . $name $selector) }}
@@ -12,14 +26,24 @@ spec:
       {{- toYaml $selector | nindent 6 }}
   strategy:
     type: RollingUpdate
+    {{- if $values.handlers }}
+    # A broken file leaves the old pods at work.
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    {{- else }}
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+    {{- end }}
   template:
     metadata:
       labels:
         {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.labels" . | fromYaml) | toYaml | nindent 8 }}
-      {{- with $values.podAnnotations }}
+      {{- if or $values.podAnnotations $values.handlers }}
       annotations:
+        {{- with $values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- with $values.handlers }}
+        dragoman.internal/handlers: {{ quote . }}
+        {{- end }}
       {{- end }}
     spec:
       serviceAccountName: {{ $name }}
@@ -81,6 +105,9 @@ spec:
             {{- end }}
             {{- end }}
             {{- end }}
+            {{- if $values.handlers }}
+            - --handlers=/etc/dragoman-handlers/handlers.py
+            {{- end }}
             {{- range $values.extraArgs }}
             - {{ quote . }}
             {{- end }}
@@ -114,11 +141,11 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          {{- with $values.extraVolumeMounts }}
+          {{- with $mounts }}
           volumeMounts:
             {{- toYaml . | nindent 12 }}
           {{- end }}
-      {{- with $values.extraVolumes }}
+      {{- with $volumes }}
       volumes:
         {{- toYaml . | nindent 8 }}
       {{- end }}

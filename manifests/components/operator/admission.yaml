@@ -1,5 +1,6 @@
 # Limits the DeviceTaintRules that the operator may write, which RBAC cannot do: their names
 # begin with dragoman-, they taint a single device at most, and they evict pods only if the operator may delete pods.
+# The operator changes no rule. If its handlers have that right, kopf may keep its annotations on any rule.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -32,19 +33,37 @@ spec:
       expression: >-
         has(variables.rule.metadata.ownerReferences) && variables.rule.metadata.ownerReferences.exists(owner,
         owner.apiVersion.startsWith('dragoman.internal/') && owner.kind == 'DeviceMaintenance')
+    - name: annotations
+      expression: object.metadata.?annotations.orValue({})
+    - name: oldAnnotations
+      expression: oldObject.metadata.?annotations.orValue({})
   validations:
-    - expression: variables.rule.metadata.name.startsWith('dragoman-')
+    - expression: >-
+        request.operation != 'UPDATE' ||
+        object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) ||
+        object.metadata.?finalizers.orValue([]) ==
+        oldObject.metadata.?finalizers.orValue([]).filter(name, !name.startsWith('kopf.zalando.org/'))
+      message: the operator may not set the finalizers of a rule, since a deleted rule would go on evicting; use kopf.on.event
+    - expression: >-
+        request.operation != 'UPDATE' ||
+        object.spec == oldObject.spec &&
+        object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(key,
+        key.startsWith('kopf.zalando.org/') || variables.annotations[?key] == variables.oldAnnotations[?key]))
+      message: the operator may change nothing of a rule but the annotations that begin with kopf.zalando.org/
+    - expression: request.operation == 'UPDATE' || variables.rule.metadata.name.startsWith('dragoman-')
       messageExpression: "'the operator may write only its own rules, not ' + variables.rule.metadata.name"
     - expression: >-
-        request.operation == 'DELETE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
+        request.operation != 'CREATE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
         variables.ofMaintenance
       messageExpression: "'the operator may not create a rule with effect ' + variables.rule.spec.taint.effect"
     - expression: >-
-        request.operation == 'DELETE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
+        request.operation != 'CREATE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
         authorizer.group('').resource('pods').check('delete').allowed()
       message: a rule with effect NoExecute deletes pods, which the operator may do only with components/operator-deleting
     - expression: >-
-        request.operation == 'DELETE' || variables.rule.spec.taint.effect == 'None' || variables.selectsOneDevice
+        request.operation != 'CREATE' || variables.rule.spec.taint.effect == 'None' || variables.selectsOneDevice
       message: a rule of the operator that taints a device must select one device by driver, pool and device
 ---
 apiVersion: admissionregistration.k8s.io/v1

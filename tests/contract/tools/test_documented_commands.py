@@ -31,8 +31,9 @@ MARKS = {"README.md": pytest.mark.variation, "docs/use/lint.md": (), "docs/use/c
 NOT_RUN = {
     "A claim in kind",
     "Install in a cluster",
+    "Install it with Helm",
+    "Remove it",
     "Run it in kind",
-    "Take them out of kind",
     "Your own driver in kind",
 }
 #: Other pages extend the driver of the README.

@@ -332,6 +332,9 @@ class Machine(RuleBasedStateMachine):
         failed = {key for key in wanted if harness.server.status(key[0], key[1], FAILED) == "True"}
         attached = [(i.device, i.node) for i in harness.fabric.items]
         needed = {(where, node) for _, where, node in ready}
+        if self.has_lost:  # a claim that waited on another node may have got the device meanwhile
+            taken = {where for where, _ in attached}
+            needed = {place for place in needed if place in attached or place[0] not in taken}
         assert wanted == ready | failed, "a claim waits forever"
         assert sorted(attached) == sorted(needed), "attached and ready devices differ"
         assert not harness.server.rules, "a taint was not deleted"
