@@ -263,6 +263,7 @@ class _KubeletPlugin:
             identity=files.machine_identity(node.plugin_dir),
             on_pools=claims.hardware.set_pools,
             on_failure=claims.hardware.scanned.set,
+            with_taints=monitor.with_taints if monitor else lambda pool: pool,
             prepared=claims.prepared.results,
             held=claims.prepared.hardware,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),

@@ -22,6 +22,11 @@ from dra_driver import api
 from dra_driver.profiles.gpu import GpuProfile
 
 class Moody(GpuProfile):
+    def pools(self):
+        if pathlib.Path(__file__).with_name("mood").read_text() == "no scan":
+            raise RuntimeError
+        return super().pools()
+
     def health(self):
         mood = pathlib.Path(__file__).with_name("mood")
         while mood.read_text() == "hang":
@@ -162,3 +167,15 @@ def test_any_text_is_passed_on_and_the_taint_follows_the_fault(node):
     wait_for(
         "Events", lambda: reasons().count("DeviceUnhealthy") > 1 and "InvalidHealth" in reasons()
     )
+
+
+@pytest.mark.variation
+def test_taints_follow_the_health_while_discovery_fails(node):
+    node.start(recovery=0.1)
+    wait_for("the devices", node.taints)
+    node.mood.write_text("no scan")
+    (node.faults / "gpu-0").touch()
+    wait_for("the taint", lambda: node.taints() == {"gpu-0": [TAINT], "gpu-1": []})
+    (node.faults / "gpu-0").unlink()
+    wait_for("it is lifted", lambda: node.taints() == {"gpu-0": [], "gpu-1": []})
+    assert "discovery failed" in node.sandbox.log("driver")

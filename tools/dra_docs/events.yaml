@@ -23,7 +23,7 @@ dra-driver:
   DiscoveryFailed:
     type: Warning
     object: Node
-    meaning: The driver's `pools()` raised an exception. The slices stay unchanged.
+    meaning: The driver's `pools()` raised an exception. The slices stay unchanged, except for the taints from `health()`.
   DriverProblem:
     type: Warning
     object: Node

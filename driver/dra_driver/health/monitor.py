@@ -79,7 +79,7 @@ class HealthMonitor:
         self._mistaken: set[Key] = set()
 
     def pools(self) -> Sequence[Pool]:
-        """Returns the driver's pools with taints. Not even the first ones offer a broken device."""
+        """Returns the driver's pools; the first ones only once their health is known."""
         try:
             self._pools = list(self._driver.pools())
             first, self._discovered = not self._discovered, True
@@ -88,10 +88,11 @@ class HealthMonitor:
             self._has_pools.set()
         if first:
             self._has_health.wait(_START)
-        tainted = self._tainted
-        return [self._with_taints(pool, tainted) for pool in self._pools]
+        return self._pools
 
-    def _with_taints(self, pool: Pool, tainted: Mapping[Key, Health]) -> Pool:
+    def with_taints(self, pool: Pool) -> Pool:
+        tainted = self._tainted
+
         def changed(device: Device) -> Device:
             with contextlib.suppress(AttributeError, TypeError):  # the publisher rejects it
                 cause = tainted.get((pool.name, device.name))

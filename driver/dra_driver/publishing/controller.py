@@ -70,6 +70,7 @@ class SliceController:
         held: Held = dict,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         on_failure: Callable[[], None] = lambda: None,
+        with_taints: Callable[[Pool], Pool] = lambda pool: pool,
         record: PublishedRecord | None = None,
         others: OtherDrivers | None = None,
         awaits_registration: bool = False,
@@ -107,7 +108,11 @@ class SliceController:
         #: What has to happen before unused devices are offered again.
         self._withheld_until: frozenset[str] = frozenset()
         self._discovery: Discovery = Discovery(
-            source.pools, self._discovered, rescan=settings.rescan_interval, on_pools=on_pools
+            source.pools,
+            self._discovered,
+            rescan=settings.rescan_interval,
+            on_pools=on_pools,
+            with_taints=with_taints,
         )
         scopes = Scope if node else (Scope.SHARED,)
         watched = SliceClient(api, driver, node, others)

@@ -6,6 +6,7 @@ passes its results to :class:`DesiredPools`.
 
 from __future__ import annotations
 
+import contextlib
 import math
 import threading
 import time
@@ -39,7 +40,10 @@ _OLDEST_RULES: Final = 36
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryResult:
-    """The pools that the driver reported, with errors of the call and of individual pools."""
+    """The pools that the driver reported, with errors of the call and of individual pools.
+
+    With an ``error``, the pools are those of the last call that succeeded.
+    """
 
     pools: tuple[Pool, ...] = ()
     error: str = ""
@@ -47,7 +51,10 @@ class DiscoveryResult:
 
 
 class Discovery:
-    """Asks the driver for its pools every ``rescan`` seconds, and earlier after a failure."""
+    """Asks the driver for its pools every ``rescan`` seconds, and earlier after a failure.
+
+    ``with_taints`` adds the present health to a pool. A fault may be why ``pools()`` fails.
+    """
 
     def __init__(
         self,
@@ -56,6 +63,7 @@ class Discovery:
         *,
         rescan: float,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
+        with_taints: Callable[[Pool], Pool] = lambda pool: pool,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._pools = pools
@@ -66,6 +74,8 @@ class Discovery:
         self._changed = threading.Event()
         self._stopping = threading.Event()
         self._began: float | None = None
+        self._with_taints = with_taints
+        self._reported = DiscoveryResult()
         self._before: dict[str, Pool] = {}
         self._changed_at: dict[str, float] = {}
 
@@ -104,10 +114,28 @@ class Discovery:
                 self._stopping.wait(max(DELAY, ended + MIN_INTERVAL - self._clock()))
 
     def discover(self) -> DiscoveryResult:
+        found = self._ask_driver()
+        if not found.error:
+            self._reported = found
+        pools = tuple(map(self._with_taints, self._reported.pools))
+        self._note_changes({str(pool.name): pool for pool in pools})
+        if not found.error:
+            self._on_pools(pools)
+        return DiscoveryResult(pools, found.error, self._reported.pool_errors)
+
+    def _note_changes(self, pools: dict[str, Pool]) -> None:
+        changed_at = {}
+        for name, pool in pools.items():
+            is_same = False
+            with contextlib.suppress(Exception):  # a vendor's value may refuse to be compared
+                is_same = pool == self._before.get(name)
+            changed_at[name] = self.changed_at(name) if is_same else self._clock()
+        self._before, self._changed_at = pools, changed_at
+
+    def _ask_driver(self) -> DiscoveryResult:
         """Call ``pools()`` and copy the result, because the driver may change its objects later."""
         pools: list[Pool] = []
         errors: dict[str, str] = {}
-        changed_at: dict[str, float] = {}
         try:
             for pool in self._pools():
                 if not isinstance(pool, Pool):
@@ -116,10 +144,7 @@ class Discovery:
                     )
                 name = str(pool.name)
                 try:
-                    copy = copies.copy_pool(pool, self._before.get(name))
-                    same = copy == self._before.get(name)
-                    changed_at[name] = self.changed_at(name) if same else self._clock()
-                    pools.append(copy)
+                    pools.append(copies.copy_pool(pool, self._before.get(name)))
                 except Exception as error:  # noqa: BLE001 - other pools must be published
                     errors[name] = _not_valid(pool, error)
         except DraError as error:
@@ -129,9 +154,6 @@ class Discovery:
         except BaseException as error:  # noqa: BLE001
             _log.exception("discovery failed")
             return DiscoveryResult(error=f"discovery failed: {type(error).__name__}, see the log")
-        self._before = {str(pool.name): pool for pool in pools}
-        self._changed_at = changed_at
-        self._on_pools(tuple(pools))
         return DiscoveryResult(tuple(pools), pool_errors=errors)
 
 
@@ -154,7 +176,7 @@ class DesiredPools:
         self.last_error = found.error
         note = found.error and f"{found.error}; published pools stay unchanged"
         self._events.record("DiscoveryFailed", "", note)
-        if found.error:
+        if found.error and not found.pools:
             self.none_valid = ""
             return
         minor = min(max(server_minor, _OLDEST_RULES), max(GATES))
@@ -169,10 +191,12 @@ class DesiredPools:
         valid = {PoolName(name): v for name, v in results.items() if not isinstance(v, str)}
         self.pools = valid | {name: v for name, v in (self.pools or {}).items() if name in errors}
         self.never_valid = frozenset(map(PoolName, errors)).difference(self.pools)
-        self.last_error = "; ".join(errors.values())
+        self.last_error = found.error or "; ".join(errors.values())
         reasons = (f"{name!r}: {why}" for v in valid.values() for name, why in v.rejected.items())
         has_devices = any(v.pool.devices for v in valid.values())
-        self.none_valid = "" if has_devices else self.last_error or all_rejected(reasons)
+        self.none_valid = ""
+        if not (has_devices or found.error):
+            self.none_valid = self.last_error or all_rejected(reasons)
         self._validator.keep_only(self.pools)
 
         problems = {s: text for v in self.pools.values() for s, text in v.pool.problems.items()}

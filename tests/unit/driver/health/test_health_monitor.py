@@ -18,6 +18,10 @@ POOLS = [api.Pool("node", [api.Device("gpu-0")])]
 BAD = api.Health("Unhealthy", effect="NoSchedule")
 
 
+def first_pool(health):
+    return health.with_taints(health.pools()[0])
+
+
 @contextlib.contextmanager
 def running(driver, folder, report=None):
     health = monitor.HealthMonitor(
@@ -54,7 +58,7 @@ def test_a_broken_device_is_not_offered_after_a_bad_start(start, tmp_path, monke
             assert not asked.wait(0.2), "health() waits for the first pools()"
         monkeypatch.setattr(monitor, "_START", 30)
         driver.pools = lambda: POOLS
-        assert health.pools()[0].devices[0].taints
+        assert first_pool(health).devices[0].taints
 
 
 @pytest.mark.parametrize(("code", "value"), [(79, "79"), (None, "")])
@@ -63,7 +67,7 @@ def test_a_fault_whose_code_is_no_text_taints_the_device(code, value, tmp_path):
         return {"gpu-0": api.Health("Unhealthy", "hot", "NoSchedule", code)}
 
     with running(Mock(pools=lambda: POOLS, health=report), tmp_path) as health:
-        assert [taint.value for taint in health.pools()[0].devices[0].taints] == [value]
+        assert [taint.value for taint in first_pool(health).devices[0].taints] == [value]
 
 
 def test_a_fault_under_a_name_that_no_device_has_is_logged(tmp_path):
@@ -108,7 +112,7 @@ def test_a_mistake_is_reported_once_and_hides_no_fault(fields, taint, named, tmp
     devices = [api.Device("gpu-0"), api.Device("gpu-1"), api.Device("gpu-1", taints=None)]
     driver, report = Mock(pools=lambda: [api.Pool("node", devices)], health=answer), Mock()
     with running(driver, tmp_path, report) as health:
-        found = health.pools()[0].devices[:2]
+        found = first_pool(health).devices[:2]
     taints = [" ".join(f"{t.value}:{t.effect}" for t in device.taints) for device in found]
     assert taints == [taint, ":NoSchedule"]
     notes = [call.args[1] for call in report.call_args_list if call.args[0] == "InvalidHealth"]
