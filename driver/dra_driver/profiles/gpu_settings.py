@@ -122,10 +122,10 @@ OPTIONS: Final = (
     api.Option(
         "pod-overhead",
         "",
-        "what each pod with a GPU takes of the node, e.g. cpu=100m,memory=64Mi",
+        "what a pod takes of the node for each of its GPUs, e.g. cpu=100m,memory=64Mi",
         _amounts,
     ),
-    api.Option("container-overhead", "", "the same for each container with a GPU", _amounts),
+    api.Option("container-overhead", "", "the same for a container and each of its GPUs", _amounts),
     api.Option(
         "binding-condition",
         "",
