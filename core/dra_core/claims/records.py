@@ -11,6 +11,7 @@ import hashlib
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from datetime import UTC
 from typing import Any, Final
 
 from dra_core import wire
@@ -48,18 +49,29 @@ class ClaimRecord:
     hardware: Mapping[DeviceId, Hardware] = empty_map()
     unconfirmed: bool = False
     details: Details = NO_DETAILS
+    #: :func:`allocated_at` at the kubelet's last call. The timestamp in ``claim`` can be older than
+    #: the running pod's, in the record of a release that lacks this field.
+    allocated_at: str = ""
     #: Fields with their JSON. Copies of a record share it, so that two writes convert them once.
     converted: dict[str, tuple[object, str]] = field(
         default_factory=dict, compare=False, repr=False
     )
 
 
-def skips_unprepare(record: ClaimRecord, driver: DriverName) -> bool:
+def skips_unprepare(claim: Claim, driver: DriverName) -> bool:
     """Whether no kubelet will unprepare the claim: all devices of the driver have to say so."""
-    for result in record.claim.results_of(driver):
+    for result in claim.results_of(driver):
         if {"*", "NodeUnprepareResources"}.isdisjoint(result.skip_node_operations):
             return False
     return True
+
+
+def allocated_at(claim: Claim, driver: DriverName) -> str:
+    """Tells allocations of the same devices apart where no unprepare lies between them; else ""."""
+    timestamp = claim.allocation.allocation_timestamp if claim.allocation else None
+    if timestamp is None or not skips_unprepare(claim, driver):
+        return ""
+    return f"{timestamp.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
@@ -80,6 +92,8 @@ def encode(record: ClaimRecord) -> bytes:
     data = {**record.unknown, "bootID": record.boot_id, "cdi": dict(record.cdi)}
     if record.unconfirmed:
         data["unconfirmed"] = True
+    if record.allocated_at:
+        data["allocatedAt"] = record.allocated_at
     if record.details.generation:
         details = {"devices": record.details.devices, "generation": record.details.generation}
         data["details"] = {**details, "of": _preparation(record.boot_id, record.cdi)}
@@ -130,6 +144,7 @@ def decode(content: bytes) -> ClaimRecord:
             cdi=data.pop("cdi", None) or {},
             hardware={DeviceId(i["driver"], i["pool"], h.device.name): h for i, h in listed},
             unconfirmed=data.pop("unconfirmed", None) is True,
+            allocated_at=data.pop("allocatedAt", None) or "",
             unknown=data,
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:

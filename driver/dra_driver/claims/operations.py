@@ -9,6 +9,7 @@ waiting for a driver that hangs. The claim stays locked until the operation ends
 
 A queued operation is skipped if the kubelet no longer waits for it. The kubelet may have called
 another instance of the driver meanwhile, and a late operation could undo that instance's work.
+Once an operation has locked its claim, no instance can overtake it, and it may go on.
 """
 
 from __future__ import annotations
@@ -112,25 +113,47 @@ class ClaimOperations:
         _log.info("claim operation waits", waits_for=what)
         end = time.monotonic() + seconds
         while not event.is_set() and time.monotonic() < end:
-            if self._closed or operation.has_successor:
-                raise CallEnded(f"stopped waiting for {what}")
+            self._check_waiting(operation)
             event.wait(_POLL)
             self._queue.check(operation)
         operation.waits_for = ""
 
     def run_first(self, name: str, work: Work[T], claim: ClaimReference) -> None:
-        """Let the operation of this thread wait for one on another claim, whatever its result."""
+        """Let the operation of this thread wait for one on another claim, whatever its result.
+
+        The wait outlasts the kubelet's call, and ends no wait of the other claim.
+        """
         waiting: _Operation[Any] = self._thread.operation
         done = threading.Event()
-        other = self._join(name, work, claim, waiting.is_wanted)
+        start = self._starter(name, work, claim)
+        other = self._queue.join(claim.uid, name, lambda: True, start, interrupts=False)
         other.future.add_done_callback(lambda _: done.set())
-        self.wait_for(done, f"claim {claim}")
+        waiting.waits_for = f"claim {claim}"
+        while not done.wait(_POLL):
+            self._check_waiting(waiting)
+        waiting.waits_for = ""
+        self.check_serving()
 
-    def check(self) -> None:
-        """Raises CallEnded if the driver stops, or nobody waits for this thread's operation."""
+    def _check_waiting(self, operation: _Operation[Any]) -> None:
+        if self._closed or operation.has_successor:
+            raise CallEnded(f"stopped waiting for {operation.waits_for}")
+
+    def check_serving(self) -> None:
+        """Raises CallEnded if the driver stops."""
         if self._closed:
             raise CallEnded("operation skipped: the driver is stopping; the kubelet will retry")
-        self._queue.check(self._thread.operation)
+
+    def check_wanted(self, will_be_repeated: Callable[[], bool]) -> None:
+        """Raises CallEnded if the driver stops, or this thread's operation is of no use any more.
+
+        If the kubelet has given up the call, ``will_be_repeated`` says whether it will come again.
+        """
+        self.check_serving()
+        operation: _Operation[Any] = self._thread.operation
+        if operation.is_wanted():
+            return
+        if operation.has_successor or not will_be_repeated():
+            self._queue.check(operation)
 
     def is_busy(self, claim: ClaimUID) -> bool:
         return self._queue.has(claim)
@@ -298,6 +321,8 @@ class _Queue:
         name: str,
         is_active: IsActive,
         start: Callable[[_Operation[T]], None],
+        *,
+        interrupts: bool = True,
     ) -> _Operation[T]:
         with self._lock:
             newest = self._newest.get(uid)
@@ -314,7 +339,7 @@ class _Queue:
         if newest is None:
             start(operation)
         else:
-            newest.has_successor = True
+            newest.has_successor = interrupts
             newest.future.add_done_callback(lambda _: start(operation))
         return operation
 

@@ -102,11 +102,12 @@ class Orphans:
         records = filter(None, map(self._prepared.read, self._prepared.claims()))
         claims = dict.fromkeys(self._prepared.unrecorded())
         claims |= {record.claim.reference: record for record in records}
-        found = {c for c in self._due(claims) if self._repairs.is_orphan(c, claims[c])}
-        ended = {claim for claim in found if self._skips_unprepare(claims[claim])}
-        for claim in ended:
-            self._repairs.unprepare_orphan(claim)
-        found -= ended
+        skipping = [claim for claim, record in claims.items() if self._skips_unprepare(record)]
+        for claim in skipping:
+            if self._repairs.is_orphan(claim, claims[claim]):
+                self._repairs.unprepare_orphan(claim)
+        others = [claim for claim, record in claims.items() if not self._skips_unprepare(record)]
+        found = {c for c in self._due(others) if self._repairs.is_orphan(c, claims[c])}
         confirmed, self._suspected = found & self._suspected, found
         self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:

@@ -71,7 +71,7 @@ class PreparedClaims:
         #: What the driver's folder was like before the last load for a reservation.
         self._instances: object = _WHILE_OTHERS_RUN
         #: Guards the fields below.
-        self._lock = threading.Lock()
+        self._lock = threading.Condition()
         self._files: dict[ClaimUID, _Files] = {}
         #: Claims that this instance is changing, and those it has changed since a load began.
         self._changing: list[ClaimUID] = []
@@ -212,6 +212,12 @@ class PreparedClaims:
                 self._changing.remove(claim)
                 self._files.pop(claim, None)
                 self._unrecorded.pop(claim, None)
+                self._lock.notify_all()
+
+    def wait_until_settled(self, claim: ClaimUID) -> None:
+        """Wait while another thread changes the claim: its files go before its reservation."""
+        with self._lock:
+            self._lock.wait_for(lambda: claim not in self._changing)
 
     def reserve(self, record: ClaimRecord, *, discovered: bool = True) -> bool:
         """Reserve the devices of a claim that is going to be prepared.

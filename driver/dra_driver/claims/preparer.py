@@ -11,7 +11,6 @@ again only after a reboot, or after it reports that container edits have changed
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -26,11 +25,13 @@ from dra_core.claims import cdi, exclusivity, records
 from dra_core.claims.device_details import NO_DETAILS, Details
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import (
+    ApiError,
     ApiUnauthorized,
     ApiUnavailable,
     ClaimGone,
     ClaimNotAllocated,
     DeviceAbsent,
+    InvalidObject,
 )
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName, NodeName
@@ -136,36 +137,62 @@ class Preparer:
                     f"claim {reference} is allocated on another node than {self._node}; delete "
                     "the pod to have it scheduled again"
                 )
-            check()
-            while True:
-                try:
-                    return self.set_up(claim, again=self._repeat_calls)
-                except HeldByOthers as conflict:
-                    if not self._release_ended(conflict.holders):
-                        raise
+            self._check_wanted(claim)
+            return self._set_up_after_ended_claims(claim)
 
-    def _release_ended(self, holders: Sequence[ClaimUID]) -> bool:
-        """Unprepare ended claims that no kubelet will unprepare. Returns whether there was one."""
-        released = False
-        for record in filter(None, map(self._prepared.read, holders)):
-            if self.skips_unprepare(record):
-                holder = record.claim.reference
-                self._operations.run_first("unprepare orphan", self._undo_if_ended, holder)
-                released |= not self._prepared.is_known(holder.uid)
-        return released
+    def _check_wanted(self, claim: Claim) -> None:
+        """A call that the kubelet has given up goes on for a pod that still waits."""
+        self._operations.check_wanted(lambda: self._is_still_reserved(claim))
+
+    def _is_still_reserved(self, claim: Claim) -> bool:
+        try:
+            current = self._claims.read(claim.reference)
+        except (ApiError, ClaimGone, InvalidObject):
+            return False
+        is_reserved = bool(current.status and current.status.reserved_for)
+        return is_reserved and current.allocation == claim.allocation
+
+    def _set_up_after_ended_claims(self, claim: Claim) -> Prepared:
+        """A conflict is final once each holder has had its chance to go, by whichever thread."""
+        allocated_at = records.allocated_at(claim, self._name)
+        asked: set[ClaimUID] = set()
+        while True:
+            try:
+                return self.set_up(claim, again=self._repeat_calls, allocated_at=allocated_at)
+            except HeldByOthers as conflict:
+                holders = sorted(set(conflict.holders) - asked)
+                if not holders:
+                    raise
+            for holder in holders:
+                self._release_if_ended(holder)
+            asked.update(holders)
+            self._check_wanted(claim)
+
+    def _release_if_ended(self, holder: ClaimUID) -> None:
+        record = self._prepared.read(holder)
+        if record and self.skips_unprepare(record) and self._has_ended(record):
+            reference = record.claim.reference
+            self._operations.run_first("unprepare orphan", self._undo_if_ended, reference)
+        self._prepared.wait_until_settled(holder)
 
     def skips_unprepare(self, record: ClaimRecord) -> bool:
-        return records.skips_unprepare(record, self._name)
+        return records.skips_unprepare(record.claim, self._name)
+
+    def _has_ended(self, record: ClaimRecord) -> bool:
+        try:
+            return not self.has_allocation(record, self._read(record.claim.reference))
+        except ClaimGone:
+            return True
+        except (ApiError, InvalidObject) as error:
+            holder = str(record.claim.reference)
+            _log.warning("failed to read claim", holder=holder, error=str(error))
+            return False
 
     def _undo_if_ended(self, reference: ClaimReference, check: Check) -> None:
         with self._locks.hold(reference.uid, check):
             record = self._prepared.read(reference.uid)
-            if record is None:
-                return
-            with contextlib.suppress(ClaimGone):
-                if self.has_allocation(record, self._read(reference)):
-                    return
-            self.undo(reference)
+            if record and self._has_ended(record):
+                self.undo(reference)
 
     def _read(self, reference: ClaimReference) -> Claim:
         deadline = time.monotonic() + _READ_TIMEOUT
@@ -193,17 +220,30 @@ class Preparer:
             return False
         return None if matches_node(selector, unknown_node("")) else True
 
-    def set_up(self, claim: Claim, *, unconfirmed: bool = False, again: bool = False) -> Prepared:
-        """Prepare a claim, unless its record says that it is prepared."""
+    def set_up(
+        self,
+        claim: Claim,
+        *,
+        unconfirmed: bool = False,
+        again: bool = False,
+        allocated_at: str | None = None,
+    ) -> Prepared:
+        """Prepare a claim, unless its record says that it is prepared.
+
+        ``allocated_at`` is for calls of the kubelet alone. While it knows an earlier pod of the
+        claim, it starts the next one without a call, and that pod runs on what the record has.
+        """
         reference, results = claim.reference, claim.results_of(self._name)
         old = self._prepared.read(reference.uid)
-        if self._must_undo(claim, old):
+        if allocated_at is None:
+            allocated_at = old.allocated_at if old else ""
+        if self._must_undo(claim, old, allocated_at):
             self.undo(reference)
             old = None
         if old is not None and old.boot_id != self.boot_id:
             self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
         elif old and not (again or reference.uid in self._outdated or cdi.is_blocked(old.cdi)):
-            return self._keep(old, unconfirmed=unconfirmed)
+            return self._keep(old, allocated_at, unconfirmed=unconfirmed)
         if not results:
             if self._prepared.is_known(reference.uid):
                 self.undo(reference)
@@ -213,7 +253,9 @@ class Preparer:
         devices = [result.device_id for result in results]
         hardware = self._hardware.describe(devices, old.hardware if old else {})
         record = records.new(claim, self.boot_id, old)
-        record = replace(record, hardware=hardware, unconfirmed=unconfirmed)
+        record = replace(
+            record, hardware=hardware, unconfirmed=unconfirmed, allocated_at=allocated_at
+        )
         is_new = self._prepared.reserve(record, discovered=self._hardware.discovered)
         with self._remembering:
             self._unprepared.pop(reference.uid, None)
@@ -221,15 +263,19 @@ class Preparer:
         try:
             return self._call_driver(record, old.details if old else NO_DETAILS)
         except BaseException as error:
-            if is_new and isinstance(error, CallEnded):  # the driver was not called
-                self._prepared.remove(reference.uid)
-            elif is_new:
-                self._undo_failed(reference)
+            if is_new:
+                self._roll_back(reference, error)
             else:  # a running pod may have the devices
                 self._outdated.add(reference.uid)
                 if isinstance(error, DeviceAbsent):
                     self._block(reference.uid, old)
             raise
+
+    def _roll_back(self, reference: ClaimReference, error: BaseException) -> None:
+        if isinstance(error, CallEnded):  # the driver was not called
+            self._prepared.remove(reference.uid)
+        else:
+            self._undo_failed(reference, is_rollback=True)
 
     def _block(self, claim: ClaimUID, old: ClaimRecord | None) -> None:
         """Keep containers from starting with the edits that a claim has."""
@@ -238,16 +284,19 @@ class Preparer:
         elif old.boot_id == self.boot_id:  # otherwise it has no CDI file
             self._prepared.complete(replace(old, cdi=cdi.blocked(old.cdi)))
 
-    def _must_undo(self, claim: Claim, old: ClaimRecord | None) -> bool:
+    def _must_undo(self, claim: Claim, old: ClaimRecord | None, allocated_at: str) -> bool:
         if old is None:
             return self.has_other_devices(claim)
+        if old.allocated_at and allocated_at and old.allocated_at != allocated_at:
+            return True
         return not (old.cdi and self.has_allocation(old, claim))
 
-    def _keep(self, old: ClaimRecord, *, unconfirmed: bool) -> Prepared:
-        """Answer from the record, and add to it what has become known about the hardware."""
+    def _keep(self, old: ClaimRecord, allocated_at: str, *, unconfirmed: bool) -> Prepared:
+        """Answer from the record, and add to it what has become known since."""
         devices = [result.device_id for result in old.claim.results_of(self._name)]
         known = {device: found for device in devices if (found := self._hardware.find(device))}
         record = replace(old, hardware={**known, **old.hardware}, unconfirmed=unconfirmed)
+        record = replace(record, allocated_at=allocated_at)
         if record != old:
             self._prepared.update(record)
         self._prepared.restore_cdi_file(record)
@@ -271,7 +320,7 @@ class Preparer:
         )
 
     def _call_driver(self, record: ClaimRecord, before: Details) -> Prepared:
-        finished = self._driver.prepare(record, before, self._operations.check)
+        finished = self._driver.prepare(record, before, lambda: self._check_wanted(record.claim))
         self._prepared.complete(finished)
         self._update_status(finished)
         return self._answer(finished)
@@ -295,9 +344,15 @@ class Preparer:
                 self._undo_failed(reference)
                 self._remember_unprepared(reference.uid)
 
-    def undo(self, reference: ClaimReference) -> None:
+    def undo(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
+        """A driver that stops begins no queued call, except a rollback. The next one makes it."""
+
+        def check() -> None:
+            if not is_rollback:
+                self._operations.check_serving()
+
         self._prepared.mark_unprepared(reference.uid)
-        self._driver.unprepare(reference, lambda: self._prepared.results_of(reference.uid))
+        self._driver.unprepare(reference, lambda: self._prepared.results_of(reference.uid), check)
         self._prepared.remove(reference.uid)
         if reference.uid in self._with_status:
             self._with_status.discard(reference.uid)
@@ -311,9 +366,11 @@ class Preparer:
             if len(self._unprepared) > _REMEMBERED:
                 del self._unprepared[next(iter(self._unprepared))]
 
-    def _undo_failed(self, reference: ClaimReference) -> None:
+    def _undo_failed(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
         """Roll back a failed preparation. Errors are only logged; the next call retries."""
         try:
-            self.undo(reference)
+            self.undo(reference, is_rollback=is_rollback)
+        except CallEnded:
+            raise
         except Exception:  # noqa: BLE001 - a vendor's error
             _log.exception("failed to roll back an unsuccessful claim preparation")

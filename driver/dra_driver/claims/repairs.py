@@ -178,8 +178,9 @@ class Repairs:
         return not self.preparer.has_allocation(record, claim)
 
     def unprepare_orphan(self, reference: ClaimReference) -> None:
-        """Unprepare a claim without a request from the kubelet, if it is still orphaned."""
-        self._operations.start("unprepare orphan", self._unprepare_orphan, reference)
+        """Unprepare a claim without a request from the kubelet, if it is idle and orphaned."""
+        if not self._operations.is_busy(reference.uid):
+            self._operations.start("unprepare orphan", self._unprepare_orphan, reference)
 
     def _unprepare_orphan(self, reference: ClaimReference, check: Check) -> None:
         with self._locks.hold(reference.uid, check):

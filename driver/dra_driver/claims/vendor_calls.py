@@ -54,29 +54,28 @@ class VendorCalls:
             self._wants_results = "results" in inspect.signature(driver.unprepare).parameters
 
     @contextlib.contextmanager
-    def _serialized(self) -> Iterator[None]:
-        """A file lock also excludes the other instance of the driver in a rolling update."""
+    def _serialized(self, check: Check) -> Iterator[None]:
+        """A file lock also excludes the other instance of the driver in a rolling update.
+
+        ``check`` can end a call that has waited for its turn.
+        """
         if not self._is_serialized:
             yield
             return
         descriptor = os.open(self._lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
+            check()
             yield
         finally:
             os.close(descriptor)
 
     def prepare(self, record: ClaimRecord, before: Details, check: Check) -> ClaimRecord:
-        """Returns the record with its CDI document and details. It had the details ``before``.
-
-        ``check`` can end a call that has waited for its turn.
-        """
+        """Returns the record with its CDI document and details. It had the details ``before``."""
         results = record.claim.results_of(self._name)
         for result in results if self._config is not None else ():
             configuration(record.claim, result, self._config)
-        with self._serialized():
-            if self._is_serialized:
-                check()
+        with self._serialized(check):
             returned: object = self._driver.prepare(record.claim, results)
         devices = self._devices(returned, len(results))
         try:
@@ -140,8 +139,8 @@ class VendorCalls:
         )
 
     def unprepare(
-        self, claim: ClaimReference, results: Callable[[], Sequence[AllocationResult]]
+        self, claim: ClaimReference, results: Callable[[], Sequence[AllocationResult]], check: Check
     ) -> None:
         arguments = {"results": results()} if self._wants_results else {}
-        with self._serialized():
+        with self._serialized(check):
             vendor_code.call(self._driver.unprepare, claim, **arguments)

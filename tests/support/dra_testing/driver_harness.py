@@ -12,6 +12,7 @@ import threading
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -206,13 +207,26 @@ class Claims:
         results: Sequence[Result],
         config: Sequence[Any] = (),
         node: str = "",
+        *,
+        pod: str = "",
+        second: int | None = None,
     ) -> None:
-        """Replace the allocation of a claim. With ``node`` it gets a selector for that node."""
+        """Replace the allocation of a claim. With ``node`` it gets a selector for that node.
+
+        It is reserved for ``pod``, and its timestamp is ``second`` after some fixed time.
+        """
         devices = {"results": self._results(results), "config": [*config]}
         term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
         selector = {"nodeSelector": {"nodeSelectorTerms": [term]}} if node else {}
+        status: dict[str, Any] = {"allocation": {"devices": devices, **selector}}
+        if second is not None:
+            time = datetime(2026, 1, 1, tzinfo=UTC) + timedelta(seconds=second)
+            status["allocation"]["allocationTimestamp"] = f"{time:%Y-%m-%dT%H:%M:%SZ}"
+        if pod:  # a controller would drop the reservation of a Pod that does not exist
+            kind = {"apiGroup": "example.com", "resource": "workloads"}
+            status["reservedFor"] = [{**kind, "name": pod, "uid": str(uuid.uuid4())}]
         self.deallocate(claim)
-        self._set_status(claim, {"allocation": {"devices": devices, **selector}})
+        self._set_status(claim, status)
 
     def deallocate(self, claim: tuple[str, str, str]) -> None:
         self._set_status(claim, {})

@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from dra_testing.driver_harness import VENDOR, Result, open_gate
-from dra_testing.prepared_claims import Node
+from dra_testing.prepared_claims import Node, rewrite
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox
@@ -32,6 +32,12 @@ def node(short_path, control_plane, start_driver):
 
 def skipping(device):
     return Result(device, VENDOR, skip=("NodeUnprepareResources",))
+
+
+def serialized(node, *arguments):
+    driver = node.launch(*arguments, program=(sys.executable, "-c", SERIALIZED))
+    driver.wait_for("serving")
+    return driver
 
 
 def reads_a_claim(call):
@@ -115,8 +121,7 @@ def test_a_call_that_the_kubelet_gives_up_during_the_read_prepares_nothing(node)
 
 
 def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped(node):
-    driver = node.launch(program=(sys.executable, "-c", SERIALIZED))
-    driver.wait_for("serving")
+    serialized(node)
     gate = node.harness.gate("a")
     slow, given_up, later = node.claim("slow-a"), node.claim("plain-0"), node.claim("plain-0")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
@@ -131,3 +136,95 @@ def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped
         assert running.result() == ""
     wait_for("its device is free", lambda: node.prepare(later) == "")
     assert node.harness.calls() == [f"prepare {slow[2]}", f"prepare {later[2]}"]
+
+
+@pytest.mark.variation
+def test_a_call_that_has_timed_out_takes_its_turn_if_its_pod_still_waits(node):
+    driver = serialized(node, "--claim-timeout=2")
+    gate, slow = node.harness.gate("a"), node.claim("slow-a")
+    queued = waiting, deleted, moved, ended = [node.claims.make(None) for _ in range(4)]
+    for number, claim in enumerate(queued):
+        node.claims.allocate(claim, [Result(f"plain-{number}", VENDOR)], pod="p")
+    assert "timed out" in node.prepare(slow)
+    assert all("timed out" in a.error for a in node.harness.kubelet().prepare(*queued).values())
+    wait_for("all are queued", lambda: all(node.harness.record(c[2]).exists() for c in queued))
+    node.claims.delete(deleted[1])
+    node.claims.allocate(moved, [Result("plain-9", VENDOR)], pod="p")
+    assert "not started yet" in node.unprepare(ended, timeout=2.0)
+
+    open_gate(gate)
+
+    driver.wait_for("claim operation completed", count=2)
+    driver.wait_for("claim operation failed", count=4)
+    assert node.harness.calls() == [f"prepare {slow[2]}", f"prepare {waiting[2]}"]
+    assert node.prepare(waiting) == ""
+    assert len(node.harness.calls()) == 2
+
+
+@pytest.mark.variation
+def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next(node):
+    driver = serialized(node)
+    gate, slow, ended = node.harness.gate("a"), node.claim("slow-a"), node.claim("plain-0")
+    assert node.prepare(ended) == ""
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        failing = pool.submit(node.prepare, slow)
+        wait_for("the vendor is called", lambda: node.harness.calls()[1])
+        queued = pool.submit(node.unprepare, ended)
+        wait_for("it is queued", node.harness.record(ended[2]).with_suffix(".undo").exists)
+        unallocated = node.claims.make(None)
+        driver.process.terminate()
+        wait_for("the driver stops", lambda: "stopping" in node.prepare(unallocated))
+        gate.write_text("no firmware")
+        assert "no firmware" in failing.result()
+        assert "the driver is stopping" in queued.result()
+    assert driver.process.wait(60) == 0
+    assert node.harness.calls()[2:] == [f"unprepare {slow[2]}"]
+    node.start()
+    wait_for("nothing is left", lambda: node.files() == set())
+    assert node.harness.calls()[3:] == [f"unprepare {ended[2]}"]
+
+
+def test_only_two_different_timestamps_make_an_allocation_of_the_same_devices_new(node):
+    def calls_at(second):
+        before = len(node.harness.calls())
+        node.claims.allocate(claim, [skipping("plain-0")], second=second)
+        assert node.prepare(claim) == ""
+        return [call.split()[0] for call in node.harness.calls()[before:]]
+
+    node.start()
+    claim = node.claims.make(None)
+    assert calls_at(None) == ["prepare"]
+    assert calls_at(1) == calls_at(1) == []
+    assert calls_at(2) == ["unprepare", "prepare"]
+    assert calls_at(None) == calls_at(3) == []
+    # An earlier release kept the record of the first allocation for all later pods.
+    rewrite(node.harness.record(claim[2]), lambda data: data.pop("allocatedAt"))
+    assert calls_at(4) == []
+    assert calls_at(5) == ["unprepare", "prepare"]
+
+
+@pytest.mark.variation
+def test_one_check_releases_all_ended_claims_that_skip_unprepare(node):
+    driver = node.start()
+    kept, *ended = [node.claim(skipping(f"plain-{n}")) for n in range(24)]
+    node.claims.allocate(kept, [skipping("plain-0")], second=1)
+    assert not any(map(node.prepare, (kept, *ended)))
+    driver.stop()
+    for claim in ended:
+        node.claims.delete(claim[1])
+    # The kubelet starts the next pod without a call if it still knows the previous one.
+    node.claims.allocate(kept, [skipping("plain-0")], second=2)
+    node.start("--orphan-interval=4")
+    wait_for("one claim is left", lambda: len(node.files()) == 2, timeout=10)
+    assert f"unprepare {kept[2]}" not in node.harness.calls()
+
+
+@pytest.mark.variation
+def test_many_claims_follow_an_ended_one_at_the_first_attempt(node):
+    node.start()
+    devices = [skipping(f"plain-{n}") for n in range(8)]
+    for _ in range(15):
+        for claims in ([devices], [[device] for device in devices]):
+            answers = node.harness.kubelet().prepare(*(node.claim(*own) for own in claims))
+            assert [answer.error for answer in answers.values()] == [""] * len(claims)
+            node.claims.delete_all()
