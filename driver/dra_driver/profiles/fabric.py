@@ -108,18 +108,15 @@ class FabricProfile:
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
         try:
-            attached = {
-                item.device: item
-                for item in self._attached()
-                if item.tag.get("uid") == claim.reference.uid and item.state == "attached"
-            }
+            # Whoever owns it: all claims of a device on this node share one attachment.
+            attached = {item.device for item in self._attached() if item.state == "attached"}
         except (Unreachable, RequestError) as error:
             raise api.PreparationFailed(str(error)) from error
         for result in results:
             if result.pool != self._node_pool() and result.device not in attached:
                 raise api.PreparationFailed(
                     f"device {result.device!r} is not attached to node "
-                    f"{self._context.node_name!r} for this claim; the kubelet will retry"
+                    f"{self._context.node_name!r}; the kubelet will retry"
                 )
         return [self._edits(result.device) for result in results]
 

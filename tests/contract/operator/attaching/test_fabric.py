@@ -225,7 +225,7 @@ def test_the_node_condition_is_added_if_nodes_confirm_devices(manager: FabricPro
     assert NODE_READY in FabricAttacher.EXTERNAL_CONDITIONS
 
 
-def test_a_claim_is_prepared_only_if_its_device_is_attached_for_it(
+def test_a_claim_is_prepared_only_if_its_device_is_attached_to_the_node(
     manager: FabricProcess, attacher: Attacher
 ) -> None:
     made = profile(manager)
@@ -235,11 +235,11 @@ def test_a_claim_is_prepared_only_if_its_device_is_attached_for_it(
     )
     with pytest.raises(PreparationFailed, match="is not attached to node 'n1'"):
         made.prepare(claim, [result])
-    attach(attacher, "fab-2", owner=ANOTHER)
-    with pytest.raises(PreparationFailed, match="for this claim"):
+    attach(attacher, "fab-2", node="n2")
+    with pytest.raises(PreparationFailed, match="is not attached to node 'n1'"):
         made.prepare(claim, [result])
-    detach(attacher, "fab-2", owner=ANOTHER)
-    attach(attacher, "fab-2")
+    detach(attacher, "fab-2")
+    attach(attacher, "fab-2", owner=ANOTHER)
     (edits,) = made.prepare(claim, [result])
     assert edits.env == {"FABRIC_DEVICE_2": "fab-2"}
 
