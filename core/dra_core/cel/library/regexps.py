@@ -24,9 +24,8 @@ from dra_core.errors import DraError
 _MEMORY: Final = 8 << 20
 _KEPT: Final = 32
 
-#: Matches a pattern in a text between two positions in bytes. Returns the start and end of each
-#: match.
-_Matcher = Callable[[bytes, int, int], list[tuple[int, int]]]
+#: Searches a text from a position in bytes. Returns the start and end of a match, or (-1, -1).
+_Matcher = Callable[[bytes, int], tuple[int, int]]
 
 
 class RegexpsMissing(DraError): ...
@@ -102,10 +101,10 @@ _SEARCHES: Final[dict[str, Callable[..., Value]]] = {
 def _search(match: _Matcher, encoded: bytes, position: int) -> tuple[int, int]:
     """Returns the byte offsets of the next match, or (-1, -1) if there is no match."""
     size = len(encoded)
-    start, end = match(encoded, position, size)[0]
+    start, end = match(encoded, position)
     while 0 < start < size and encoded[start] & 0xC0 == 0x80:
         # The match starts inside a character: RE2 tests ``\B`` at each byte, Go at each character.
-        start, end = match(encoded, start + 1, size)[0]
+        start, end = match(encoded, start + 1)
     return start, end
 
 
@@ -120,25 +119,31 @@ def compiled(pattern: str) -> _Matcher:
 
 def _compile(translated: str, pattern: str) -> _Matcher:
     re2 = _re2()
-    options = re2.RE2.Options()
+    options = re2.Options()
     options.max_mem = _MEMORY
     options.log_errors = False
     options.never_capture = True  # faster, and the result has only the span of the whole match
-    compiled = re2.RE2(translated.encode(), options)
-    if not compiled.ok():
-        raise _invalid(pattern, compiled.error().decode(errors="replace"))
-    return functools.partial(compiled.Match, re2.RE2.Anchor.UNANCHORED)
+    try:
+        search = re2.compile(translated.encode(), options).search
+    except re2.error as error:
+        raise _invalid(pattern, error.args[0].decode(errors="replace")) from None
+    re2.purge()  # its own cache would keep 128 patterns
+
+    def match(text: bytes, position: int) -> tuple[int, int]:
+        found = search(text, position)
+        return found.span() if found else (-1, -1)
+
+    return match
 
 
 @functools.cache
 def _re2() -> Any:
-    """Imports the C extension of google-re2. Its Python wrapper would cache too many patterns."""
     try:
-        return importlib.import_module("re2")._re2  # noqa: SLF001
-    except (ImportError, AttributeError) as error:
+        return importlib.import_module("re2")
+    except ImportError as error:
         raise RegexpsMissing(
-            "regular expressions in CEL need a supported version of google-re2. "
-            "Run: pip install 'dragoman[cel]'"
+            f"regular expressions in CEL need the package google-re2 ({error}); "
+            "install it with: pip install google-re2"
         ) from error
 
 
@@ -161,7 +166,7 @@ def _ranges(expression: str) -> str:
         block = "".join(map(chr, range(first, first + 0x800))).encode()
         position = 0
         while position < len(block):
-            start, position = match(block, position, len(block))[0]
+            start, position = match(block, position)
             if start < 0:
                 break
             run = block[start:position].decode()

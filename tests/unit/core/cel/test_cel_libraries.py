@@ -122,7 +122,7 @@ def test_without_google_re2_the_error_says_what_to_install(monkeypatch: pytest.M
     monkeypatch.setitem(sys.modules, "re2", None)
     regexps._re2.cache_clear()
     regexps.compiled.cache_clear()
-    with pytest.raises(regexps.RegexpsMissing, match=r"dragoman\[cel\]"):
+    with pytest.raises(regexps.RegexpsMissing, match="pip install google-re2"):
         call("matches", "a", "a")
     monkeypatch.undo()
     assert call("matches", "a", "a")
