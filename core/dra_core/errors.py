@@ -156,6 +156,10 @@ class ApiError(DraError):
     detail = ""
 
 
+#: Seconds. One absurd ``Retry-After`` of a proxy must not stop a program for a day.
+RETRY_AFTER_MAX = 120.0
+
+
 class ApiUnavailable(ApiError):
     """The API server did not answer, or answered 429 or 5xx. The request may succeed later.
 
@@ -166,7 +170,7 @@ class ApiUnavailable(ApiError):
 
     def __init__(self, message: str, retry_after: float = 0.0) -> None:
         super().__init__(message)
-        self.retry_after = retry_after
+        self.retry_after = min(retry_after, RETRY_AFTER_MAX)
 
 
 class ApiUnreachable(ApiUnavailable):

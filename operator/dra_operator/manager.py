@@ -35,12 +35,12 @@ from dra_operator.process.events import KubeEventRecorder
 from dra_operator.process.interfaces import Submit
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, collection
-from dra_operator.process.retries import Retry
 from dra_operator.process.work_queue import WorkQueue
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
 from dra_service.process import program, threads
 from dra_service.process.probes import Check, CheckResult, ProbeServer
+from dra_service.process.retries import Again, Retry
 
 _log = structlog.get_logger(__name__)
 
@@ -57,8 +57,8 @@ _STOP, _STOP_WATCHES = 3.0, 20.0
 _STOP_WORK: Final = 5.0
 _THREADS_MAX: Final = 1024
 
-#: Does the work that is due, and returns the seconds until its next call; None means one second.
-Controller = Callable[[], float | None]
+#: Does the work that is due. Plain seconds count as ``Again.after``; the default is one second.
+Controller = Callable[[], Again | float | None]
 
 
 class When(enum.Enum):
@@ -270,30 +270,30 @@ class Manager:
             if not self._is_due(loop.when):
                 wake.wait(_PAUSE)
                 continue
-            pause = None
+            again = Again.after(_PAUSE)
+            has_failed = True
             with boundary:
-                pause = self._call(loop)
+                again = self._call(loop)
+                has_failed = loop.retry.failures > 0
             duration.observe(time.monotonic() - loop.begun_at)
-            if pause is None:  # it has failed; being woken must not make it spin
-                self.sleep(max(_PAUSE, loop.retry.due_at - time.monotonic()))
+            if has_failed:  # being woken must not make it spin
+                self.sleep(again.seconds)
             else:
-                wake.wait(min(pause, _VITAL_PAUSE if loop.vital else threading.TIMEOUT_MAX))
+                wake.wait(min(again.seconds, _VITAL_PAUSE if loop.vital else threading.TIMEOUT_MAX))
 
     def _is_due(self, when: When) -> bool:
         synced = self.watches.status.synced
         return when is When.ALWAYS or (synced and (when is When.SYNCED or self.may_write()))
 
-    def _call(self, loop: _Loop) -> float | None:
-        """Returns the pause, or None after an error of the API server."""
+    def _call(self, loop: _Loop) -> Again:
         try:
-            pause = loop.controller()
+            result = loop.controller()
         except ApiError as error:
             _log.warning("controller failed", controller=loop.name, error=str(error))
             self.metrics.controller_errors_total.labels(controller=loop.name).inc()
-            loop.retry.fail(time.monotonic(), error)
-            return None
+            return loop.retry.fail(time.monotonic(), error)
         loop.retry.reset()
-        return _PAUSE if pause is None else pause
+        return Again.of(result, default=Again.after(_PAUSE))
 
     # -- probes
 

@@ -40,6 +40,7 @@ from dra_operator.cache.cluster import CachedObject
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES
 from dra_operator.process.running_requests import RunningRequests
+from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
@@ -140,14 +141,14 @@ class AttachmentController:
 
     # -- work
 
-    def run_due(self) -> float:
-        """Start the attach and detach calls that are due. Returns the seconds to sleep."""
+    def run_due(self) -> Again:
+        """Start the attach and detach calls that are due."""
         with self._lock:
             now = self._dependencies.clock.monotonic()
             self._report(now)
             if not self._dependencies.may_write():
                 self._records.stand_by()
-                return NEVER
+                return Again.on_change()
             self._start_steps(now)
             for driver, at in self._list_at.items():
                 if at <= now:
@@ -156,7 +157,7 @@ class AttachmentController:
             for name, uid in self._taints.expired_rules():
                 self._dependencies.submit(partial(self._delete_rule, name, uid))
             due = [r.due for r in self._records.records.values() if self._may_start(r)]
-            return max(0.0, min(due + list(self._list_at.values()), default=NEVER) - now)
+            return Again.after(min(due + list(self._list_at.values()), default=NEVER) - now)
 
     def _start_steps(self, now: float) -> None:
         due = [record for record in self._records.records.values() if record.due <= now]
@@ -196,21 +197,21 @@ class AttachmentController:
     def _reconcile(self, record: AttachmentRecord) -> None:
         with self._lock:
             target = record.target
-        pause = self._limits.backoff.maximum
+        again = Again.after(self._limits.backoff.maximum)
         try:
             if self._dependencies.may_write():
-                pause = self._reconciler.reconcile(record, target)
+                again = self._reconciler.reconcile(record, target)
         finally:
-            self._finish(record, target, pause)
+            self._finish(record, target, again)
 
-    def _finish(self, record: AttachmentRecord, target: AttachTarget | None, pause: float) -> None:
+    def _finish(self, record: AttachmentRecord, target: AttachTarget | None, again: Again) -> None:
         with self._lock:
             now = self._dependencies.clock.monotonic()
             self._records.end_step(record)
             record.reconciled_at = now
             if (record.target is None) == (target is None):
                 # If the claim has changed in the meantime, ``due`` may already be earlier.
-                record.due = min(record.due, now + pause)
+                record.due = min(record.due, now + again.seconds)
             else:
                 record.due = NOW
 

@@ -37,8 +37,9 @@ from dra_operator.attaching import sharing
 from dra_operator.attaching.condition_writer import ClaimChanged, ConditionWriter
 from dra_operator.attaching.device_taints import DeviceTaints
 from dra_operator.attaching.interfaces import ConditionConflict, Dependencies, Limits
-from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, AttachmentRecords
+from dra_operator.attaching.records import AttachmentRecord, AttachmentRecords
 from dra_service.kube import claim_status
+from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
@@ -76,11 +77,8 @@ class Reconciler:
         #: Each is logged once.
         self._missing_permissions: set[str] = set()
 
-    def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
-        """Make one attempt to attach the device, or to detach it if ``target`` is None.
-
-        Returns the seconds until the next attempt; infinity if none is needed.
-        """
+    def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> Again:
+        """Make one attempt to attach the device, or to detach it if ``target`` is None."""
         self._report_withdrawals(record)
         try:
             if target is None:
@@ -89,14 +87,15 @@ class Reconciler:
         except ClaimChanged as changed:
             with self._lock:
                 self._records.take_answer(record, changed.claim, self._clock.now())
-            return NOW
+            return Again.now()
         except ApiError as error:
             self._report_api_error(record, error)
+            return self._retry(record, target, error)
         except Exception as error:  # noqa: BLE001 - an attacher can raise anything
             _log.warning("attacher call failed", **_fields(record), error=describe(error))
-        return self._retry_delay(record, target)
+            return self._retry(record, target, error)
 
-    def _run_step(self, record: AttachmentRecord, target: AttachTarget) -> float:
+    def _run_step(self, record: AttachmentRecord, target: AttachTarget) -> Again:
         late = self._clock.now() >= self._deadline(record, target)
         failed = record.failure is not None
         is_awaited = binding.is_awaited(target, record.statuses)
@@ -114,19 +113,19 @@ class Reconciler:
         if action is Action.WAIT:
             if not self._is_waiting(record):
                 self._taint(record, target)
-            return NEVER
+            return Again.on_change()
         return self._detach(record)
 
     def _deadline(self, record: AttachmentRecord, target: AttachTarget) -> datetime:
         return binding.deadline(target, record.seen, self._limits.deadline)
 
-    def _attach(self, record: AttachmentRecord, target: AttachTarget) -> float:
+    def _attach(self, record: AttachmentRecord, target: AttachTarget) -> Again:
         now = self._clock.now()
         start = self._taints.delayed_until(record.device)
         if start is not None and now < start:
             message = f"the previous attempt failed, the next one starts at {start:%T}Z"
             self._report_progress(record, target, "AttachDelayed", message)
-            return (min(start, self._deadline(record, target)) - now).total_seconds()
+            return Again.after((min(start, self._deadline(record, target)) - now).total_seconds())
         if record.started_at is None:
             record.started_at = self._clock.monotonic()
             _log.info("attachment started", **_fields(record), node=target.node)
@@ -138,24 +137,24 @@ class Reconciler:
             _check_node(target)
             request, progress = self._call_attach(record, target)
             if not progress.done:
-                record.failures = 0
+                record.retry.reset()
                 self._report_progress(record, target, "Attaching", progress.message)
-                return self._limit_to_deadline(record, target, self._limits.poll)
+                return self._limit_to_deadline(record, target, Again.after(self._limits.poll))
             reason = "NotVerified"
             self._attachers[record.device.driver].verify(request, self._limits.call)
         except AttachFailed as error:
             report = StatusReport(ReportedState.FAILED, error.reason, str(error))
             self._set_failure(record, target, report)
-            return NOW
+            return Again.now()
         except (ClaimChanged, ApiError):
             raise
         except Exception as error:  # noqa: BLE001 - an attacher can raise anything
             message = describe(error)
             _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
             self._report_progress(record, target, reason, message)
-            return self._retry_delay(record, target)
+            return self._retry(record, target, error)
         if self._evicting_taint(target.claim.uid):  # it came during the calls
-            return NOW
+            return Again.now()
         ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
         try:
             self._report(record, target, ready)
@@ -163,7 +162,7 @@ class Reconciler:
             record.unwritten = True
             raise
         self._record_success(record, target)
-        return NEVER
+        return Again.on_change()
 
     def _call_attach(
         self, record: AttachmentRecord, target: AttachTarget
@@ -187,13 +186,13 @@ class Reconciler:
         with self._lock:
             return sharing.is_waiting(record, self._records.others(record))
 
-    def _reject(self, record: AttachmentRecord, target: AttachTarget, taint: str) -> float:
+    def _reject(self, record: AttachmentRecord, target: AttachTarget, taint: str) -> Again:
         """The device is detached only once the claim shows the failure: its pod may be quicker."""
         failure = StatusReport(ReportedState.FAILED, binding.TAINTED, taint)
         if record.reported != failure:
             self._report(record, target, failure)
             self._record_failure(record, failure)
-        return self._limits.poll
+        return Again.after(self._limits.poll)
 
     def _set_failure(
         self, record: AttachmentRecord, target: AttachTarget, report: StatusReport
@@ -202,16 +201,17 @@ class Reconciler:
             if record.has_allocation(target):
                 record.failure = report
 
-    def _retry_delay(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
-        record.failures += 1
-        pause = self._limits.backoff.delay(record.failures)
-        return pause if target is None else self._limit_to_deadline(record, target, pause)
+    def _retry(
+        self, record: AttachmentRecord, target: AttachTarget | None, error: Exception
+    ) -> Again:
+        again = record.retry.fail(self._clock.monotonic(), error, self._limits.backoff)
+        return again if target is None else self._limit_to_deadline(record, target, again)
 
     def _limit_to_deadline(
-        self, record: AttachmentRecord, target: AttachTarget, pause: float
-    ) -> float:
+        self, record: AttachmentRecord, target: AttachTarget, again: Again
+    ) -> Again:
         left = (self._deadline(record, target) - self._clock.now()).total_seconds()
-        return min(pause, left) if left > 0 else pause
+        return min(again, Again.after(left)) if left > 0 else again
 
     def _record_success(self, record: AttachmentRecord, target: AttachTarget) -> None:
         started_at = record.started_at
@@ -224,9 +224,9 @@ class Reconciler:
         note = f"{record.device} attached to node {target.node} after {seconds:.1f} s"
         self._record_event(record, "Normal", "DeviceAttached", note)
 
-    def _reattach_if_lost(self, record: AttachmentRecord, target: AttachTarget) -> float:
+    def _reattach_if_lost(self, record: AttachmentRecord, target: AttachTarget) -> Again:
         if not (record.misplaced and target.node):
-            return NEVER
+            return Again.on_change()
         if record.lost and record.is_first(LOST):
             _log.warning("attachment lost", **_fields(record), node=target.node)
             note = (
@@ -235,12 +235,12 @@ class Reconciler:
             self._record_event(record, "Warning", LOST, note)
         _, progress = self._call_attach(record, target)
         if not progress.done:
-            return self._limits.poll
+            return Again.after(self._limits.poll)
         record.misplaced = record.lost = False
         record.reported_reasons.discard(LOST)
-        return NEVER
+        return Again.on_change()
 
-    def _fail(self, record: AttachmentRecord, target: AttachTarget) -> float:
+    def _fail(self, record: AttachmentRecord, target: AttachTarget) -> Again:
         """Give up attaching: taint the device, set the failure condition, and detach the device.
 
         The taint comes first, so that the scheduler does not allocate the same device again. A
@@ -250,7 +250,7 @@ class Reconciler:
             self._set_failure(record, target, self._timeout(record))
         failure, api_error = record.failure, None
         if failure is None:
-            return NOW
+            return Again.now()
         if failure.reason not in (_NOT_WRITTEN, _OTHER_CLAIM):
             self._taint(record, target)
         if record.reported != failure:
@@ -259,10 +259,10 @@ class Reconciler:
                 self._record_failure(record, failure)
             except ApiError as error:
                 api_error = error
-        pause = self._detach(record)
+        again = self._detach(record)
         if api_error is not None:
             raise api_error
-        return pause
+        return again
 
     def _timeout(self, record: AttachmentRecord) -> StatusReport:
         within = f"within {self._limits.deadline:g} s of the allocation"
@@ -287,25 +287,25 @@ class Reconciler:
     def _taint(self, record: AttachmentRecord, target: AttachTarget) -> None:
         if record.tainted:
             return
-        note = self._taints.taint(record.device, retry=record.failures < _TAINT_ATTEMPTS)
+        note = self._taints.taint(record.device, retry=record.retry.failures < _TAINT_ATTEMPTS)
         with self._lock:
             record.tainted = record.has_allocation(target)
         self._record_event(record, "Normal", "DeviceTainted", note)
 
-    def _detach(self, record: AttachmentRecord) -> float:
+    def _detach(self, record: AttachmentRecord) -> Again:
         """Stop using the attachment, and detach the device unless another claim uses it."""
         owner = record.attachment_owner
         if not self._is_used_by_others(record, owner):
             if self._has_outdated_neighbour(record):
-                return self._limits.poll
+                return Again.after(self._limits.poll)
             attacher = self._attachers[record.device.driver]
             progress = attacher.detach(record.device, owner, self._limits.call)
-            record.failures = 0
+            record.retry.reset()
             if not progress.done:
-                return self._limits.poll
+                return Again.after(self._limits.poll)
         with self._lock:
             record.attachment = None
-        return NEVER
+        return Again.on_change()
 
     def _is_used_by_others(self, record: AttachmentRecord, owner: AttachmentOwner) -> bool:
         with self._lock:
@@ -322,27 +322,28 @@ class Reconciler:
                 return True
         return False
 
-    def _release(self, record: AttachmentRecord) -> float:
+    def _release(self, record: AttachmentRecord) -> Again:
         """Detach the device unless the claim, read again from the API server, still needs it."""
         claim = self._conditions.find_claim(record.claim, record.device)
         if claim is not None:
             with self._lock:
                 is_taken = self._records.take_answer(record, claim, self._clock.now())
-                return NEVER if is_taken and record.target is None else NOW
+                return Again.on_change() if is_taken and record.target is None else Again.now()
         stays_attached = self._is_used_by_others(record, record.attachment_owner)
-        if (pause := self._detach(record)) != NEVER:
-            return pause
+        again = self._detach(record)
+        if not again.is_done:
+            return again
         with self._lock:
             if record.target is not None:
-                return NOW
+                return Again.now()
             self._records.delete(record)
         if stays_attached:
-            return NEVER
+            return Again.on_change()
         if record.listed or record.started_at is not None:
             self._metrics.detached_total.labels(driver=record.device.driver).inc()
             _log.info("device detached", **_fields(record))
             self._record_event(record, "Normal", "DeviceDetached", f"{record.device} detached")
-        return NEVER
+        return Again.on_change()
 
     # -- conditions, logs and Events
 
@@ -352,7 +353,8 @@ class Reconciler:
         claim = self._conditions.write(target, report, deadline)
         with self._lock:
             if record.has_allocation(target):
-                record.reported, record.failures = report, 0
+                record.reported = report
+                record.retry.reset()
                 record.reported_at = self._clock.monotonic()
             self._records.take_answer(record, claim, self._clock.now())
 

@@ -20,10 +20,11 @@ from dra_core.model.usage import ClaimInUse
 from dra_core.names import ClaimUID
 from dra_operator.api import Attachment, AttachmentOwner
 from dra_operator.cache.cluster import discard
+from dra_service.process.retries import Retry
 
 #: The UID of a claim, and one of its devices.
 Key = tuple[str, DeviceId]
-#: Values of ``AttachmentRecord.due``. NEVER: not before the claim or the fabric changes.
+#: Monotonic times. A step that is due NEVER runs once the claim or the fabric changes.
 NEVER: Final = float("inf")
 NOW: Final = float("-inf")
 #: So many withdrawn allocations of a claim are no accident.
@@ -56,8 +57,7 @@ class AttachmentRecord:
     reconciled_at: float = NOW
     #: When the first attempt to attach the device began.
     started_at: float | None = None
-    #: Number of failed calls in a row.
-    failures: int = 0
+    retry: Retry = field(default_factory=Retry)
     #: Why the device can never be attached for this allocation.
     failure: StatusReport | None = None
     #: The last report that was written to the claim.
@@ -120,7 +120,8 @@ class AttachmentRecord:
         self.target, self.seen, self.started_at = target, now, None
         self.failure = self.reported = self.attachment = None
         self.waited_at = NOW
-        self.failures, self.reported_at, self.due = 0, NOW, NOW
+        self.reported_at = self.due = NOW
+        self.retry.reset()
         self.unwritten = self.tainted = self.misplaced = self.lost = False
         self.reported_reasons.clear()
 

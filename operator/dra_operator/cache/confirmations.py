@@ -21,7 +21,7 @@ from dra_core.wire import JSON
 from dra_operator.cache.store import Store
 from dra_operator.process.interfaces import Clock
 from dra_operator.process.resources import CLAIMS, RULES
-from dra_operator.process.retries import Retry
+from dra_service.process.retries import Retry
 
 #: Seconds between two reads, at least. Drains that end in this time share the next one.
 _INTERVAL: Final = 1.0

@@ -15,9 +15,9 @@ from dra_core.wire import JSON
 from dra_operator.cache.pages import read_page
 from dra_operator.cache.reflector import Reflector
 from dra_operator.cache.store import Store
-from dra_operator.process import retries
 from dra_operator.process.metrics import Metrics
 from dra_service.kube.client import ApiClient
+from dra_service.process import retries
 
 _log = structlog.get_logger(__name__)
 

@@ -30,9 +30,9 @@ from dra_operator.cache.pages import checked_page
 from dra_operator.cache.reflector import Reflector
 from dra_operator.cache.session import Response
 from dra_operator.cache.watch_events import WatchEvents
-from dra_operator.process.retries import Retry
 from dra_service.kube.api_errors import api_error
 from dra_service.kube.client import json_object
+from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 

@@ -27,10 +27,10 @@ from dra_operator.cache.reflector import Reflector
 from dra_operator.cache.session import create_session
 from dra_operator.cache.store import Store
 from dra_operator.cache.watch_requests import WatchRequests
-from dra_operator.process import retries
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_service.kube.client import ApiClient
+from dra_service.process import retries
 
 _log = structlog.get_logger(__name__)
 

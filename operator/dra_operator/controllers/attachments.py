@@ -11,8 +11,8 @@ from dra_operator.attaching.controller import STEPS, AttachmentController
 from dra_operator.attaching.interfaces import Dependencies, Limits
 from dra_operator.cache.store import Change
 from dra_operator.manager import Manager, When
-from dra_operator.process import retries
 from dra_operator.process.resources import CLAIMS, RULES, SLICES
+from dra_service.process import retries
 
 NAME: Final = "attachments"
 #: Threads that delete expired taints.

@@ -16,7 +16,6 @@ from dra_core.errors import (
     ApiError,
     ApiForbidden,
     ApiNotFound,
-    ApiUnavailable,
     ApiUnreachable,
     DraError,
 )
@@ -45,6 +44,7 @@ class AttemptResult:
 
     result: str
     pause: float = 0.0
+    error: DraError | None = None
 
 
 class EvictionAttempts:
@@ -134,8 +134,7 @@ class EvictionAttempts:
         log("failed to evict pod", pod=str(plan.pod), uid=plan.uid, error=str(error))
         if not isinstance(error, ApiUnreachable):
             self._report_error(plan, error, 1 if refused else _REPORT)
-        pause = error.retry_after if isinstance(error, ApiUnavailable) else 0.0
-        return AttemptResult(BLOCKED if refused else "failed", pause)
+        return AttemptResult(BLOCKED if refused else "failed", error=error)
 
     def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
         plan.errors[type(error)] += 1

@@ -44,6 +44,7 @@ from dra_operator.process.interfaces import Dependencies, Mode
 from dra_operator.process.resources import RULES
 from dra_operator.process.running_requests import RunningRequests
 from dra_service.process.backoff import Backoff, RateLimiter
+from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
@@ -51,6 +52,9 @@ _log = structlog.get_logger(__name__)
 _NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
 #: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
 _MAX_PAUSE: Final = 10.0
+#: An API server can recover at any moment. Only a PodDisruptionBudget takes longer.
+_BACKOFF: Final = Backoff(maximum=_MAX_PAUSE)
+_BLOCKED_BACKOFF: Final = Backoff(maximum=60.0)
 #: Seconds after which kube-controller-manager should have evicted a pod that is due.
 _OVERDUE: Final = 30.0
 #: How many attempts all namespaces together may have running.
@@ -221,8 +225,8 @@ class EvictionController:
 
     # -- evictions
 
-    def run_due(self) -> float:
-        """Start the evictions that are due; returns the seconds until the next call."""
+    def run_due(self) -> Again:
+        """Start the evictions that are due."""
         with self._lock:
             clock = self._dependencies.clock
             now, monotonic = clock.now(), clock.monotonic()
@@ -237,7 +241,7 @@ class EvictionController:
                 self._export_counters()
                 wait = self._start_due(monotonic)
             self._report(monotonic)
-            return min(wait, self._queue.seconds_until_next(now, monotonic))
+            return Again.after(min(wait, self._queue.seconds_until_next(now, monotonic)))
 
     def is_overdue(self) -> bool:
         """Returns whether nobody else has evicted a pod that was skipped in mode observe."""
@@ -334,15 +338,12 @@ class EvictionController:
     def _retry(self, plan: PlannedEviction, result: AttemptResult) -> None:
         clock = self._dependencies.clock
         self._shares.remove(plan.group, plan.uid)
-        plan.failures += 1
-        pause = Backoff().delay(plan.failures, result.pause)
-        if result.result != attempts.BLOCKED:
-            # Try again soon: an API server can recover at any moment. Only a PodDisruptionBudget
-            # takes longer.
-            pause = max(result.pause, min(pause, _MAX_PAUSE))
-        if plan.delete_at is not None and (left := plan.delete_at - clock.monotonic()) > 0:
-            pause = min(pause, left)
-        self._queue.retry(plan, clock.monotonic() + pause)
+        now = clock.monotonic()
+        backoff = _BLOCKED_BACKOFF if result.result == attempts.BLOCKED else _BACKOFF
+        again = max(plan.retry.fail(now, result.error, backoff), Again.after(result.pause))
+        if plan.delete_at is not None and plan.delete_at > now:
+            again = min(again, Again.after(plan.delete_at - now))
+        self._queue.retry(plan, now + again.seconds)
         # Changes of the pod, its claims or taints were ignored during the attempt.
         self._schedule_all([plan.uid])
 

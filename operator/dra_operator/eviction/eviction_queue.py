@@ -15,6 +15,7 @@ from dra_core.errors import DraError
 from dra_core.model.usage import Pod
 from dra_core.pools.taints import TaintSource
 from dra_operator.cache.cluster import EvictionGroup, discard
+from dra_service.process.retries import Retry
 
 Order = tuple[int, float, str]
 
@@ -47,7 +48,7 @@ class PlannedEviction:
     cause: Cause
     rules: frozenset[str] = frozenset()
     state: EvictionState = EvictionState.SCHEDULED
-    failures: int = 0
+    retry: Retry = field(default_factory=Retry)
     errors: Counter[type[DraError]] = field(default_factory=Counter)
     entry: int = 0
     delete_at: float | None = None

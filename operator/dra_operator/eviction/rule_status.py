@@ -39,7 +39,7 @@ from dra_operator.process.interfaces import (
     RuleStatusApi,
 )
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.retries import Retry
+from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
@@ -161,7 +161,7 @@ class RuleStatusWriter:
             self._write(rule, progress)
         except _StoreOutdated:
             retry = last.retry if last else Retry()
-            self._last[uid] = _LastWrite(rule, None, now + retry.fail(now), retry)
+            self._last[uid] = _LastWrite(rule, None, now + retry.fail(now).seconds, retry)
             return
         except ApiNotFound:
             pass

@@ -19,10 +19,13 @@ from dra_operator.maintenance.drain import Drain
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_operator.process.running_requests import RunningRequests
 from dra_operator.process.work_queue import WorkQueue
+from dra_service.process.retries import Again
 
 NAME: Final = "maintenance"
 #: For how many groups of pods all drains together may have requests running.
 _REQUESTS: Final = 32
+#: Seconds after which an instance that may not write asks again.
+_STANDBY_PAUSE: Final = 1.0
 
 #: What a maintenance depends on: a kind of thing, and its name.
 _Topic = tuple[str, str]
@@ -45,25 +48,27 @@ class MaintenanceController:
         self._store.subscribe(NAME, self._maintenance_changed, MAINTENANCES)
         self._store.subscribe(NAME, self._changed, PODS, CLAIMS, SLICES, RULES, POLICIES)
 
-    def run_due(self) -> float | None:
+    def run_due(self) -> Again:
         """The keys stay queued on an instance that does not lead."""
         if not self._dependencies.may_write():
-            return None
+            return Again.after(_STANDBY_PAUSE)
         return self._queue.run_due(NAME, self._reconcile)
 
     def queue_all(self) -> None:
         self._queue.add(NAME, self._store.uids(MAINTENANCES))
 
-    def _reconcile(self, uid: str) -> float | None:
+    def _reconcile(self, uid: str) -> Again:
         with self._store.lock:
             stored = self._store.maintenances.by_uid.get(uid)
             if stored is None or is_deleting(stored.data):
-                return None
+                return Again.on_change()
             if uid not in self._drains:
                 wake = partial(self._queue.add, NAME, [uid])
                 self._drains[uid] = Drain(self._dependencies, self._running, wake)
             drain = self._drains[uid]
-        return drain.step(stored.data) if self._dependencies.may_write() else 0.0
+        if not self._dependencies.may_write():
+            return Again.now()
+        return Again.after(drain.step(stored.data))
 
     def _maintenance_changed(self, change: Change) -> None:
         if isinstance(change.before, CustomObject):

@@ -38,8 +38,8 @@ from dra_operator.maintenance.requests import Answer, GroupRequests
 from dra_operator.maintenance.selection import Selectors
 from dra_operator.maintenance.status import MAX_DETAILS, Report, status
 from dra_operator.process.resources import POLICIES, RULES
-from dra_operator.process.retries import retry_after
 from dra_operator.process.running_requests import SLOW, RunningRequests
+from dra_service.process.retries import retry_after
 
 _log = structlog.get_logger(__name__)
 

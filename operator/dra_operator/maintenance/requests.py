@@ -20,8 +20,8 @@ from dra_core.model.usage import Pod
 from dra_operator.maintenance.budgets import exceeded_budget
 from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
-from dra_operator.process.retries import retry_after
 from dra_operator.process.running_requests import RunningRequests
+from dra_service.process.retries import retry_after
 
 _log = structlog.get_logger(__name__)
 

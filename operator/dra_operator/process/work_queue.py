@@ -15,7 +15,7 @@ from dra_core.errors import ApiConflict, ApiError
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.interfaces import Clock
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.retries import Retry, retry_after
+from dra_service.process.retries import Again, Retry, retry_after
 
 _log = structlog.get_logger(__name__)
 
@@ -24,8 +24,8 @@ _INTERVAL: Final = 1.0
 #: Seconds after which a run counts as slow.
 _SLOW: Final = 0.5
 
-#: Gets a key. Returns the seconds until its next deadline, or None if its object is gone.
-Reconciler = Callable[[str], float | None]
+#: Gets a key. Plain seconds count as ``Again.after``, and no result as ``Again.on_change``.
+Reconciler = Callable[[str], Again | float | None]
 
 
 @dataclass(slots=True)
@@ -36,6 +36,12 @@ class _Entry:
     retry: Retry = field(default_factory=Retry)
     #: A change cuts a backoff short, but not the wait that the server has asked for.
     not_before: float = -math.inf
+
+    def is_spent(self, now: float) -> bool:
+        """Whether a new entry would do the same, as for an object that is gone."""
+        if self.is_running or self.due_at < math.inf:
+            return False
+        return now >= self.begun_at + _INTERVAL
 
 
 class WorkQueue:
@@ -68,11 +74,13 @@ class WorkQueue:
             if key in entries and not entries[key].is_running:
                 del entries[key]
 
-    def run_due(self, controller: str, reconcile: Reconciler) -> float:
-        """Run each key that is due, once. Returns the seconds until the next call."""
+    def run_due(self, controller: str, reconcile: Reconciler) -> Again:
+        """Run each key that is due, once."""
         now = self._clock.monotonic()
         with self._lock:
             entries = self._entries[controller]
+            for key in [key for key, entry in entries.items() if entry.is_spent(now)]:
+                del entries[key]
             due = [key for key, entry in entries.items() if entry.due_at <= now]
         for key in due:
             if self._take(entries, key):
@@ -80,7 +88,7 @@ class WorkQueue:
         with self._lock:
             waiting = (entry.due_at for entry in entries.values() if not entry.is_running)
             pause = min(waiting, default=math.inf) - self._clock.monotonic()
-        return max(0.0, min(pause, _INTERVAL))
+        return Again.after(min(pause, _INTERVAL))
 
     def held_up_threads(self, controller: str) -> int:
         """Returns how many keys are running, if all of them are slow and another one is due."""
@@ -101,11 +109,11 @@ class WorkQueue:
             entries[key] = _Entry(begun_at=now, is_running=True, retry=entry.retry)
             return True
 
-    def _run(self, controller: str, key: str, entry: _Entry, reconcile: Reconciler) -> float | None:
+    def _run(self, controller: str, key: str, entry: _Entry, reconcile: Reconciler) -> Again:
         failure = None
         with ErrorBoundary(self._metrics, controller, key=key):
             try:
-                seconds = reconcile(key)
+                result = reconcile(key)
             except ApiError as error:
                 log = _log.debug if isinstance(error, ApiConflict) else _log.warning
                 log("failed to reconcile", controller=controller, key=key, error=str(error))
@@ -113,19 +121,16 @@ class WorkQueue:
                 failure = error
             else:
                 entry.retry.reset()
-                return seconds
+                return Again.of(result, default=Again.on_change())
         if isinstance(failure, ApiConflict):
-            return _INTERVAL
+            return Again.after(_INTERVAL)
         now = self._clock.monotonic()
         entry.not_before = now + retry_after(failure)
         return entry.retry.fail(now, failure)
 
-    def _finish(self, entries: dict[str, _Entry], key: str, seconds: float | None) -> None:
+    def _finish(self, entries: dict[str, _Entry], key: str, again: Again) -> None:
         with self._lock:
             entry = entries[key]
             entry.is_running = False
-            if seconds is not None:
-                entry.due_at = min(entry.due_at, self._clock.monotonic() + seconds)
-                entry.due_at = max(entry.due_at, entry.not_before)
-            elif entry.due_at == math.inf:
-                del entries[key]
+            entry.due_at = min(entry.due_at, self._clock.monotonic() + again.seconds)
+            entry.due_at = max(entry.due_at, entry.not_before)

@@ -18,6 +18,7 @@ from dra_operator.repair.history import History
 from dra_operator.repair.policy import PolicyRunner
 from dra_operator.repair.reboots import RebootRequests
 from dra_operator.repair.sightings import SIGHTINGS_MAX, Sighting, sightings_in
+from dra_service.process.retries import Again
 
 NAME: Final = "repair"
 #: The keys of chores. No policy can have such a name.
@@ -94,7 +95,7 @@ class RepairController:
 
     # -- work
 
-    def run_due(self) -> float | None:
+    def run_due(self) -> Again | None:
         with self._store.lock:
             if not self._dependencies.may_write():
                 self._stand_by()

@@ -70,4 +70,4 @@ def _causes(answer: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
 
 
 def _seconds(text: str) -> float:
-    return float(text) if text.isdecimal() and len(text) < 6 else 0.0
+    return float(text) if text.isdecimal() else 0.0

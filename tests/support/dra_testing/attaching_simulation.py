@@ -382,7 +382,7 @@ class SimulationHarness:
         """Run all work that is due now; returns seconds until the next."""
         for _ in range(1000):
             self.deliver()
-            pause = self.controller.run_due()
+            pause = self.controller.run_due().seconds
             if not self.submitted and not self.server.events and pause > 0:
                 return pause
             while self.submitted:

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from dra_operator.cache import kopf_settings
-from dra_operator.process import retries
+from dra_service.process import retries
 from dra_service.process.backoff import Backoff
 from dra_testing.kopf_world import PAGE, pod, running
 from testcluster.polling import wait_for

@@ -144,7 +144,7 @@ class Harness:
         end = self.seconds + seconds
         for _ in range(10_000):
             self.woken = False
-            pause = self.controller.run_due()
+            pause = self.controller.run_due().seconds
             pause = 0.0 if self.woken else max(pause, 0.001)
             if self.seconds + pause > end:
                 self.seconds = end
@@ -571,6 +571,13 @@ def test_retry_after_is_honored() -> None:
     harness.errors["evict"] = blocked(10.0)
     harness.run(35)
     assert harness.times() == [0.0, 10.0, 20.0, 30.0]
+
+
+def test_a_retry_after_of_a_day_puts_an_eviction_off_for_two_minutes() -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = lambda: ApiUnavailable("503", 86400.0)
+    harness.run(330)
+    assert harness.times() == [0.0, 120.0, 240.0]
 
 
 def test_a_blocked_pod_does_not_count_toward_the_share() -> None:

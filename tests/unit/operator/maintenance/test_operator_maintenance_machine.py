@@ -33,8 +33,8 @@ from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
-from dra_operator.process.retries import BACKOFF
 from dra_operator.process.work_queue import WorkQueue
+from dra_service.process.retries import BACKOFF
 from dra_testing.soak import FACTOR, cases
 
 pytestmark = pytest.mark.variation
