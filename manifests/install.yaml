@@ -132,7 +132,7 @@ spec:
                 type: string
               devices:
                 description: A device is selected if it matches all fields of one
-                  item. Cannot be changed.
+                  item. Items can be removed, but not added or changed.
                 items:
                   minProperties: 1
                   properties:
@@ -196,8 +196,9 @@ spec:
                 minItems: 1
                 type: array
                 x-kubernetes-validations:
-                - message: cannot be changed; create another DeviceMaintenance
-                  rule: self == oldSelf
+                - message: items can only be removed; for other devices, create another
+                    DeviceMaintenance
+                  rule: size(self) <= size(oldSelf) && self.all(item, item in oldSelf)
               dryRun:
                 default: false
                 description: Only report in the status what would happen.

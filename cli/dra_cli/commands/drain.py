@@ -11,11 +11,11 @@ import click
 
 from dra_cli import terminal
 from dra_cli.commands.drain_forecast import forecast
+from dra_cli.commands.drain_names import Parts, assign
 from dra_cli.commands.drain_progress import follow, question
 from dra_cli.commands.drain_setup import (
     api_errors,
     connect_and_tell,
-    default_name,
     device_options,
     dry_run_option,
     is_interactive,
@@ -129,25 +129,26 @@ def drain(
     client = _begin(devices, node, driver, connection)
     with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
-        spec = _spec(selectors) | reason | ({"evict": False} if wait else {})
+        spec = reason | ({"evict": False} if wait else {})
         if max_terminating:
             spec["maxTerminating"] = max_terminating
-        name = name or default_name(selectors)
+        parts = assign(selectors, name, existing)
         if dry_run == "client":
-            _describe(client, name, existing, selected, evicts=not wait)
+            _describe(client, parts, existing, selected, evicts=not wait)
             terminal.lines(() if wait else forecast(client, selected, _warn))
             return 0
         if dry_run:
-            status = _preview(client, spec | _deadline(deadline, None), timeout)
+            status = _preview(client, selectors, spec | _deadline(deadline, None), timeout)
             terminal.lines(() if status or wait else forecast(client, selected, _warn))
             return status
-        begun = any(item.name == name and item.evict and not item.dry_run for item in existing)
+        begun = _draining(existing).issuperset(parts)
         harmless = wait and deadline is None
         if not (yes or begun or harmless or _is_confirmed(client, selected)):
             _warn("nothing was changed")
             return 1
-        _apply(client, name, spec, deadline)
-        return follow(client, name, timeout) or _tell_of_cards(client, selectors)
+        for part, items in parts.items():
+            _apply(client, part, items, spec, deadline)
+        return follow(client, parts, timeout) or _tell_of_cards(client, selectors)
 
 
 @click.command()
@@ -176,17 +177,22 @@ def cordon(
     client = _begin(devices, node, driver, connection)
     with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
-        name = name or default_name(selectors)
+        parts = assign(selectors, name, existing)
         if dry_run == "client":
-            _describe(client, name, existing, selected, evicts=False)
+            _describe(client, parts, existing, selected, evicts=False)
             return 0
         if dry_run:
-            return _preview(client, _spec(selectors) | reason | {"evict": False}, None)
-        drains = any(item.name == name and item.evict and not item.dry_run for item in existing)
-        if drains:
-            _warn(f"DeviceMaintenance {name} drains these devices already, and goes on")
-        _apply(client, name, _spec(selectors) | reason | ({} if drains else {"evict": False}), None)
-        return follow(client, name, None, going_on=(Phase.PENDING,))
+            return _preview(client, selectors, reason | {"evict": False}, None)
+        for part, items in parts.items():
+            drains = part in _draining(existing)
+            if drains:
+                _warn(f"DeviceMaintenance {part} drains these devices already, and goes on")
+            _apply(client, part, items, reason | ({} if drains else {"evict": False}), None)
+        return follow(client, parts, None, going_on=(Phase.PENDING,))
+
+
+def _draining(existing: Sequence[Maintenance]) -> set[str]:
+    return {item.name for item in existing if item.evict and not item.dry_run}
 
 
 def _begin(
@@ -251,20 +257,26 @@ def _warn(text: str) -> None:
     terminal.notice(text)
 
 
-def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> None:
+def _apply(
+    client: ApiClient, name: str, selectors: Sequence[Selector], spec: JSON, seconds: int | None
+) -> None:
     """Create or change the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
     metadata: JSON = {"name": name}
     deadline = _deadline(seconds, None)
     annotated = {"annotations": question() | ({_DURATION: str(seconds)} if deadline else {})}
     try:
-        body = {**KIND, "metadata": metadata | annotated, "spec": spec | deadline}
+        body = {
+            **KIND,
+            "metadata": metadata | annotated,
+            "spec": _spec(selectors) | spec | deadline,
+        }
         stored, verb = client.request("POST", PATH, None, body), "created"
     except ApiConflict:
         path, merge = f"{PATH}/{name}", "application/merge-patch+json"
-        body = {
-            "metadata": annotated,
-            "spec": {"evict": None} | spec | _deadline(seconds, client.request("GET", path)),
-        }
+        # Without spec.devices, from which another command may just have removed an item.
+        changes = {"evict": None, "dryRun": False} | spec
+        changes |= _deadline(seconds, client.request("GET", path))
+        body = {"metadata": annotated, "spec": changes}
         stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
     terminal.line(f"devicemaintenance/{name} {verb}")
     if moment := stored["spec"].get("deadline"):
@@ -286,26 +298,30 @@ def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
     return {"deadline": moment.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
-def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:
-    body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec | {"dryRun": True}}
+def _preview(
+    client: ApiClient, selectors: Sequence[Selector], spec: JSON, timeout: int | None
+) -> int:
+    spec = _spec(selectors) | spec | {"dryRun": True}
+    body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec}
     name = client.request("POST", PATH, None, body)["metadata"]["name"]
     try:
-        return follow(client, name, timeout, dry_run=True)
+        return follow(client, {name: selectors}, timeout, dry_run=True)
     finally:
         client.request("DELETE", f"{PATH}/{name}")
 
 
 def _describe(
     client: ApiClient,
-    name: str,
+    parts: Parts,
     existing: Sequence[Maintenance],
     devices: set[DeviceId],
     *,
     evicts: bool,
 ) -> None:
     """Prints a dry run that only reads, and so knows nothing of PodDisruptionBudgets."""
-    verb = "configured" if any(item.name == name for item in existing) else "created"
-    terminal.line(f"devicemaintenance/{name} {verb} (dry run)")
+    for name in parts:
+        verb = "configured" if any(item.name == name for item in existing) else "created"
+        terminal.line(f"devicemaintenance/{name} {verb} (dry run)")
     what = f"would {'drain' if evicts else 'cordon'} {counted(len(devices), 'device')}"
     try:
         pods = drained_pods.users(client, devices)

@@ -10,12 +10,13 @@ import contextlib
 import math
 import secrets
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dra_cli import terminal
-from dra_core.control.maintenance import ASKED, PATH, Maintenance, Phase
-from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable
+from dra_cli.commands.drain_names import Parts
+from dra_core.control.maintenance import ASKED, DEVICES_MAX, PATH, Maintenance, Phase, Selector
+from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable, counted, listed
 from dra_core.wire import JSON
 
 if TYPE_CHECKING:
@@ -34,59 +35,109 @@ def question() -> dict[str, str]:
 
 def follow(
     client: ApiClient,
-    name: str,
+    parts: Parts,
     timeout: int | None,
     *,
     dry_run: bool = False,
     going_on: Collection[Phase] = (Phase.PENDING, Phase.DRAINING, Phase.CORDONED),
 ) -> int:
-    """Print the progress while the phase is one of ``going_on``. Returns the exit status."""
-    stays = "" if dry_run else f"stays in effect until you run: dra undrain --name {name}"
+    """Print the progress while a phase is one of ``going_on``. Returns the exit status.
+
+    Raises ApiNotFound once a device has left its maintenance.
+    """
+    commands = "; ".join(f"dra undrain --name {name}" for name in parts)
+    stays = "" if dry_run else f"stays in effect until you run: {commands}"
     try:
-        phase = _print_progress(client, name, timeout, going_on)
+        phases = _print_progress(client, parts, timeout, going_on)
     except KeyboardInterrupt:
         if stays:
             terminal.notice(f"interrupted; the drain goes on, and {stays}")
         raise
-    if phase is None and stays:
+    if not phases and stays:
         terminal.notice(f"timed out; the drain {stays}")
-    return int(phase in (None, Phase.REFUSED))
+    return int(not phases or Phase.REFUSED in phases)
 
 
 def _print_progress(
-    client: ApiClient, name: str, timeout: int | None, going_on: Collection[Phase]
-) -> Phase | None:
-    """Returns the last phase, or None after a timeout."""
+    client: ApiClient, parts: Parts, timeout: int | None, going_on: Collection[Phase]
+) -> set[Phase]:
+    """Returns the last phases, or none after a timeout."""
     started = waiting = answered = time.monotonic()
     printed: list[str] = []
     warned = False
     while True:
-        found, now = _read(client, name), time.monotonic()
-        if found is None and printed:  # the API server is down, which says nothing of the operator
+        found, now = _read_parts(client, parts), time.monotonic()
+        statuses = [_answer(item) for item in found]
+        if not found and printed:  # the API server is down, which says nothing of the operator
             waiting = now
-        elif found and (status := _answer(found)):
-            lines = [f"{status['phase']}: {status['message']}"]
-            lines += [f"  {text}" for text in status["details"]]
+        elif found and all(statuses):
+            lines = _describe(statuses)
             terminal.lines(line for line in lines if line not in printed)
             printed, waiting, warned = lines, now, False
-            if (phase := Phase(status["phase"])) not in going_on:
-                return phase
-            if now >= answered + _ASK and "answered" in status:
+            phases = {Phase(status["phase"]) for status in statuses}
+            if phases.isdisjoint(going_on):
+                return phases
+            if now >= answered + _ASK and "answered" in statuses[0]:
                 answered = now
-                _ask(client, name)
+                for name in parts:
+                    _ask(client, name)
         late = now - started >= (timeout or math.inf) or now - waiting >= _NO_OPERATOR
         if not warned and (now - waiting >= _SILENT or (late and not printed)):
             warned = True
-            state = "has no status, so no device is tainted yet"
-            if found and found.status:
-                state = "gets no answer, so its status may be outdated"
-            terminal.notice(
-                f"DeviceMaintenance {name} {state}; check that dra-operator is running and "
-                "watches all namespaces"
-            )
+            _warn_of_silence(parts, found)
         if late:
-            return None
+            return set()
         time.sleep(_POLL)
+
+
+def _describe(statuses: Sequence[JSON]) -> list[str]:
+    """Says ``Done`` only if all are."""
+    lines = [f"{s['phase']}: {s['message']}" for s in statuses if s["phase"] != Phase.DONE.value]
+    if not lines:
+        devices = counted(sum(status["devices"] for status in statuses), "device")
+        lines = [f"{Phase.DONE.value}: {devices} drained"]
+    return lines + [f"  {text}" for status in statuses for text in status["details"]]
+
+
+def _warn_of_silence(parts: Parts, found: Sequence[Maintenance]) -> None:
+    with_status = {item.name for item in found if item.status}
+    for name in parts:
+        state = "has no status, so no device is tainted yet"
+        if name in with_status:
+            state = "gets no answer, so its status may be outdated"
+        terminal.notice(
+            f"DeviceMaintenance {name} {state}; check that dra-operator is running and "
+            "watches all namespaces"
+        )
+
+
+def _read_parts(client: ApiClient, parts: Parts) -> list[Maintenance]:
+    """Returns none while the API server is down."""
+    found = []
+    for name, items in parts.items():
+        try:
+            maintenance = _read(client, name)
+        except ApiNotFound as error:
+            rest = "; that of the other devices goes on" if len(parts) > 1 else ""
+            raise ApiNotFound(f"{error}, which ends the drain of {_named(items)}{rest}") from error
+        if maintenance is None:
+            return []
+        if returned := [item for item in items if item not in maintenance.selectors]:
+            raise ApiNotFound(
+                f"somebody has returned {_named(returned)} to service; the drain of the other "
+                f"devices goes on, as DeviceMaintenance {name}"
+            )
+        found.append(maintenance)
+    return found
+
+
+def _named(items: Iterable[Selector]) -> str:
+    names = []
+    for item in items:
+        place = item.node or item.pool or item.driver
+        own = item.device or item.uuid or item.address
+        names.append("/".join(filter(None, (place, own))))
+    return listed(names, DEVICES_MAX)
 
 
 class Liveness:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import math
-import re
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -19,9 +17,10 @@ from dra_cli.inputs.flag_syntax import OptionalValue
 from dra_cli.inputs.named_devices import tainted
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control.maintenance import PATH, Maintenance, Selector, how_to_enable_rules
+from dra_core.control.maintenance import PATH, Maintenance, how_to_enable_rules
 from dra_core.errors import ApiError, ApiNotFound
 from dra_core.model.devices import DeviceId
+from dra_core.wire import JSON
 from dra_core.wire.versions import VERSIONS
 from dra_service.kube import snapshots
 
@@ -140,20 +139,14 @@ def is_interactive() -> bool:
 
 
 def read_maintenances(client: ApiClient) -> list[Maintenance]:
+    return [Maintenance.read(item) for item in list_maintenances(client)]
+
+
+def list_maintenances(client: ApiClient) -> list[JSON]:
     try:
-        return [Maintenance.read(item) for page in client.pages(PATH) for item in page["items"]]
+        return [item for page in client.pages(PATH) for item in page["items"]]
     except ApiNotFound as error:
         raise ApiNotFound(
             "the DeviceMaintenance CRD is not installed; install the operator: with Helm, set "
             "operator.enabled=true; with kustomize, add components/operator"
         ) from error
-
-
-def default_name(selectors: Sequence[Selector]) -> str:
-    """Derives a stable DeviceMaintenance name from the selectors, so that drain is idempotent."""
-    first = selectors[0]
-    own = first.device or first.uuid[:12] or first.address
-    words = f"{first.node or first.pool or first.driver}-{own}".lower()
-    cards = "".join(item.uuid or item.address for item in selectors)
-    digest = hashlib.sha256(f"{selectors!r}{cards}".encode()).hexdigest()[:6]
-    return f"{re.sub('[^a-z0-9]+', '-', words)[:56].strip('-')}-{digest}"

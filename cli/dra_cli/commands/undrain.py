@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
-import math
-import time
-from collections.abc import Collection, Sequence
+import json
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -16,26 +14,22 @@ from dra_cli.commands.drain_setup import (
     connect_and_tell,
     device_options,
     dry_run_option,
+    list_maintenances,
     read_devices,
-    read_maintenances,
-    read_taints,
     refuse_empty_flags,
 )
-from dra_cli.commands.undrain_split import hand_over
+from dra_cli.commands.undrain_progress import wait_untainted
+from dra_cli.commands.undrain_writes import delete, remove_items
 from dra_cli.inputs import completions
 from dra_cli.inputs.holdings import Holdings
-from dra_core.control.maintenance import PATH, Maintenance, Selector
-from dra_core.errors import ApiNotFound, InvalidValue, listed
+from dra_core.control.maintenance import Maintenance, Selector
+from dra_core.errors import InvalidValue, listed
 from dra_core.model.devices import DeviceId
 from dra_core.repair.repair_progress import repair_name
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: Seconds between requests.
-_POLL: Final = 0.5
-#: Seconds without progress after which the command gives up.
-_NO_PROGRESS: Final = 90.0
 #: How many devices a message names at most.
 _NAMED: Final = 32
 
@@ -55,8 +49,8 @@ def undrain(
     """Put drained or cordoned devices back into service.
 
     Name the devices as for dra drain, or the DeviceMaintenance with --name. Other devices that were
-    drained with them stay out, under a new DeviceMaintenance. A drain of a whole node or card ends
-    only as a whole. Only --name ends a repair.
+    drained with them stay out, and their drain goes on. A drain of a whole node or card ends only
+    as a whole. Only --name ends a repair.
 
     Exit status: 0 if the devices are in service, 1 if one is still under maintenance, 2 for invalid
     options.
@@ -85,7 +79,7 @@ uncordon = click.Command(
 
 
 def _read(client: ApiClient) -> Holdings:
-    return Holdings(read_maintenances(client), read_devices(client))
+    return Holdings(list_maintenances(client), read_devices(client))
 
 
 def _with_name(name: str, holdings: Holdings) -> set[str]:
@@ -103,76 +97,119 @@ def _end_by_name(client: ApiClient, name: str, holdings: Holdings, *, dry_run: b
         names = ", ".join(holdings.maintenances) or "none"
         raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
     for one in sorted(ended):
-        _delete(client, one, dry_run=dry_run)
-    return _finish(client, holdings.held_by(ended), (), ended, holdings, dry_run=dry_run)
+        _end(client, one, holdings, dry_run=dry_run)
+    leaving = {one: holdings.held[one] for one in ended}
+    return _finish(client, holdings.held_by(ended), set(), leaving, holdings, dry_run=dry_run)
+
+
+def _end(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> None:
+    delete(client, holdings.maintenances[name], dry_run=dry_run)
+    if owner := holdings.owners[name]:
+        terminal.notice(f"{owner} will create DeviceMaintenance {name} again; remove it there too")
 
 
 def _return(
     client: ApiClient, selectors: set[Selector], holdings: Holdings, *, dry_run: bool
 ) -> int:
     wanted = holdings.devices.selected(selectors)
-    # Those that are deleted already keep their rules for a moment.
-    ended = _holders(wanted, selectors, holdings) - holdings.maintenances.keys()
+    holders = _holders(wanted, selectors, holdings)
+    # What another command has returned keeps its rules for a moment.
+    leaving = {name: holdings.released(name, ()) & wanted for name in holders}
     for item in holdings.maintenances.values():
         if item.policy or selectors.isdisjoint(item.selectors):
             continue
-        has_others = not selectors.issuperset(item.selectors)
-        if has_others and item.dry_run:
+        if selectors.issuperset(item.selectors):
+            _end(client, item.name, holdings, dry_run=dry_run)
+        elif item.dry_run or holdings.owners[item.name]:
             continue
-        if has_others and dry_run:
-            terminal.line(f"a new DeviceMaintenance would hold the other devices of {item.name}")
-            rest = holdings.devices.selected(set(item.selectors) - selectors)
-            if kept := rest & wanted:
-                terminal.notice(f"it would also hold {_listed(kept)}")
-            wanted -= rest
-        elif has_others:
-            hand_over(client, item, selectors, holdings)
-        _delete(client, item.name, dry_run=dry_run)
-        ended.add(item.name)
-    if not ended and not _holders(wanted, selectors, holdings):
+        else:
+            remove_items(client, item, selectors, dry_run=dry_run)
+        leaving[item.name] = holdings.released(item.name, selectors)
+    if not leaving:
         terminal.line("none of the devices is under maintenance")
         return 0
-    return _finish(client, wanted, selectors, ended, holdings, dry_run=dry_run)
-
-
-def _delete(client: ApiClient, name: str, *, dry_run: bool) -> None:
-    if not dry_run:
-        with contextlib.suppress(ApiNotFound):  # that of a repair can own another
-            client.request("DELETE", f"{PATH}/{name}")
-    terminal.line(f"devicemaintenance/{name} deleted{' (dry run)' if dry_run else ''}")
+    wanted.update(*leaving.values())
+    return _finish(client, wanted, selectors, leaving, holdings, dry_run=dry_run)
 
 
 def _finish(
     client: ApiClient,
     wanted: set[DeviceId],
-    selectors: Collection[Selector],
-    ended: set[str],
+    selectors: set[Selector],
+    leaving: Mapping[str, set[DeviceId]],
     holdings: Holdings,
     *,
     dry_run: bool,
 ) -> int:
-    """Waits for the end of the taints, and names what still holds a device. Returns the status."""
-    has_ended = True
-    if ended and not dry_run:
-        _name_finalizers(client, ended)
-        has_ended = _wait_untainted(client, ended)
-        holdings = _read(client)
-    others = _holders(wanted, selectors, holdings) & holdings.maintenances.keys() - ended
+    """Waits for the end of the taints, and names what still holds a device. Returns the status.
+
+    ``leaving`` has the devices that each maintenance lets go.
+    """
     if dry_run:
-        freed = (wanted & holdings.held_by(ended)) - holdings.held_by(others)
+        for name, devices in leaving.items():
+            holdings.held[name] = holdings.held[name] - devices
+        freed = set().union(*leaving.values()) - holdings.held_by(holdings.maintenances)
         terminal.line(f"would return {_listed(freed) or 'no device'}")
+    elif wait_untainted(client, leaving):
+        holdings = _read(client)
+    else:
+        return 1
+    others = _holders(wanted, selectors, holdings) & holdings.maintenances.keys()
     for name in sorted(others):
-        terminal.notice(_advice(holdings.maintenances[name], wanted, others | ended, holdings))
-    return int(not has_ended or bool(others))
+        holder = holdings.maintenances[name]
+        advice = _advice_for_items(holder, wanted, selectors, holdings)
+        terminal.notice(advice or _advice(holder, wanted, others, holdings))
+    return int(bool(others))
 
 
-def _holders(
-    devices: set[DeviceId], selectors: Collection[Selector], holdings: Holdings
-) -> set[str]:
-    """A repair also holds a card that is not published, which only its selector tells."""
+def _holders(devices: set[DeviceId], selectors: set[Selector], holdings: Holdings) -> set[str]:
+    """A card that is not published is held too, which only its selector tells."""
     found = {name for name, held in holdings.held.items() if not held.isdisjoint(devices)}
-    repairs = (item for item in holdings.maintenances.values() if item.policy)
-    return found | {item.name for item in repairs if not set(selectors).isdisjoint(item.selectors)}
+    for item in holdings.maintenances.values():
+        if item.dry_run or selectors.isdisjoint(item.selectors):
+            continue
+        if item.policy or (holdings.owners[item.name] and not selectors.issuperset(item.selectors)):
+            found.add(item.name)
+    return found
+
+
+def _advice_for_items(
+    holder: Maintenance, wanted: set[DeviceId], selectors: set[Selector], holdings: Holdings
+) -> str:
+    """Says how to remove the items that hold the devices, or "" if only ``--name`` would do."""
+    items = [
+        item
+        for item in holder.selectors
+        if item in selectors
+        or wanted & holdings.devices.selected([item])
+        or wanted & holdings.released(holder.name, [item])
+    ]
+    if holder.policy or len(items) in (0, len(holder.selectors)):
+        return ""
+    held = _listed(holdings.held[holder.name] & wanted) or "the devices"
+    text = f"DeviceMaintenance {holder.name} still holds {held}"
+    if further := holdings.released(holder.name, items) - wanted:
+        text += f", together with {_listed(further)}"
+    written = ", ".join(json.dumps(item.to_json()) for item in items)
+    if owner := holdings.owners[holder.name]:
+        return f"{text}; {owner} manages its spec.devices, so remove {written} there"
+    commands = list(map(_command_for, items))
+    if all(commands):
+        return f"{text}; to return them, run: {'; '.join(commands)}"
+    return f"{text}; to return them, remove {written}: kubectl edit devicemaintenance {holder.name}"
+
+
+def _command_for(item: Selector) -> str:
+    """Returns the command that removes the item of a card, a node or a driver, or ""."""
+    if item.is_card:
+        words = [item.address or item.uuid]
+    elif item == Selector(item.driver, node=item.node):
+        words = ["--driver", item.driver] if item.driver else []
+    else:
+        return ""
+    if node := item.node or item.pool:
+        words += ["--node", node]
+    return " ".join(["dra undrain", *words])
 
 
 def _advice(
@@ -186,6 +223,8 @@ def _advice(
     if holder.policy:
         what = f"a repair keeps the card out ({holder.reason})"
     command = f"run: dra undrain --name {holder.name}"
+    if owner := holdings.owners[holder.name]:
+        command = f"remove it in {owner}, which manages it"
     if not further:
         return f"{what}; {command}"
     return (
@@ -198,32 +237,3 @@ def _listed(devices: Collection[DeviceId]) -> str:
     """Leaves out the driver if all have the same."""
     first = 1 if len({device.driver for device in devices}) == 1 else 0
     return listed(("/".join(device[first:]) for device in sorted(devices)), _NAMED)
-
-
-def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
-    """Waits until the taints of the named DeviceMaintenances are gone. Returns False on timeout."""
-    fewest, end = math.inf, math.inf
-    while time.monotonic() < end:
-        left = sum(owner in names for _, owner in read_taints(client))
-        if not left:
-            return True
-        if left < fewest:
-            fewest, end = left, time.monotonic() + _NO_PROGRESS
-        time.sleep(_POLL)
-    if not _name_finalizers(client, names):
-        terminal.notice(
-            "the DeviceTaintRules were not deleted; check that kube-controller-manager is running"
-        )
-    return False
-
-
-def _name_finalizers(client: ApiClient, names: set[str]) -> bool:
-    """Warns of the finalizers that keep deleted DeviceMaintenances. Returns whether any does."""
-    every = (item["metadata"] for page in client.pages(PATH) for item in page["items"] or ())
-    kept = [item for item in every if item["name"] in names and item.get("finalizers")]
-    for metadata in kept:
-        terminal.notice(
-            f"devicemaintenance/{metadata['name']} keeps its devices out until the finalizer "
-            f"{', '.join(metadata['finalizers'])} is removed; check that its controller is running"
-        )
-    return bool(kept)

@@ -2,27 +2,63 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 
-from dra_cli.inputs.named_devices import NamedDevices, stored_cards, tainted
+from dra_cli.inputs.deploy_tools import owner_of
+from dra_cli.inputs.named_devices import NamedDevices, stored_cards
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control.maintenance import Maintenance, Phase, Selector
+from dra_core.control.maintenance import (
+    TAINT_KEY,
+    Maintenance,
+    Phase,
+    Selector,
+    selected_by,
+    stays_out,
+)
+from dra_core.errors import InvalidValue
 from dra_core.model.devices import DeviceId
+from dra_core.pools.taints import single_device
+from dra_core.wire import JSON
 
 
 class Holdings:
-    def __init__(self, maintenances: Sequence[Maintenance], snapshot: ClusterSnapshot) -> None:
-        self.maintenances = {item.name: item for item in maintenances}
+    def __init__(self, stored: Sequence[JSON], snapshot: ClusterSnapshot) -> None:
+        self.maintenances = {item.name: item for item in map(Maintenance.read, stored)}
+        #: By name of the maintenance: the tool that manages its items, or "".
+        self.owners = {item["metadata"]["name"]: owner_of(item, "devices") for item in stored}
         self.devices = NamedDevices(snapshot, "", "")
         self._snapshot = snapshot
         #: By name of the maintenance, which may be deleted: what it has tainted, or is to taint.
         self.held: defaultdict[str, set[DeviceId]] = defaultdict(set)
-        for device, name in tainted(snapshot):
-            self.held[name].add(device)
-        for item in maintenances:
+        #: By that name and device: the digests of the items that have selected it.
+        self._reasons: defaultdict[tuple[str, DeviceId], set[str]] = defaultdict(set)
+        for rule in snapshot.devices.rules.by_key.values():
+            if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec)):
+                self._hold(rule.spec.taint.value, [device], selected_by(rule))
+        for item in self.maintenances.values():
             if not item.dry_run and item.status.get("phase") != Phase.REFUSED.value:
-                self.held[item.name] |= self.devices.selected(item.selectors)
+                for selector in item.selectors:
+                    self._hold(item.name, self.devices.selected([selector]), {selector.digest})
+
+    def _hold(self, name: str, devices: Collection[DeviceId], reasons: set[str]) -> None:
+        self.held[name].update(devices)
+        for device in devices:
+            self._reasons[name, device] |= reasons
+
+    def released(self, name: str, removed: Collection[Selector]) -> set[DeviceId]:
+        """Returns the devices whose rules go if the maintenance is without these items."""
+        held = self.held_by([name])
+        if name not in self.maintenances:
+            return held
+        rest = [item for item in self.maintenances[name].selectors if item not in removed]
+        cards = self.devices.cards(held)
+        return {
+            device
+            for device in held - self.devices.selected(rest)
+            if not stays_out(device, cards.get(device), self._reasons[name, device], rest)
+        }
 
     def held_by(self, names: Collection[str]) -> set[DeviceId]:
         return {device for name in names for device in self.held.get(name, ())}
@@ -39,9 +75,13 @@ class Holdings:
         stored = [selector for selector in every if driver in ("", selector.driver)]
         if not names:
             whole = Selector(driver, node=node)
-            if not known.all and whole not in stored:
+            parts = {item for item in stored if node in ("", item.node or item.pool)}
+            if not (known.all or parts):
                 raise known.unknown_flags()
-            return {whole}, []
+            if any(whole in m.selectors and not m.dry_run for m in self.maintenances.values()):
+                return {whole}, []  # a device that was also drained by itself stays out
+            parts.update(item for item in every if self._is_other_name(item, known.all))
+            return {whole, *parts}, []
         # A card that was drained may not be published now.
         found, others = stored_cards(names, node, stored)
         out = known.among(self.held_by(self.held))
@@ -52,10 +92,18 @@ class Holdings:
             elif known.has(name):
                 in_service.append(name)
             else:
-                raise known.unknown_name(name)
+                raise self._mistaken_maintenance(name) or known.unknown_name(name)
         devices = known.selected(found)
         found.update(item for item in every if self._is_other_name(item, devices))
         return found, in_service
+
+    def _mistaken_maintenance(self, text: str) -> InvalidValue | None:
+        name = re.sub(r"(?i)^devicemaintenances?(\.[^/]+)?/", "", text)
+        if name == text and name not in self.maintenances:
+            return None
+        return InvalidValue(
+            f"there is no device {text!r}; for that DeviceMaintenance, use --name {name}"
+        )
 
     def _is_other_name(self, selector: Selector, devices: set[DeviceId]) -> bool:
         """A selector of a node or an expression never is: it also stands for future devices."""

@@ -59,9 +59,6 @@ class NamedDevices:
         narrowed.all = self.all.intersection(devices)
         return narrowed
 
-    def is_published(self, device: DeviceId) -> bool:
-        return device in self._published
-
     def cards(self, devices: Collection[DeviceId]) -> dict[DeviceId, cards.Card]:
         """Returns the card of each published device in the pools of these devices."""
         wanted = {device[:2] for device in devices}

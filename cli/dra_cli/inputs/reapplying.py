@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
+from dra_cli.inputs.deploy_tools import spec_managers
 from dra_cli.inputs.pod_templates import LAST_APPLIED
 from dra_core.allocation.reasons import Finding
 from dra_core.pending import omissions
@@ -30,20 +31,15 @@ def summary(stored: JSON) -> JSON:
     }
 
 
-def _owners(stored: JSON, field: str) -> list[JSON]:
-    entries = stored["metadata"].get("managedFields") or ()
-    return [e for e in entries if f"f:{field}" in (e.get("fieldsV1") or {}).get("f:spec", {})]
-
-
 def _is_server_side(stored: JSON) -> bool:
-    return any(entry.get("operation") == "Apply" for entry in _owners(stored, "selector"))
+    return any(entry.get("operation") == "Apply" for entry in spec_managers(stored, "selector"))
 
 
 def _has_applied_replicas(stored: JSON) -> bool:
     """Returns whether a manifest without ``replicas`` removes that field."""
-    appliers = _owners(stored, "selector")
+    appliers = spec_managers(stored, "selector")
     if _is_server_side(stored) or any(entry.get("manager") == "helm" for entry in appliers):
-        owners = _owners(stored, "replicas")
+        owners = spec_managers(stored, "replicas")
         return len(owners) == 1 and owners[0] in appliers
     try:
         return "replicas" in json.loads(stored["metadata"]["annotations"][LAST_APPLIED])["spec"]

@@ -28,6 +28,7 @@ from dra_core.names import original_name
 from dra_core.pools import cards
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
+from dra_core.wire.reduced import SELECTED_BY
 
 GROUP, VERSION, PLURAL = "dragoman.internal", "v1alpha1", "devicemaintenances"
 KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceMaintenance"}
@@ -41,6 +42,8 @@ RULE_PREFIX: Final = "dragoman-maintenance-"
 POLICY_LABEL: Final = f"{GROUP}/repair-policy"
 #: The operator copies this annotation to ``status.answered``, which shows that it is running.
 ASKED: Final = f"{GROUP}/asked"
+#: Begins an item of ``status.details``.
+RULE_FAILED: Final = "failed to write a DeviceTaintRule"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
 MAX_SELECTED: Final = 1000
 REASON_MAX: Final = MAINTENANCE["reason"].limit
@@ -96,6 +99,11 @@ class Selector:
     def is_card(self) -> bool:
         return bool(self.uuid or self.address)
 
+    @property
+    def digest(self) -> str:
+        """Rules store it, so it must not change when this class gets another field."""
+        return _digest(f"{name}={value}" for name, value in sorted(self.to_json().items()))
+
     def among(self, pool: Mapping[DeviceId, cards.Card]) -> frozenset[DeviceId]:
         """Returns what the selector matches of a pool, if it has no expression."""
         found = {d: card for d, card in pool.items() if self.has_names_of(d)}
@@ -128,6 +136,32 @@ class Selector:
 #: In the order of the fields of :class:`Selector`.
 _SELECTOR_FIELDS: Final = tuple(MAINTENANCE["devices"].fields)
 _MAY_BE_EMPTY: Final = ("spec.maxTerminating", "spec.deadline", "spec.reason")
+
+
+def selected_by(rule: DeviceTaintRule) -> set[str]:
+    """Returns the digests of the items for which the rule was made. Rules of 0.5.0 have none."""
+    return set(rule.metadata.annotations.get(SELECTED_BY, "").split(",")) - {""}
+
+
+def stays_out(
+    device: DeviceId, card: cards.Card | None, reasons: Collection[str], items: Iterable[Selector]
+) -> bool:
+    """Returns whether a tainted device that none of the items selects now keeps its taint.
+
+    It does while an item is left that has selected it, so that it survives the loss of its slice
+    and a change of its attributes. ``reasons`` has their digests; without any, each item counts
+    that could have selected it. ``card`` is None if the device is not published.
+    """
+    for item in items:
+        if not item.has_names_of(device):
+            continue
+        if card and item.is_card:
+            continue  # the name is that of another card now
+        if item.digest in reasons:
+            return True
+        if not reasons and (card is None or item.node in ("", card.node)):
+            return True
+    return False
 
 
 def _mistake(data: Mapping[str, Any]) -> str:
@@ -221,12 +255,15 @@ class Maintenance:
     def rule_name(self, device: DeviceId, effect: Effect) -> str:
         return self.rule_prefix + _digest([*device, effect.value])
 
-    def rule(self, device: DeviceId, effect: Effect) -> JSON:
+    def rule(self, device: DeviceId, effect: Effect, reasons: Collection[str] = ()) -> JSON:
         """Returns a DeviceTaintRule for the device. The caller must add ``apiVersion``."""
         owner = {**KIND, "name": self.name, "uid": self.uid, "controller": True}
+        metadata: JSON = {"name": self.rule_name(device, effect), "ownerReferences": [owner]}
+        if reasons:
+            metadata["annotations"] = {SELECTED_BY: ",".join(sorted(reasons))}
         return {
             "kind": "DeviceTaintRule",
-            "metadata": {"name": self.rule_name(device, effect), "ownerReferences": [owner]},
+            "metadata": metadata,
             "spec": {
                 "deviceSelector": device._asdict(),
                 "taint": {"key": TAINT_KEY, "value": self.name, "effect": effect.value},

@@ -32,6 +32,8 @@ _METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp
 CONFIRMED: Final = "dragoman/confirmed"
 #: If the message of a rule's condition has this text, "true" confirms the observed generation.
 CONFIRMED_TRUE: Final = f'{CONFIRMED}: "true"'
+#: On a rule of a DeviceMaintenance: digests of the items that selected its device, with commas.
+SELECTED_BY: Final = "dragoman.internal/selected-by"
 #: ``reason`` of the condition of a held rule, whose evictions wait for :data:`CONFIRMED`.
 HELD: Final = "Held"
 _CONDITION: Final = ("type", "status", "reason", "observedGeneration")
@@ -152,11 +154,13 @@ def _sharing(spec: JSON) -> dict[str, Any]:
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
-    """Reads a DeviceTaintRule, keeping only the annotations and conditions that affect eviction."""
+    """Reads a DeviceTaintRule, with only the annotations and conditions that the operator reads."""
     v1 = to_v1(data)
     whole = _object(v1.get("metadata"), "metadata")
     annotations = _object(whole.get("annotations"), "metadata.annotations")
-    metadata = _only(whole, _METADATA) | {"annotations": _only(annotations, (CONFIRMED,))}
+    metadata = _only(whole, _METADATA) | {
+        "annotations": _only(annotations, (CONFIRMED, SELECTED_BY))
+    }
     conditions = _list(_object(v1.get("status"), "status").get("conditions"), "status.conditions")
     kept = [
         _only(item, _CONDITION) | {"message": CONFIRMED_TRUE if accepts_true else ""}

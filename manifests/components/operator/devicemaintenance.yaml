@@ -49,13 +49,13 @@ spec:
               required: [devices]
               properties:
                 devices:
-                  description: A device is selected if it matches all fields of one item. Cannot be changed.
+                  description: A device is selected if it matches all fields of one item. Items can be removed, but not added or changed.
                   type: array
                   minItems: 1
                   maxItems: 128
                   x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: cannot be changed; create another DeviceMaintenance
+                    - rule: size(self) <= size(oldSelf) && self.all(item, item in oldSelf)
+                      message: items can only be removed; for other devices, create another DeviceMaintenance
                   items:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -13,7 +13,8 @@ from dra_operator.cache.pools import StoredSlice
 
 
 class Match(NamedTuple):
-    devices: frozenset[DeviceId] = frozenset()
+    devices: frozenset[DeviceId]
+    by_selector: Mapping[Selector, Sequence[DeviceId]]
     #: Why an expression failed for a device that nothing else matches.
     error: str = ""
 
@@ -42,27 +43,27 @@ def _may_match(selector: Selector, stored: StoredSlice) -> bool:
 def _match(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
     if any(selector.expression for selector in selectors):
         return _evaluate(selectors, stored)
-    return Match(
-        frozenset(
+    found = {
+        selector: [
             device
-            for selector in selectors
             for device, traits in stored.traits.items()
             if selector.has_names_of(device) and selector.node in ("", traits.node)
-        )
-    )
+        ]
+        for selector in selectors
+    }
+    return Match(frozenset().union(*found.values()), found)
 
 
 def _evaluate(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
-    devices = set()
+    found: dict[Selector, list[DeviceId]] = {}
     errors: dict[DeviceId, str] = {}
     for device in stored.devices():
         for selector in selectors:
             try:
                 if selector.selects(device):
-                    devices.add(device.id)
-                    errors.pop(device.id, None)
-                    break
+                    found.setdefault(selector, []).append(device.id)
             except CelError as error:
                 text = f"the expression fails for {device.id}: {error}; set driver or use has()"
                 errors[device.id] = text
-    return Match(frozenset(devices), next(iter(errors.values()), ""))
+    devices: frozenset[DeviceId] = frozenset().union(*found.values())
+    return Match(devices, found, next((errors[d] for d in errors if d not in devices), ""))

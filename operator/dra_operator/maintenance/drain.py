@@ -21,6 +21,7 @@ import structlog
 from dra_core.control.eviction import SCHEDULER_DELAY, held_by_group
 from dra_core.control.maintenance import (
     MAX_SELECTED,
+    RULE_FAILED,
     Group,
     Maintenance,
     Phase,
@@ -33,7 +34,7 @@ from dra_core.wire.pods import is_deleting
 from dra_operator.cache.confirmations import Drained, taints_of
 from dra_operator.cache.custom_objects import CustomObject
 from dra_operator.maintenance.dependencies import Dependencies
-from dra_operator.maintenance.observed import Observed, allows_evictions, observe
+from dra_operator.maintenance.observed import Observed, Reasons, allows_evictions, observe
 from dra_operator.maintenance.requests import Answer, GroupRequests
 from dra_operator.maintenance.selection import Selectors
 from dra_operator.maintenance.status import MAX_DETAILS, Report, status
@@ -92,6 +93,7 @@ class Drain:
         #: By key of a group: the request whose answer no step has read yet.
         self._unread: dict[str, _Request] = {}
         self._selectors = Selectors(())
+        self._reasons: Reasons = {}
         #: Monotonic time since which all devices are tainted.
         self._tainted_since: float | None = None
         #: By key of a group: the last answer, unless it was that of a dry run that has passed.
@@ -133,6 +135,7 @@ class Drain:
         if self._maintenance.generation != self._maintenance.status.get("observedGeneration"):
             self._forget_refusals()
         seen = self._observe(self._maintenance)
+        self._requests.limit_to(seen.pods)
         if seen.evicts and not self._may_evict():
             seen = replace(seen, is_paused=True)
         if seen.missing_rights:
@@ -176,7 +179,9 @@ class Drain:
         missing_rights = ""
         if maintenance.deadline and not refusal:
             missing_rights = dependencies.missing_rights()
-        seen = observe(maintenance, self._selectors, dependencies.store, dependencies.clock.now())
+        now = dependencies.clock.now()
+        seen = observe(maintenance, self._selectors, self._reasons, dependencies.store, now)
+        self._reasons = seen.reasons
         return replace(seen, refusal=refusal, missing_rights=missing_rights)
 
     def _is_settled(self, seen: Observed) -> bool:
@@ -205,10 +210,10 @@ class Drain:
         if self._maintenance.dry_run:
             return self._preview(seen)
         self._delete_orphans(seen)
-        if not seen.devices:
-            return replace(_at_rest(seen), details=self._taint(seen, overdue=False))
         overdue_errors = self._taint(seen, overdue=True)  # they do not stop the evictions
         errors = self._taint(seen, overdue=False)
+        if not seen.devices:
+            return replace(_at_rest(seen), details=[*overdue_errors, *errors])
         if errors or any((device, Effect.NO_SCHEDULE) not in seen.rules for device in seen.devices):
             self._tainted_since = None
             return Report(Phase.PENDING, f"tainting {counted(len(seen.devices), 'device')}", errors)
@@ -280,11 +285,11 @@ class Drain:
         try:
             for taint in islice(outdated, _RULES_MAX):
                 client.delete_rule(seen.rules[taint].metadata.name)
-            for taint in islice(missing, _RULES_MAX):
-                client.create_rule(self._maintenance.rule(*taint))
+            for device, effect in islice(missing, _RULES_MAX):
+                client.create_rule(self._maintenance.rule(device, effect, seen.reasons[device]))
         except ApiError as error:
             self._errors.append(error)
-            return [f"failed to write a DeviceTaintRule: {error}"]
+            return [f"{RULE_FAILED}: {error}"]
         return []
 
     def _drain(self, seen: Observed) -> Report:

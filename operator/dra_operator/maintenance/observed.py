@@ -6,7 +6,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from dra_core.control.maintenance import RULE_PREFIX, Group, Maintenance, Taint, groups
+from dra_core.control.maintenance import (
+    RULE_PREFIX,
+    Group,
+    Maintenance,
+    Taint,
+    groups,
+    selected_by,
+    stays_out,
+)
 from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule
@@ -17,12 +25,16 @@ from dra_operator.cache.custom_objects import CustomObject
 from dra_operator.cache.store import Store
 from dra_operator.maintenance.selection import Selectors
 
+#: For each device, the digests of the items of ``spec.devices`` that have selected it.
+Reasons = Mapping[DeviceId, set[str]]
+
 
 @dataclass(frozen=True, slots=True)
 class Observed:
     maintenance: Maintenance
     now: datetime
     devices: frozenset[DeviceId]
+    reasons: Reasons
     groups: list[Group]
     rules: Mapping[Taint, DeviceTaintRule]
     #: By name: the rules of an earlier maintenance with this name, as after a restore.
@@ -60,22 +72,37 @@ def allows_evictions(stored: CustomObject | None) -> bool:
 
 
 def observe(
-    maintenance: Maintenance, selectors: Selectors, store: Store, now: datetime
+    maintenance: Maintenance, selectors: Selectors, earlier: Reasons, store: Store, now: datetime
 ) -> Observed:
-    """A device that is already tainted stays selected, even if its ResourceSlice is deleted."""
+    """A device that is already tainted stays selected, even if its ResourceSlice is deleted.
+
+    A rule has the reasons from its creation, and ``earlier`` those that were observed since.
+    """
     with store.locked() as cache:
         pools = selectors.pools(cache)
         policy = store.policies.get(maintenance.policy)
         named_rules = cache.rules_of_maintenance(maintenance.name)
+        rules, orphans = _own_and_orphaned(named_rules, maintenance)
+        for pool_id in {device.pool_id for device, _ in rules} - pools.keys():  # of a removed item
+            pools |= {pool.id: pool for pool in cache.pools(*pool_id)}
     selection = selectors.select(pools)
-    rules, orphans = _own_and_orphaned(named_rules, maintenance)
     tainted = [t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t)]
     tainted += filter(selection.may_have, orphans.values())
-    held = selection.devices.union(selection.still_held(tainted))
+    reasons = {d: selection.reasons(d) for d in {*selection.devices, *tainted}}
+    for device in tainted:
+        reasons[device].update(earlier.get(device, ()))
+    for (device, _), rule in rules.items():
+        reasons.setdefault(device, set()).update(selected_by(rule))
+    held = frozenset(selection.devices).union(
+        device
+        for device in set(tainted).difference(selection.devices)
+        if stays_out(device, selection.card_of(device), reasons[device], maintenance.selectors)
+    )
     with store.locked() as cache:
         devices = held.union(selection.allocated_by_name(cache))
         uses = cache.uses(devices)
         candidates = set(selection.allocated_candidates(cache))
+    reasons |= {device: selection.reasons(device) for device in devices - held}
     unjudged = selection.unpublished(candidates - devices)
     with store.locked() as cache:
         error = selection.error or _describe_unjudged(unjudged, cache)
@@ -84,6 +111,7 @@ def observe(
         maintenance=maintenance,
         now=now,
         devices=devices,
+        reasons=reasons,
         groups=groups(uses),
         rules=rules,
         orphans=orphans,

@@ -51,6 +51,11 @@ class GroupRequests:
     def __init__(self, dependencies: Dependencies, running: RunningRequests) -> None:
         self._dependencies = dependencies
         self._running = running
+        self._drained: frozenset[str] = frozenset()
+
+    def limit_to(self, pods: Sequence[Pod]) -> None:
+        """A group whose device has returned while a request hung loses no further pod."""
+        self._drained = frozenset(pod.uid for pod in pods)
 
     def check(self, group: Group) -> Future[Answer]:
         """Start a dry run of the eviction of the group."""
@@ -126,6 +131,8 @@ class GroupRequests:
         for pod in pods:
             if not dependencies.may_write():
                 break
+            if pod.uid not in self._drained:
+                continue
             try:
                 dependencies.pods.evict(pod)
             except ApiError as error:

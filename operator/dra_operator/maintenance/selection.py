@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -21,39 +22,37 @@ class Selection:
 
     selectors: Sequence[Selector]
     pools: Mapping[Pool, StoredPool]
-    devices: frozenset[DeviceId] = frozenset()
+    #: Each with the digests of the selectors that match it.
+    devices: Mapping[DeviceId, set[str]]
     #: Selectors for devices that are allocated, but not published any more.
     by_name: frozenset[Selector] = frozenset()
     #: Why an expression has failed for a device.
     error: str = ""
 
-    def _card_of(self, device: DeviceId) -> Card | None:
+    def card_of(self, device: DeviceId) -> Card | None:
         pool = self.pools.get(device.pool_id)
         return pool.cards.get(device) if pool else None
 
     def may_have(self, device: DeviceId) -> bool:
         """Returns whether a device that is not published could be selected once it is."""
-        if self._card_of(device):
+        if self.card_of(device):
             return False
         return any(
             item.has_names_of(device) and device.pool in (item.pool, item.node)
             for item in self.selectors
         )
 
-    def still_held(self, tainted: Collection[DeviceId]) -> list[DeviceId]:
-        """A tainted name stays selected, until the name of a card is published for another one."""
-        plain = [item for item in self.selectors if not item.is_card]
-        if len(plain) == len(self.selectors):
-            return list(tainted)
-        return [
-            device
-            for device in tainted
-            if not self._card_of(device) or any(item.has_names_of(device) for item in plain)
-        ]
+    def reasons(self, device: DeviceId) -> set[str]:
+        """Returns the digests of the selectors that match the device, or its name if it is gone."""
+        if self.card_of(device):
+            return set(self.devices.get(device, ()))
+        plain = (item for item in self.selectors if not (item.is_card or item.expression))
+        named = (item for item in plain if item.has_names_of(device))
+        return {item.digest for item in named if item.node in ("", device.pool)}
 
     def warning(self, selected: frozenset[DeviceId]) -> str:
         """Returns a warning if only some devices of a card are selected, or ""."""
-        cards = set(filter(None, map(self._card_of, selected)))
+        cards = set(filter(None, map(self.card_of, selected)))
         if others := {device for card in cards for device in card.devices} - selected:
             return f"other partitions of the same hardware stay in service, such as {min(others)}"
         if others := {device for card in cards for device in card.uncertain} - selected:
@@ -95,6 +94,7 @@ class Selectors:
             except CelError as error:
                 raise InvalidValue(f"spec.devices[{number}].expression: {error}") from error
         self.items = selectors
+        self._digests = {item: item.digest for item in selectors}
         self._of_cards = [item for item in selectors if item.is_card]
         self._plain = [item for item in selectors if not (item.is_card or item.expression)]
         self._matcher = Matcher([item for item in selectors if not item.is_card])
@@ -116,18 +116,21 @@ class Selectors:
 
     def select(self, pools: Mapping[Pool, StoredPool]) -> Selection:
         """This can take long, so the store must not be locked."""
-        devices: set[DeviceId] = set()
+        found: list[tuple[Selector, Collection[DeviceId]]] = []
         errors = set()
         for pool in pools.values():
-            for selector in self._of_cards:
-                devices |= selector.among(pool.cards)
+            found += ((selector, selector.among(pool.cards)) for selector in self._of_cards)
             for stored in pool.slices:
                 match = self._matcher.match(stored)
-                devices |= match.devices
+                found += match.by_selector.items()
                 errors.add(match.error)
                 self._remember_pool(stored, match.devices)
+        devices: defaultdict[DeviceId, set[str]] = defaultdict(set)
+        for selector, matched in found:
+            for device in matched:
+                devices[device].add(self._digests[selector])
         error = min(errors - {""}, default="")
-        return Selection(self.items, pools, frozenset(devices), frozenset(self._by_name), error)
+        return Selection(self.items, pools, dict(devices), frozenset(self._by_name), error)
 
     def _remember_pool(self, stored: StoredSlice, matched: Collection[DeviceId]) -> None:
         summary = stored.summary

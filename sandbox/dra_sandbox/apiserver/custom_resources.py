@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import operator
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from dra_core import times
@@ -21,8 +21,16 @@ _COMMON_FIELDS: Final[JSON] = {
 }
 _UNTYPED: Final = ("x-kubernetes-preserve-unknown-fields", "x-kubernetes-int-or-string")
 _OTHERS: Final = {OTHER_FIELDS: {"type": "any", "pointer": True, "omit": "empty", "nullable": True}}
-#: The only form of CEL rule that is evaluated: ``has(self.a) || has(self.b)``.
+#: The only form of CEL rule without ``oldSelf`` that is evaluated: ``has(self.a) || has(self.b)``.
 _HAS_ANY: Final = re.compile(r"has\(self\.\w+\)( \|\| has\(self\.\w+\))*")
+#: The rules with ``oldSelf`` that are evaluated.
+_TRANSITIONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
+    "self == oldSelf": operator.eq,
+    "oldSelf || !self": lambda new, old: old or not new,
+    "size(self) <= size(oldSelf) && self.all(item, item in oldSelf)": (
+        lambda new, old: len(new) <= len(old) and all(item in old for item in new)
+    ),
+}
 _LIMITS: Final = (
     (("minimum", "minLength", "minItems", "minProperties"), operator.lt),
     (("maximum", "maxLength", "maxItems", "maxProperties"), operator.gt),
@@ -119,6 +127,19 @@ def object_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
         for name, field in schema.get("properties", {}).items():
             if name in value:
                 yield from object_problems(field, value[name], path.child(name))
+
+
+def update_problems(schema: JSON, new: Any, old: Any, path: Path) -> Iterator[Problem]:
+    """A rule with ``oldSelf`` applies only to a field that both versions have."""
+    if new is None or old is None or new == old:
+        return
+    for rule in schema.get("x-kubernetes-validations", ()):
+        allows = _TRANSITIONS.get(rule["rule"])
+        if allows and not allows(new, old):
+            yield problems.invalid(path, schema.get("type"), rule.get("message", rule["rule"]))
+    if isinstance(new, dict) and isinstance(old, dict):
+        for name, field in schema.get("properties", {}).items():
+            yield from update_problems(field, new.get(name), old.get(name), path.child(name))
 
 
 def _value_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:

@@ -42,6 +42,7 @@ def validated(
         if resource.custom:
             schema = resource.custom["schema"]["openAPIV3Schema"]
             problems += custom_resources.object_problems(schema, new, Path())
+            problems += custom_resources.update_problems(schema, new, old, Path())
         _check(resource, new, problems)
         return new
     problems = _problems(new, old, server, subresource, admin_namespace=admin_namespace)

@@ -338,3 +338,28 @@ def test_a_standby_counts_the_duration_of_the_lease_from_the_answer(harness):
     harness.process.wait_for("became leader", timeout=LONG)
     taken = harness.calls(lambda call: call.path == LEASE and call.write)[0]
     assert taken.at - renewed_at[0] >= 15
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_a_device_that_returns_while_an_eviction_hangs_loses_no_further_pod(harness):
+    harness.claim("shared", "dev-0")
+    harness.pod("first", "shared")
+    harness.pod("second", "shared")
+
+    def is_real(call):
+        return is_eviction(call) and not call.dry_run
+
+    harness.hold(is_real)
+    harness.start()
+    items = [{"pool": harness.name, "device": name} for name in ("dev-0", "dev-1")]
+    harness.drain("two", devices=items)
+    wait_for("an eviction hangs", lambda: harness.calls(is_real), LONG)
+    harness.cluster.api("PATCH", f"{PATH}/{harness.name}-two", {"spec": {"devices": items[1:]}})
+    assert harness.wait_status("two", "Done")["evicting"] == []
+    harness.released.set()
+    harness.wait_evicted("first")
+    harness.pod_with("dev-2", "later")
+    harness.drain("dev-2")
+    harness.wait_evicted("later")
+    assert list(harness.remaining()) == ["second"]

@@ -8,10 +8,11 @@ import yaml
 from click.shell_completion import ShellComplete
 
 from dra_cli import app
-from dra_cli.commands import drain, undrain_split
+from dra_cli.commands import drain, undrain_progress
 from dra_core.control.maintenance import KIND, PATH, POLICY_LABEL, Maintenance
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
+from dra_service.kube.client import ApiClient
 from dra_testing.command_line import dra, resource_slice
 from dra_testing.fault_proxy import FaultProxy
 from testcluster import kubeconfig
@@ -38,13 +39,21 @@ class Cluster:
     def dra(self, words):
         return dra(*words.split(), f"--kubeconfig={self.kubeconfig}")
 
-    def maintain(self, name, *devices, **metadata):
+    def maintain(self, name, *devices, manager="dra", **metadata):
         body = {**KIND, "metadata": {"name": name, **metadata}, "spec": {"devices": devices}}
-        return Maintenance.read(self.api.ok("POST", PATH, body))
+        return Maintenance.read(self.api.ok("POST", PATH, body, fieldManager=manager))
 
     def taint(self, maintenance, *device):
         rule = maintenance.rule(DeviceId(*device), Effect.NO_SCHEDULE)
         self.api.ok("POST", f"{RESOURCES}/devicetaintrules", rule)
+
+    def items(self, name):
+        return self.api.ok("GET", f"{PATH}/{name}")["spec"]["devices"]
+
+    def change(self, path, edit):
+        stored = self.api.ok("GET", path)
+        edit(stored)
+        self.api.ok("PUT", path, stored)
 
     def maintenances(self):
         return [item["metadata"]["name"] for item in self.api.ok("GET", PATH)["items"]]
@@ -70,7 +79,7 @@ def test_the_advice_for_a_whole_node_names_what_else_it_returns(cluster):
     assert cluster.maintenances() == ["broken", "node"]
 
 
-def test_the_maintenance_of_a_repair_is_not_split(cluster):
+def test_the_maintenance_of_a_repair_is_not_shrunk(cluster):
     devices = named("node-2", "gpu-0"), named("node-2", "gpu-2")
     cluster.maintain("repair-a", *devices, labels={POLICY_LABEL: "gpus"})
     done = cluster.dra("undrain gpu-2")
@@ -79,12 +88,157 @@ def test_the_maintenance_of_a_repair_is_not_split(cluster):
     assert "also returns node-2/gpu-0. " in done.err
 
 
-def test_without_an_operator_no_device_returns(cluster, monkeypatch):
-    monkeypatch.setattr(undrain_split, "_NO_PROGRESS", 0)
-    cluster.maintain("fans", named("node-2", "gpu-0"), named("node-2", "gpu-2"))
+ZERO, TWO, OTHER = named("node-2", "gpu-0"), named("node-2", "gpu-2"), named("node-1", "gpu-0")
+
+
+@pytest.mark.parametrize(
+    ("status", "advice"),
+    [
+        ({"observedGeneration": 1}, "check that dra-operator is running"),
+        ({"phase": "Done"}, "upgrade dra-operator"),
+        ({"phase": "Refused", "message": "no watch"}, "it reports: no watch"),
+        ({"phase": "Pending", "details": ["failed to write a DeviceTaintRule: 403"]}, "Rule: 403"),
+    ],
+)
+def test_a_rule_that_stays_is_explained_each_time(cluster, monkeypatch, status, advice):
+    monkeypatch.setattr(undrain_progress, "_NO_OPERATOR", 0)
+    cluster.taint(cluster.maintain("fans", ZERO, TWO), *TWO.values())
+    status = {"observedGeneration": 2} | status
+    cluster.change(f"{PATH}/fans/status", lambda stored: stored.update(status=status))
+    for _ in range(2):
+        done = cluster.dra("undrain gpu-2")
+        assert (done.status, cluster.items("fans")) == (1, [ZERO])
+        assert done.err.endswith(f"{advice}\n")
+
+
+def test_the_crd_of_0_5_0_needs_an_upgrade(cluster):
+    def forbid_changes(definition):
+        spec = definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
+        message = "cannot be changed; create another DeviceMaintenance"
+        rule = {"rule": "self == oldSelf", "message": message}
+        spec["properties"]["devices"]["x-kubernetes-validations"] = [rule]
+
+    definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+    cluster.change(f"{definitions}/devicemaintenances.dragoman.internal", forbid_changes)
+    cluster.maintain("fans", ZERO, TWO)
     done = cluster.dra("undrain gpu-2")
-    assert (done.status, cluster.maintenances()) == (1, ["fans"])
-    assert f"{GPU}/node-2/gpu-0 must stay out" in done.err
+    assert (done.status, cluster.items("fans")) == (1, [ZERO, TWO])
+    assert "upgrade dra-operator with its CRDs" in done.err
+    assert cluster.dra("undrain gpu-2 gpu-0").status == 0
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "left"),
+    [
+        ("node-2/gpu-0", [[OTHER]]),
+        ("gpu-2", [[ZERO, OTHER]]),
+        ("node-2/gpu-0 node-1/gpu-0", []),
+        ("--name=fans", []),
+    ],
+)
+def test_another_undrain_between_read_and_write_is_kept(cluster, monkeypatch, meanwhile, left):
+    cluster.maintain("fans", ZERO, TWO, OTHER)
+    request = ApiClient.request
+
+    def overtaken(client, method, *arguments, **options):
+        if method == "PATCH":
+            monkeypatch.setattr(ApiClient, "request", request)
+            assert cluster.dra(f"undrain {meanwhile}").status == 0
+        return request(client, method, *arguments, **options)
+
+    monkeypatch.setattr(ApiClient, "request", overtaken)
+    done = cluster.dra("undrain gpu-2")
+    assert (done.status, done.err) == (0, "")
+    assert list(map(cluster.items, cluster.maintenances())) == left
+
+
+MARKS = {
+    "labels": {
+        "app.kubernetes.io/managed-by": "Helm",
+        "helm.toolkit.fluxcd.io/name": "h",
+        "kustomize.toolkit.fluxcd.io/name": "k",
+    },
+    "annotations": {"meta.helm.sh/release-name": "r", "argocd.argoproj.io/tracking-id": "a:b:c"},
+}
+
+
+@pytest.mark.parametrize(
+    ("manager", "owner"),
+    [
+        ("helm", "Helm (release r)"),
+        ("argocd-controller", "Argo CD (application a)"),
+        ("helm-controller", "Flux (HelmRelease h)"),
+        ("kustomize-controller", "Flux (Kustomization k)"),
+    ],
+)
+def test_what_a_tool_manages_is_changed_there(cluster, manager, owner):
+    cluster.maintain("fans", ZERO, {"device": "gpu-2"}, manager=manager, **MARKS)
+    for flag in ("", "--dry-run"):
+        done = cluster.dra(f"undrain gpu-2 {flag}")
+        assert (done.status, len(cluster.items("fans"))) == (1, 2)
+        assert f'{owner} manages its spec.devices, so remove {{"device": "gpu-2"}}' in done.err
+    done = cluster.dra("undrain --name=fans")
+    assert (done.status, cluster.maintenances()) == (0, [])
+    assert f"{owner} will create" in done.err
+
+
+def test_the_marks_of_a_tool_on_a_copy_do_not_count(cluster):
+    cluster.maintain("fans-3f9a1c", ZERO, TWO, **MARKS)
+    assert cluster.dra("undrain gpu-2").status == 0
+    assert cluster.items("fans-3f9a1c") == [ZERO]
+
+
+def test_a_node_returns_the_devices_that_were_named(cluster):
+    cluster.maintain("fans", ZERO, {"device": "gpu-2"}, OTHER)
+    assert cluster.dra("undrain --node=node-2").status == 0
+    assert cluster.items("fans") == [OTHER]
+
+
+def test_the_end_of_a_drain_of_a_node_leaves_its_broken_device_out(cluster):
+    cluster.maintain("node", {"node": "node-2"})
+    cluster.maintain("broken", TWO)
+    assert cluster.dra("undrain --node=node-2").status == 1
+    assert cluster.maintenances() == ["broken"]
+
+
+@pytest.mark.parametrize(
+    ("item", "words"),
+    [
+        ({"pool": "node-3", "pciAddress": "0000:3b:00.0"}, "0000:3b:00.0 --node node-3"),
+        ({"node": "node-3"}, "--node node-3"),
+    ],
+)
+def test_the_advice_for_a_part_of_an_item_returns_only_that_item(cluster, item, words):
+    address = {"resource.kubernetes.io/pciBusID": {"string": "0000:3b:00.0"}}
+    parts = [{"name": name, "attributes": address} for name in ("left", "right")]
+    cluster.api.ok("POST", f"{RESOURCES}/resourceslices", resource_slice("node-3", *parts))
+    cluster.maintain("fans", item, {"uuid": "GPU-B"})
+    done = cluster.dra("undrain left")
+    assert done.status == 1
+    assert done.err.endswith(f"with node-3/right; to return them, run: dra undrain {words}\n")
+    assert cluster.dra(f"undrain {words}").status == 0
+    assert cluster.items("fans") == [{"uuid": "GPU-B"}]
+
+
+@pytest.mark.parametrize(
+    "kind", ["", "devicemaintenance/", "devicemaintenances.dragoman.internal/"]
+)
+def test_a_maintenance_in_place_of_a_device_gets_a_suggestion(cluster, kind):
+    cluster.maintain("fans", TWO)
+    done = cluster.dra(f"undrain {kind}fans")
+    assert (done.status, done.err.endswith("use --name fans\n")) == (2, True)
+
+
+@pytest.mark.parametrize("names", ["gpu-2", "gpu-2 node-2/gpu-0 node-1/gpu-0"])
+def test_a_drain_never_changes_the_devices_of_a_maintenance(cluster, names):
+    cluster.maintain("fans", ZERO, TWO)
+    done = cluster.dra(f"drain {names} --name=fans")
+    assert (done.status, cluster.maintenances(), cluster.items("fans")) == (
+        1,
+        ["fans"],
+        [ZERO, TWO],
+    )
+    assert "has other devices" in done.err
 
 
 def test_a_short_name_means_the_device_that_is_out(cluster):
@@ -140,7 +294,8 @@ def test_a_dry_run_of_the_client_writes_nothing(cluster, tmp_path, command):
 def test_the_bare_dry_run_asks_the_operator_and_takes_no_word(cluster, monkeypatch, words, dry_run):
     sent = []
 
-    def follow(_client, name, *_, **__):
+    def follow(_client, parts, *_, **__):
+        (name,) = parts
         sent.append(cluster.api.ok("GET", f"{PATH}/{name}")["spec"])
         return 0
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dra_cli import app
-from dra_cli.commands import drain_setup, undrain
+from dra_cli.commands import drain_setup, undrain_progress
 from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
@@ -45,6 +45,7 @@ class SlowCollector:
     def __init__(self, stuck: int) -> None:
         self.stuck = stuck
         self.now = 0.0
+        self.is_deleted = False
 
     def minor_version(self) -> int:
         return 37
@@ -55,11 +56,15 @@ class SlowCollector:
     def sleep(self, seconds: float) -> None:
         self.now += seconds
 
-    def request(self, method: str, path: str) -> None:
+    def request(self, method: str, path: str, _query: None, body: JSON) -> None:
+        assert body == {"preconditions": {"uid": "1"}}
+        self.is_deleted = True
         assert (method, path) == ("DELETE", f"{PATH}/all")
 
     def pages(self, path: str, _query: object = None) -> Iterator[JSON]:
-        items: list[JSON] = [MAINTENANCE] if path == PATH else []
+        items: list[JSON] = []
+        if path == PATH and ("finalizers" in MAINTENANCE["metadata"] or not self.is_deleted):
+            items = [MAINTENANCE]
         if path.endswith("/devicetaintrules"):
             items = [rule(n) for n in range(max(self.stuck, RULES - int(self.now // 10)))]
         yield {"apiVersion": "/".join(path.split("/")[2:4]), "items": items}
@@ -71,15 +76,16 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
 ) -> None:
     collector = SlowCollector(stuck)
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
-    monkeypatch.setattr(undrain, "time", collector)
+    monkeypatch.setattr(undrain_progress, "time", collector)
     assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)
 
 
 def test_a_finalizer_is_named_at_once_and_at_the_end(monkeypatch, capsys):
     collector = SlowCollector(RULES)
     monkeypatch.setitem(MAINTENANCE["metadata"], "finalizers", ["example.com/audit"])
+    monkeypatch.setitem(MAINTENANCE["metadata"], "deletionTimestamp", "2026-01-01T00:00:00Z")
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
-    monkeypatch.setattr(undrain, "time", collector)
+    monkeypatch.setattr(undrain_progress, "time", collector)
     assert app.main(["undrain", "--name=all"]) == 1
     printed = capsys.readouterr().err
     assert printed.count("until the finalizer example.com/audit is removed") == 2

@@ -26,7 +26,7 @@ from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
 from dra_testing import command_line, operator_harness
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
-from testcluster import fixtures
+from testcluster import fixtures, helm
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
@@ -615,7 +615,7 @@ def test_one_of_several_devices_returns_alone(admin: Admin) -> None:
 
     assert "gpu-1 is not under maintenance" in admin.dra("undrain", "gpu-1", "gpu-2")
     assert admin.tainted() == ["gpu-0"]
-    assert [len(item) for item in maintenances(admin)] == [len("fans-123456")]
+    assert list(maintenances(admin)) == ["fans"]
 
 
 @pytest.mark.variation
@@ -628,9 +628,90 @@ def test_a_device_that_is_not_published_stays_out_when_another_returns(admin: Ad
     with never_free(admin, "a"):
         admin.dra("undrain", names[1])
     assert admin.tainted() == ["a"]
-    assert "configured" in admin.dra("cordon", names[0]), "it has the name that cordon gives"
+    assert "configured" in admin.dra("cordon", names[0]), "cordon finds what is left"
     admin.dra("undrain", names[0])
     assert (admin.tainted(), maintenances(admin)) == ([], {})
+
+
+def rule_uids(admin):
+    rules = admin.api("GET", f"{RESOURCES}/devicetaintrules")["items"]
+    return {rule["metadata"]["uid"] for rule in rules}
+
+
+def start_dra(admin, *words):
+    command = [sys.executable, "-m", "dra_cli", *words, f"--kubeconfig={admin.cluster.kubeconfig}"]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.usefixtures("deleting")
+def test_a_test_pod_outlasts_the_return_of_another_device_and_its_next_drain(admin):
+    admin.use_own_driver()
+    admin.slice("node-1", "a", "b")
+    drain = "drain", "a", "b", "--deadline=1s"
+    admin.dra(*drain)
+    (name,) = maintenances(admin)
+    request = admin.request(tolerations=[{"key": TAINT_KEY, "value": name, "effect": "NoSchedule"}])
+    admin.pod("burn-in", from_template(admin.template("any", request)))
+    admin.wait_scheduled("burn-in")
+    (returned,) = {"a", "b"} - {admin.devices("burn-in")["gpu"]}
+    rules = rule_uids(admin)
+
+    admin.dra("undrain", returned)
+    admin.wait_status(name, "tolerates the taint", devices=1)
+    assert len(rule_uids(admin)) == len(rule_uids(admin) & rules) == 1
+
+    assert "Done" not in admin.dra(*drain, "--timeout=4s", status=1)
+    wait_for("both are out", lambda: admin.tainted() == ["a", "b"], LONG)
+    assert "deletionTimestamp" not in admin.read("pods", "burn-in")["metadata"]
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.parametrize("flags", [(), ("--name=fans",)])
+def test_several_undrains_at_once_succeed_and_the_first_drain_undoes_them(admin, flags):
+    admin.slice("node-1", "a", "b", "c")
+    admin.dra("drain", "a", "b", "c", *flags)
+    processes = [start_dra(admin, "undrain", name) for name in "aba"]
+    printed = [process.communicate()[0] for process in processes]
+    assert [process.returncode for process in processes] == [0, 0, 0], printed
+    assert admin.tainted() == ["c"]
+    for _ in range(2):
+        assert admin.dra("drain", "a", "b", "c", *flags).endswith("Done: 3 devices drained\n")
+        assert admin.tainted() == ["a", "b", "c"]
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_a_drain_that_waits_names_a_returned_device(admin):
+    (pod,) = admin.deploy(1)
+    used = f"node-1/{admin.devices(pod)['gpu']}"
+    with start_dra(admin, "drain", used, "node-2/gpu-1", "--wait", "--timeout=2m") as process:
+        assert any(line.startswith("Cordoned") for line in process.stdout)
+        admin.dra("undrain", used)
+        printed = process.stdout.read()
+    assert (process.returncode, "Done" in printed) == (1, False)
+    assert f"returned {used} to service; the drain of the other devices goes on" in printed
+
+
+def test_a_maintenance_of_helm_shrinks_with_its_chart(admin, tmp_path):
+    def install(*names):
+        spec = {"devices": [{"device": name} for name in names]}
+        manifest = {**KIND, "metadata": {"name": "fans"}, "spec": spec}
+        (tmp_path / "templates" / "fans.yaml").write_text(yaml.safe_dump(manifest))
+        helm.run(admin.cluster, "upgrade", "--install", "work", str(tmp_path), "-n", admin.name)
+        wait_for("the rules", lambda: admin.tainted() == list(names), LONG)
+
+    (tmp_path / "templates").mkdir()
+    (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: work, version: 1.0.0}")
+    admin.slice("node-1", "a", "b")
+    install("a", "b")
+    assert "Helm (release work) manages" in admin.dra("undrain", "a", status=1)
+    assert admin.tainted() == ["a", "b"]
+    install("b")
 
 
 def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:
@@ -639,10 +720,15 @@ def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:
     assert "a field of spec.devices is null" in printed
 
 
-def test_no_change_puts_devices_back_into_service(admin: Admin) -> None:
-    admin.maintain("m", {"node": "a"})
-    with pytest.raises(ApiError, match="create another DeviceMaintenance"):
-        admin.api("PATCH", f"{PATH}/m", {"spec": {"devices": [{"node": "b"}]}})
+@pytest.mark.sandbox
+@pytest.mark.reference
+def test_items_can_only_be_removed(admin: Admin) -> None:
+    first, *others = ({"node": "a", "device": f"d-{number}"} for number in range(128))
+    admin.maintain("m", first, *others)
+    admin.api("PATCH", f"{PATH}/m", {"spec": {"devices": others}})
+    for items in ([first], [{"node": "a"}], [*others, others[0]], [others[0] | {"pool": "p"}]):
+        with pytest.raises(ApiError, match="create another DeviceMaintenance"):
+            admin.api("PATCH", f"{PATH}/m", {"spec": {"devices": items}})
     with pytest.raises(ApiError, match="the drain has begun"):
         admin.api("PATCH", f"{PATH}/m", {"spec": {"dryRun": True}})
 

@@ -1,12 +1,14 @@
 """A drain with random crashes, API errors, outdated caches, budgets, and pods that come and go.
 
 No more pods terminate than ``maxTerminating``, none is evicted from a device without a taint, the
-deadline is kept, each drain ends, and no rule is left after it.
+deadline is kept, each drain ends, and no rule is left after it. The device of a removed item loses
+its rules, and no further pod.
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 import itertools
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -41,6 +43,7 @@ pytestmark = pytest.mark.variation
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER = "resource.k8s.io/v1", "gpu.example.com"
+NAMED = ("gpu-0", "gpu-1", "gpu-2")
 
 
 class Crash(BaseException):
@@ -53,7 +56,11 @@ class Server:
     def __init__(self, limit: int, deadline: int) -> None:
         self.limit, self.deadline = limit, T0 + timedelta(seconds=deadline)
         metadata = {"name": "m", "uid": "uid", "generation": 1, "resourceVersion": "1"}
-        spec = {"devices": [{"node": "node"}], "maxTerminating": limit, "dryRun": False}
+        # The expression could select any device, and does select those that are not named.
+        items = [{"device": name} for name in NAMED]
+        items.append({"node": "node", "expression": f"!device.attributes['{DRIVER}'].named"})
+        self.returned: set[str] = set()
+        spec = {"devices": items, "maxTerminating": limit, "dryRun": False}
         self.data: JSON | None = {
             "metadata": metadata | {"creationTimestamp": T0.isoformat()},
             "spec": spec | {"deadline": self.deadline.isoformat()},
@@ -102,7 +109,7 @@ class Server:
         with self._request():
             if old != self.maintenance:
                 raise ApiConflict("changed")
-            if status["phase"] == "Done" and self.claims:
+            if status["phase"] == "Done" and self.claims.keys() - self.returned:
                 self.violations.append(f"Done, though there are the claims {sorted(self.claims)}")
             self.data = self.data | {"status": status}
             return self.maintenance
@@ -117,7 +124,10 @@ class Server:
 
     def slice(self) -> JSON:
         pool = {"name": "node", "generation": 1, "resourceSliceCount": 1}
-        devices = [{"name": name} for name in self.devices]
+        devices = [
+            {"name": name, "attributes": {"named": {"bool": name in NAMED}}}
+            for name in self.devices
+        ]
         spec = {"driver": DRIVER, "pool": pool, "nodeName": "node", "devices": devices}
         metadata = {"name": "s", "uid": "s"}
         return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
@@ -161,12 +171,23 @@ class Server:
                 return
             self.allowed -= 1
             self.pods[pod.uid] = replace(pod, deleting=True)
+            if pod.claims[0].name in self.returned:
+                self.violations.append(f"{pod} was evicted from a device that has returned")
             if pod.claims[0].name not in self.tainted("NoSchedule"):
                 self.violations.append(f"{pod} was evicted from a device without a taint")
             if self.maintenance and pod.uid not in self.maintenance.status.get("evicting", ()):
                 self.violations.append(f"a new leader would not know that {pod} was evicted")
-            if sum(other.deleting for other in self.pods.values()) > self.limit:
+            if sum(other.deleting for other in self.drained_pods()) > self.limit:
                 self.violations.append(f"more than {self.limit} pods terminate")
+
+    def drained_pods(self) -> list[Pod]:
+        return [pod for pod in self.pods.values() if pod.claims[0].name not in self.returned]
+
+    def remove_item(self, name: str) -> None:
+        self.returned.add(name)
+        self.data = copy.deepcopy(self.data)
+        self.data["spec"]["devices"].remove({"device": name})
+        self.data["metadata"]["generation"] += 1
 
     def add_device(self, pods: int, priority: int) -> None:
         """With a claim of the same name, which its pods share."""
@@ -249,11 +270,12 @@ class Machine(RuleBasedStateMachine):
         assert not self.errors.unexpected_errors_total.mock_calls
         has_retried = server.seconds >= server.failed_at + BACKOFF.maximum
         if healthy and has_retried and server.maintenance:
-            late = server.pods.values() if server.now() >= server.deadline else ()
+            late = server.drained_pods() if server.now() >= server.deadline else ()
             overdue = {p.claims[0].name for p in late if p.created and p.created < server.deadline}
-            assert server.tainted("NoSchedule") == set(server.devices)
+            assert server.tainted("NoSchedule") == set(server.devices) - server.returned
             assert server.tainted("NoExecute") == overdue
-            assert server.maintenance.status["phase"] != "Done" or not server.claims or seconds < 4
+            if server.maintenance.status["phase"] == "Done" and seconds >= 4:
+                assert not server.drained_pods()
 
     def _sync(self, *plurals: str) -> None:
         """As after an expired watch: only the present version of what has changed arrives."""
@@ -287,6 +309,11 @@ class Machine(RuleBasedStateMachine):
     def add_device(self, pods: int, priority: int) -> None:
         self.server.add_device(pods, priority)
 
+    @rule(name=st.sampled_from(NAMED))
+    def remove_item(self, name: str) -> None:
+        if name not in self.server.returned:
+            self.server.remove_item(name)
+
     @rule(count=st.integers(1, 3), evicted=st.booleans())
     def end_pods(self, count: int, evicted: bool) -> None:
         pods = [pod for pod in self.server.pods.values() if pod.deleting == evicted]
@@ -301,7 +328,7 @@ class Machine(RuleBasedStateMachine):
             self.end_pods(1000, evicted=True)
             self.run(1, watching=True)
         assert server.maintenance
-        assert (server.maintenance.status["phase"], server.pods) == ("Done", {})
+        assert (server.maintenance.status["phase"], server.drained_pods()) == ("Done", [])
         # The garbage collector deletes the rules, and the operator misses the watch event.
         server.data, server.rules = None, {}
         self.run(3, watching=True)

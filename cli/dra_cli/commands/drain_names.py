@@ -1,0 +1,63 @@
+"""Chooses the DeviceMaintenances of ``dra drain``, so that the same command finds them again."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping, Sequence
+
+from dra_core.control.maintenance import Maintenance, Selector
+from dra_core.errors import ApiConflict
+
+#: The items of ``spec.devices``, by the name of their maintenance.
+Parts = Mapping[str, Sequence[Selector]]
+
+
+def assign(
+    selectors: Sequence[Selector], given: str | None, existing: Sequence[Maintenance]
+) -> Parts:
+    """Returns one maintenance, unless that has lost items since: these need another.
+
+    ``given`` is the value of ``--name``. Raises ApiConflict if that has other devices.
+    """
+    by_name = {item.name: item for item in existing}
+    name = given or _name_for(selectors, by_name)
+    stored = by_name.get(name)
+    if stored is None or set(stored.selectors) == set(selectors):
+        return {name: selectors}
+    if not (_may_have_shrunk(stored) and set(stored.selectors) < set(selectors)):
+        raise ApiConflict(
+            f"DeviceMaintenance {name} has other devices, and dra drain does not change them; "
+            "use another --name, or return devices with dra undrain"
+        )
+    rest = [item for item in selectors if item not in stored.selectors]
+    further = _with_digest(given, rest) if given else None
+    return {name: stored.selectors, **assign(rest, further, existing)}
+
+
+def _name_for(selectors: Sequence[Selector], existing: Mapping[str, Maintenance]) -> str:
+    """What is left of a larger drain keeps the name of that."""
+    name = _default_name(selectors)
+    if name in existing:
+        return name
+    for item in existing.values():
+        has_derived_name = re.search("-[0-9a-f]{6}$", item.name) and not item.policy
+        if has_derived_name and _may_have_shrunk(item) and set(item.selectors) == set(selectors):
+            return item.name
+    return name
+
+
+def _may_have_shrunk(maintenance: Maintenance) -> bool:
+    return maintenance.generation > 1
+
+
+def _default_name(selectors: Sequence[Selector]) -> str:
+    first = selectors[0]
+    own = first.device or first.uuid[:12] or first.address
+    return _with_digest(f"{first.node or first.pool or first.driver}-{own}", selectors)
+
+
+def _with_digest(words: str, selectors: Sequence[Selector]) -> str:
+    cards = "".join(item.uuid or item.address for item in selectors)
+    digest = hashlib.sha256(f"{list(selectors)!r}{cards}".encode()).hexdigest()[:6]
+    return f"{re.sub('[^a-z0-9]+', '-', words.lower())[:56].strip('-')}-{digest}"

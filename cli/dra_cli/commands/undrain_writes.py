@@ -1,0 +1,77 @@
+"""Shrinks or deletes a DeviceMaintenance, while other commands may do the same."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
+
+from dra_cli import terminal
+from dra_core.control.maintenance import DEVICES_MAX, PATH, Maintenance, Selector
+from dra_core.errors import ApiConflict, ApiError, ApiInvalid, ApiNotFound, counted
+from dra_core.wire import JSON
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: Enough if each item is removed by another command, and the operator answers each of them.
+_ATTEMPTS: Final = 2 * DEVICES_MAX
+
+
+def delete(client: ApiClient, maintenance: Maintenance, *, dry_run: bool) -> None:
+    """Spares a newer one of the same name."""
+    if not dry_run:
+        options = {"preconditions": {"uid": maintenance.uid}}
+        with contextlib.suppress(ApiNotFound, ApiConflict):
+            client.request("DELETE", f"{PATH}/{maintenance.name}", None, options)
+    _tell(maintenance, "deleted", dry_run=dry_run)
+
+
+def remove_items(
+    client: ApiClient, maintenance: Maintenance, items: Collection[Selector], *, dry_run: bool
+) -> None:
+    """Removes items of ``spec.devices``, and with the last one the maintenance. Raises ApiError."""
+    for _ in range(_ATTEMPTS):
+        try:
+            _try_to_remove(client, maintenance, items, dry_run=dry_run)
+        except ApiConflict:
+            continue
+        except ApiNotFound:
+            _tell(maintenance, "is deleted already", dry_run=dry_run)
+        return
+    raise ApiConflict(f"DeviceMaintenance {maintenance.name} keeps changing; try again")
+
+
+def _try_to_remove(
+    client: ApiClient, maintenance: Maintenance, items: Collection[Selector], *, dry_run: bool
+) -> None:
+    stored = client.request("GET", f"{PATH}/{maintenance.name}")
+    if stored["metadata"]["uid"] != maintenance.uid:
+        raise ApiNotFound(maintenance.name)
+    rest = [item for item in stored["spec"]["devices"] if Selector.read(item) not in items]
+    if not rest:
+        delete(client, maintenance, dry_run=dry_run)
+        return
+    if not dry_run:
+        _write_items(client, stored["metadata"], rest)
+    _tell(maintenance, f"configured, {counted(len(rest), 'item')} left", dry_run=dry_run)
+
+
+def _write_items(client: ApiClient, metadata: JSON, items: list[JSON]) -> None:
+    name = metadata["name"]
+    guard = {"resourceVersion": metadata["resourceVersion"]}
+    body = {"metadata": guard, "spec": {"devices": items}}
+    merge = "application/merge-patch+json"
+    try:
+        client.request("PATCH", f"{PATH}/{name}", None, body, content=merge)
+    except ApiInvalid as error:
+        if "cannot be changed" not in str(error):
+            raise
+        raise ApiError(
+            f"DeviceMaintenance {name} stays as it is: its CRD is from dragoman 0.5.0 or earlier, "
+            "and lets no item be removed; upgrade dra-operator with its CRDs"
+        ) from error
+
+
+def _tell(maintenance: Maintenance, what: str, *, dry_run: bool) -> None:
+    terminal.line(f"devicemaintenance/{maintenance.name} {what}{' (dry run)' if dry_run else ''}")
