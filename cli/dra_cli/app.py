@@ -16,7 +16,7 @@ import click
 
 from dra_cli import terminal
 from dra_cli.inputs.connection import connection_error
-from dra_cli.inputs.flag_syntax import for_click
+from dra_cli.inputs.flag_syntax import context_of, for_click, refuse_repeated
 from dra_core import __version__
 from dra_core.errors import DraError
 
@@ -137,6 +137,8 @@ class _Commands(click.Group):
         name, command, arguments = super().resolve_command(ctx, args)
         if command is not None:
             arguments = for_click(command, arguments)
+            if not ctx.resilient_parsing:  # as for completion
+                refuse_repeated(context_of(command, ctx, name), arguments)
         return name, command, arguments
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002

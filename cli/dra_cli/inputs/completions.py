@@ -11,6 +11,7 @@ import click
 from dra_cli.inputs import cluster
 from dra_cli.inputs.connection import connect
 from dra_cli.inputs.named_devices import NamedDevices, tainted
+from dra_cli.terminal import plain
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import DraError
 from dra_core.model.devices import DeviceId
@@ -69,8 +70,8 @@ def _device_names(
         unique = [name for name in fitting if counts[name] == 1]
         if given.isdisjoint(names):
             offered.update((unique or fitting)[:1])
-    return sorted(offered)
+    return sorted(map(plain, offered))
 
 
 def _starting(names: Iterable[str], incomplete: str) -> list[str]:
-    return sorted(name for name in set(names) if name.startswith(incomplete))
+    return sorted(plain(name) for name in set(names) if name.startswith(incomplete))

@@ -1,7 +1,8 @@
-"""Ways to write a flag that kubectl accepts and click does not."""
+"""Ways to write a flag that kubectl accepts and click does not, and flags that click would drop."""
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Sequence
 from itertools import islice
@@ -9,12 +10,19 @@ from typing import Any, Final
 
 import click
 
+from dra_core.errors import listed
+
 _SWITCH_WITH_VALUE: Final = re.compile(
     r"(--insecure-skip-tls-verify|--disable-compression"
     r"|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)=(true|false)"
 )
 #: click would take the ``=`` of ``-n=ml`` for a part of the value.
 _SHORT_WITH_VALUE: Final = re.compile(r"(-[flLnos])=(.*)", re.DOTALL)
+#: Flags that say what a command works on. Of any other, the last one counts, as in kubectl.
+_SELECTING: Final = frozenset({
+    "--node", "--driver", "--driver-name", "--pool", "--class", "--device", "--name", "--policy",
+    "--filename", "--batch", "--request",
+})  # fmt: skip
 
 
 class OptionalValue(click.Option):
@@ -55,3 +63,36 @@ def for_click(command: click.Command, arguments: Sequence[str]) -> list[str]:
         else:
             converted.append(argument)
     return converted
+
+
+def refuse_repeated(context: click.Context, arguments: Sequence[str]) -> None:
+    """Raises UsageError if a flag that selects one thing has several values.
+
+    click keeps only the last, so the arguments are first parsed as if each could be repeated.
+    """
+    command = copy.copy(context.command)
+    if isinstance(command, click.Group):
+        if arguments and (inner := command.get_command(context, arguments[0])):
+            refuse_repeated(context_of(inner, context, arguments[0]), arguments[1:])
+        return
+    command.params = list(map(copy.copy, command.params))
+    options = [o for o in command.params if isinstance(o, click.Option) and not o.is_flag]
+    single = [o for o in options if not o.multiple and _SELECTING.intersection(o.opts)]
+    for option in single:
+        option.multiple = True
+    try:
+        given, _, _ = command.make_parser(context).parse_args(list(arguments))
+    except click.UsageError:
+        return  # the command reports it
+    for option in single:
+        values = dict.fromkeys(given.get(str(option.name), ()))
+        if len(values) > 1:
+            raise click.UsageError(
+                f"{option.opts[-1]} takes one value, but got {listed(map(repr, values))}; run the "
+                "command once for each",
+                context,
+            )
+
+
+def context_of(command: click.Command, parent: click.Context, name: str | None) -> click.Context:
+    return click.Context(command, parent, name, **command.context_settings)

@@ -174,9 +174,10 @@ def _lint(
 ) -> dict[int, dict[str, str]]:
     """Returns the errors of ``dra lint`` by document and field."""
     known = {name: item for (_, name), item in snapshot.objects.get("Namespace", {}).items()}
-    if not snapshot.has_all("Namespace") and (snapshot.whole or snapshot.header):
-        for name in {_key(item.data)[1] for item in new} - known.keys():  # see _unchecked_access
-            known[name] = {"metadata": {"name": name, "labels": {ADMIN_LABEL: "true"}}}
+    is_unchecked = not snapshot.has_all("Namespace") and (snapshot.whole or snapshot.header)
+    labels = {ADMIN_LABEL: "true"} if is_unchecked else {}  # see _unchecked_access
+    for name in {_key(item.data)[1] for item in new} - known.keys():
+        known[name] = {"metadata": {"name": name, "labels": labels}}
     spaces = [{**item, "apiVersion": "v1", "kind": "Namespace"} for item in known.values()]
     data = [*(item.data for item in new), *spaces]
     target = lint.Target(server, repository.schema_of)

@@ -41,6 +41,8 @@ class Code(enum.StrEnum):
     #: The pod names a claim or template that is not given, is in another namespace, or is of the
     #: other kind.
     UNKNOWN_CLAIM = "unknown-claim"
+    #: The claim has `adminAccess`, and its Namespace, which needs a label for that, is not given.
+    UNKNOWN_NAMESPACE = "unknown-namespace"
     #: The container names a request that its claim does not have.
     UNKNOWN_REQUEST = "unknown-request"
     #: The pod takes the devices of a claim, and no container gets them. Not for network devices.

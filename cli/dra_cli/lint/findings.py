@@ -217,11 +217,13 @@ def _namespaces(data: Sequence[Mapping[str, Any]], sources: Sequence[Source]) ->
     return found
 
 
-def _allows_admin(obj: Mapping[str, Any], source: Source, namespaces: Nearest[bool]) -> bool:
-    """A Namespace that is not in a tree may have the label."""
+def _allows_admin(obj: Mapping[str, Any], source: Source, namespaces: Nearest[bool]) -> bool | None:
+    """Returns None if the Namespace is not given. In a tree that is usual, and no news."""
     name = _mapping(obj.get("metadata")).get("namespace") or ("" if source.in_tree else "default")
     _, found = namespaces.find(str(name), source)
-    return any(found) if found else source.in_tree
+    if found:
+        return any(found)
+    return True if source.in_tree else None
 
 
 def _not_served(kind: str, version: str, target: Target) -> str:
@@ -239,7 +241,7 @@ def _not_served(kind: str, version: str, target: Target) -> str:
 
 
 def _checked(
-    index: int, obj: Mapping[str, Any], cluster: Target, *, admin: bool
+    index: int, obj: Mapping[str, Any], cluster: Target, *, admin: bool | None
 ) -> tuple[list[Finding], wire.AnyObject | None]:
     name, kind, target = _name(obj), str(obj.get("kind")), cluster.server
 
@@ -264,7 +266,7 @@ def _checked(
         if wrong:
             found += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
             return found, None
-        problems = objects.validate_create(data, target, admin_namespace=admin)
+        problems = objects.validate_create(data, target, admin_namespace=bool(admin))
         kept = gates.drop_disabled(kind, data, None, target, decoded=decoded)
     except InvalidObject as error:
         return [*found, finding("error", "", Code.UNDECODABLE, str(error))], None
@@ -277,6 +279,13 @@ def _checked(
         )
         for path in sorted(set(dropped_fields(data.get("spec"), kept.get("spec"))))
     ]
+    if admin is None:
+        for doubt in [
+            p for p in problems if ADMIN_LABEL in p.detail and p.field.endswith(".adminAccess")
+        ]:
+            problems.remove(doubt)
+            detail = f"{doubt.detail}, which is not among the files; add the Namespace to check it"
+            found.append(finding("warning", doubt.field, Code.UNKNOWN_NAMESPACE, detail))
     found += [finding("error", p.field, p.type.value, p.detail) for p in problems]
     value, reason = _value(data, kept)
     if value is None and not problems:

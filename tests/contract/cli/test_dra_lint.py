@@ -334,7 +334,9 @@ def test_admin_access_beside_the_labelled_namespace(text: str) -> None:
     namespace = "apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, labels: {%s: 'true'}}\n"
     labelled = namespace % "resource.kubernetes.io/admin-access"
     assert lint(f"{asking}---\n{labelled}").returncode == 0
-    for other in (namespace % "other", labelled.replace("ops", "dev"), labelled.replace("'", "")):
+    unknown = lint(f"{asking}---\n{labelled.replace('ops', 'dev')}")
+    assert (unknown.returncode, "add the Namespace" in unknown.stdout) == (0, True)
+    for other in (namespace % "other", labelled.replace("'", "")):
         done = lint(f"{other}---\n{asking}")
         assert "adminAccess: needs the label" in done.stdout
         assert done.returncode == 1

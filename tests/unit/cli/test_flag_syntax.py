@@ -6,7 +6,7 @@ import pytest
 from dra_cli import app
 from dra_cli.commands.conformance import conformance
 from dra_cli.inputs.flag_syntax import for_click
-from dra_testing.command_line import CASES, dra
+from dra_testing.command_line import CASES, dra, resource_slice, write
 
 FILE = CASES / "group-runs.yaml"
 
@@ -39,3 +39,44 @@ def test_the_command_line_of_a_driver_stays_as_it_is(monkeypatch, separator):
     dra("conformance", "--timeout", "5s", "-o=json", "--durations", *separator, *driver)
     assert given["command"] == driver
     assert given["output"] == "json"
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        *(f"{name} --node a --node=b" for name in ("drain", "cordon", "undrain", "uncordon")),
+        *(f"devices --{flag}=a --{flag} b" for flag in ("node", "driver", "pool", "class")),
+        "--driver a drain --dry-run --driver b",
+        "undrain --name a --name b",
+        "repair start gpu-0 --node a --node b",
+        "repair list --policy a --policy b",
+        "cel true --device a --device b",
+        "host list -fa --filename b",
+        "state inspect --driver-name a --driver-name b",
+    ],
+)
+def test_a_flag_that_selects_is_not_dropped(words, monkeypatch, tmp_path):
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
+    done = dra(*words.split())
+    assert (done.status, done.out) == (2, "")
+    assert "takes one value, but got 'a', 'b'" in done.err
+
+
+def test_an_equal_value_and_the_flags_of_kubectl_can_be_repeated(tmp_path):
+    file = write(tmp_path / "a.yaml", resource_slice("a", {"name": "gpu-0"}))
+    done = dra("devices", "-f", file, "--node=a", "--node=a", "-o=json", "-o=name")
+    assert done.rows == ["gpu.example.com/a/gpu-0"]
+    assert dra("explain", "-f", FILE, "-n=a", "-n=b") == dra("explain", "-f", FILE, "-n=b")
+
+
+@pytest.mark.parametrize("flag", ["", "--node"])
+def test_bash_completes_a_name_without_its_control_characters(tmp_path, monkeypatch, capsys, flag):
+    odd = "a\x1b[31m\nb"
+    file = write(tmp_path / "a.yaml", resource_slice(odd, {"name": odd}))
+    words = f"dra devices -f {file} {flag}"
+    monkeypatch.setenv("_DRA_COMPLETE", "bash_complete")
+    monkeypatch.setenv("COMP_WORDS", words)
+    monkeypatch.setenv("COMP_CWORD", str(len(words.split())))
+    with pytest.raises(SystemExit):
+        app.main([])
+    assert capsys.readouterr().out == "plain,a\\x1b[31m\\nb\n"

@@ -212,3 +212,43 @@ def test_a_file_without_a_configuration_is_an_error(tmp_path, capsys, text):
     (file := tmp_path / "input.yaml").write_text(text)
     assert app.main(["host", "convert", str(file)]) == 2
     assert not capsys.readouterr().out
+
+
+def plugin_with(kind="DaemonSet", **spec):
+    device = '{"name": "camera", "groups": [{"paths": [{"path": "/dev/video0"}]}]}'
+    container = {"image": "squat/generic-device-plugin", "args": ["--device", device]}
+    template = {"spec": {"containers": [container], **spec}}
+    return yaml.safe_dump({"kind": kind, "spec": {"template": template}})
+
+
+def node_affinity(key, part="matchExpressions"):
+    terms = {"nodeSelectorTerms": [{part: [{"key": key, "operator": "In", "values": ["linux"]}]}]}
+    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
+
+
+LIMITS = {
+    "nodeSelector kubernetes.io/hostname=a": plugin_with(
+        nodeSelector={"kubernetes.io/hostname": "a"}
+    ),
+    "nodeName a": plugin_with("Deployment", nodeName="a"),
+    "affinity for usb": plugin_with(affinity=node_affinity("usb")),
+    "affinity for metadata.name": plugin_with(
+        affinity=node_affinity("metadata.name", "matchFields")
+    ),
+    "nodeSelector a=b": "{nodeSelector: {a: b}, conf: [{devicematch: ^video0$, nummaxdevices: 1}]}",
+}
+
+
+@pytest.mark.parametrize("limit", LIMITS)
+def test_a_limit_to_some_nodes_is_not_dropped_in_silence(convert, limit):
+    status, remarks, _ = convert(LIMITS[limit])
+    assert status == 1
+    assert f"{limit}: not carried over: the set would apply on every node" in remarks
+    assert "driver.nodeSelector limits all sets at once" in remarks
+
+
+def test_the_system_and_the_selector_of_a_user_are_no_limit(convert):
+    system = "kubernetes.io/os"
+    plugin = plugin_with(nodeSelector={system: "linux"}, affinity=node_affinity(system))
+    user = "{kind: Pod, spec: {nodeSelector: {a: b}, containers: [{image: app}]}}"
+    assert convert(f"{plugin}---\n{user}")[0] == 0

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from dra_cli.inputs.device_plugins import akri, generic_plugin, kubevirt, smarter
+from dra_cli.inputs.device_plugins import akri, generic_plugin, kubevirt, node_limits, smarter
 from dra_cli.inputs.device_plugins.result import Result
 from dra_core.errors import InvalidValue
 from dra_driver.profiles.host import yaml_text
@@ -19,6 +19,7 @@ from dra_driver.profiles.host import yaml_text
 _KEYS: Final = ("groups", "devicematch", "udevRules", "HostDevices", "--device")
 #: Text with such a line is a configuration, not a script that only has one of these words.
 _MEANT: Final = re.compile(r"^[\s-]*(devices?|groups|devicematch|udevRules):", re.MULTILINE)
+_WORKLOADS: Final = ("Pod", "Deployment", "StatefulSet", "Job", "CronJob", "VirtualMachine")
 _DEPTH_MAX: Final = 40
 
 
@@ -35,7 +36,25 @@ def convert(text: str, dev: Path | None = None) -> Result:
             "the file has no devices of generic-device-plugin, smarter-device-manager, akri or "
             "KubeVirt; if a DaemonSet reads them from a ConfigMap, put both into the file"
         )
+    node_limits.report(_of_plugins(mappings), result)
     return result
+
+
+def _of_plugins(mappings: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Leaves out the parts of workloads that only use the devices."""
+    foreign: set[int] = set()
+    for mapping in mappings:
+        if mapping.get("kind") in _WORKLOADS:
+            parts = list(_mappings(mapping, Result(), set(), 0))
+            if not any(map(_is_of_plugin, parts)):
+                foreign.update(map(id, parts))
+    return [mapping for mapping in mappings if id(mapping) not in foreign]
+
+
+def _is_of_plugin(mapping: dict[str, Any]) -> bool:
+    """Goes by the image, or by the kubelet's folder for device plugins."""
+    texts = (mapping.get("image"), mapping.get("path"))
+    return any(isinstance(text, str) and "device-plugin" in text for text in texts)
 
 
 def _mappings(
