@@ -7,7 +7,7 @@ import pytest
 from dra_core.pending import waiting
 from dra_testing import pods
 from dra_testing.command_line import dra, resource, write
-from dra_testing.small_clusters import GPU, HOST, node, pod, pod_spec, stored, template
+from dra_testing.small_clusters import GPU, HOST, node, pod, pod_spec, running, stored, template
 
 
 def job(namespace, name="job", cpu="1", count=4):
@@ -74,3 +74,36 @@ def test_a_change_is_not_tried_for_a_job_whose_quota_forbids_it(tmp_path):
     hard = {"hard": {f"{GPU}.deviceclass.resource.k8s.io/devices": "0"}}
     quota = stored(resource("ResourceQuota", "none", hard, "v1", namespace="b"))
     assert with_tried_change(tmp_path, *node("n1", 2), quota, *job("a"), *job("b")) == ["a/job"]
+
+
+def explain_sizes(tmp_path, objects, sizes):
+    """Returns the cause for each size, and how many explanations that took."""
+    jobs = [item for size in sizes for item in job("ml", f"j{size}", f"{size}m", count=1)]
+    for own in jobs[1::4]:
+        own["metadata"]["ownerReferences"][0]["kind"] = "ReplicaSet"
+    file = write(tmp_path / "c.yaml", *objects, *jobs)
+    with mock.patch.object(waiting, "explain_one", wraps=waiting.explain_one) as explain:
+        groups = dra("explain", "-A", "-o", "json", "-f", file).json()["details"]
+    causes = {name: g["text"].partition(": ")[2] for g in groups for name in g["facts"]["pods"]}
+    return [causes[f"ml/j{size}"] for size in sizes], explain.call_count
+
+
+@pytest.mark.parametrize(("step", "explanations"), [(0, 2), (100, 7)])
+def test_pods_of_many_sizes_take_few_explanations(tmp_path, step, explanations):
+    objects = []
+    for number in range(20):
+        objects += node(f"n{number}", 1, allocatable={"cpu": f"{2000 - step * number}m"})
+        objects += running(f"user{number}", f"n{number}/gpu-0")
+    causes, count = explain_sizes(tmp_path, objects, range(100, 3001, 100))
+    assert all("in use" in cause for cause in causes[:20])
+    assert set(causes[20:]) == {"no node can take the pod (insufficient cpu)"}
+    assert count == explanations
+
+
+def test_a_size_that_decides_is_never_left_out(tmp_path):
+    objects = node("free", 1, allocatable={"cpu": "1"})
+    for number in range(1, 13):
+        objects += node(f"n{number}", 1, allocatable={"cpu": f"{number}00m"})
+        objects += running(f"user{number}", f"n{number}/gpu-0")
+    causes, _ = explain_sizes(tmp_path, objects, range(100, 1201, 100))
+    assert list(map(bool, causes)) == [False] * 10 + [True] * 2

@@ -1,0 +1,259 @@
+"""Gives a waiting pod the explanation of another wherever that holds.
+
+An explanation goes through all nodes, so one for each pod would take quadratic time. Pods of one
+*shape* differ at most in their size, their workload and what the scheduler has said of them. The
+first explanation for a shape and size tells which of the rest matters.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from dra_core.allocation.placement.neighbours import applies, required_terms
+from dra_core.allocation.reasons import Code, Finding, cause_of
+from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
+from dra_core.errors import InvalidValue
+from dra_core.pending import circumstances, omissions
+from dra_core.pending.pod_sizes import PodSizes, exact_size, without_size
+from dra_core.wire import JSON
+from dra_core.wire.pods import (
+    claim_names,
+    condition_of,
+    extended_claim_status,
+    node_of,
+    volume_claims,
+)
+from dra_core.workloads import (
+    admission,
+    custom_workloads,
+    volumes,
+    workloads,
+)
+
+#: Their facts differ from pod to pod, though the reason is the same.
+_OWN: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
+#: Their texts can quote the scheduler, or another program, which their facts do not tell.
+_OF_SCHEDULER: Final = frozenset({Code.SCHEDULER, Code.NO_CLAIMS, Code.VOLUME})
+_QUOTING: Final = _OF_SCHEDULER | {Code.AUTOSCALER, Code.QUEUED, Code.CONTAINER_FAILED}
+#: Facts with the names of a pod's claims or containers.
+_NAMES: Final = frozenset({"claim", "claims", "spec"})
+_TRIED: Final = frozenset({Code.CHANGE, Code.POD_CHANGE, Code.NO_GAIN})
+#: Of pods that differ only in size, so many are explained before one without a size is tried.
+_SIZES_MAX: Final = 5
+
+#: An explanation, and what it has in common with those of the same reason.
+_Explained = tuple[Finding, str]
+
+
+class Explanations:
+    def __init__(
+        self, pods: Sequence[JSON], cluster: ClusterSnapshot, explain: Callable[[JSON], Finding]
+    ) -> None:
+        self._cluster = cluster
+        self._explain = explain
+        self._in_update = workloads.in_update(pods, cluster)
+        self._nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
+        self._anti_affinities: list[tuple[JSON, JSON]] = []
+        self._users: Counter[Key] = Counter()
+        for pod in cluster.objects.get("Pod", {}).values():
+            self._users.update((namespace_of(pod), name) for name in set(claim_names(pod).values()))
+            if node_of(pod):
+                terms = required_terms(pod, "podAntiAffinity")
+                self._anti_affinities += ((term, pod) for term in terms)
+            self._nodes_of[workloads.owner_of(pod)][node_of(pod)] += 1
+        self._sizes = PodSizes(cluster)
+        #: By shape, and then by whatever else the explanation depends on.
+        self._known: defaultdict[str, dict[str, _Explained]] = defaultdict(dict)
+        #: By shape and size: the first explanation, which tells what the others depend on.
+        self._first: dict[tuple[str, str], Finding] = {}
+        self._of_any_size: dict[str, _Explained | None] = {}
+
+    def of(self, pod: JSON) -> _Explained:
+        if not node_of(pod):
+            with contextlib.suppress(InvalidValue):  # its own explanation names the value
+                return self._shared(pod, self._shape_of(pod))
+        return self._with_reasons(self._explain(pod), pod)
+
+    def _shape_of(self, pod: JSON) -> str:
+        claims = [*claim_names(pod).values()]
+        own = [c for c in claims if _is_own((namespace_of(pod), c), self._users, self._cluster)]
+        shape = _shape(pod, claims, own, self._cluster)
+        shape += str([applies(term, other, pod) for term, other in self._anti_affinities])
+        if workloads.owner_of(pod) in self._in_update:  # which may hang
+            shape += _replicas(pod, self._nodes_of)
+        return shape
+
+    def _shared(self, pod: JSON, shape: str) -> _Explained:
+        admitted = admission.admit(pod, self._cluster).pod
+        size = self._sizes.size_of(admitted)
+        known = self._known[shape]
+        if first := self._first.get((shape, size)):
+            key = size + self._particulars(pod, first)
+            if key in known:
+                return known[key]
+        is_one_of_many = len(known) >= _SIZES_MAX and not self._sizes.exceeds_all_nodes(admitted)
+        if is_one_of_many and (general := self._for_any_size(pod, shape)):
+            return general
+        found = self._explain(pod)
+        first = self._first.setdefault((shape, size), found)
+        key = size + self._particulars(pod, first)
+        known[key] = self._with_reasons(found, pod)
+        return known[key]
+
+    def _particulars(self, pod: JSON, like: Finding) -> str:
+        """Returns what an explanation such as ``like`` takes from the pod itself."""
+        codes = set(circumstances.codes([like]))
+        text = ""
+        if codes & _OF_SCHEDULER:
+            text += _without_own_names(str(condition_of(pod, "PodScheduled").get("message")), pod)
+        if codes & _TRIED:
+            text += _replicas(pod, self._nodes_of)
+            if self._has_replicas(pod) or _has_limits(pod, self._cluster):
+                text += exact_size(pod)
+        if codes & {Code.POD_CHANGE, Code.NODE_RESOURCES} and _has_several_parts(pod):
+            text += exact_size(pod)  # what one container may request depends on the others
+        return text
+
+    def _has_replicas(self, pod: JSON) -> bool:
+        if custom_workloads.workload_of(pod):
+            return True
+        owner = workloads.owner_of(pod)
+        return owner is not None and self._nodes_of[owner].total() > 1
+
+    def _for_any_size(self, pod: JSON, shape: str) -> _Explained | None:
+        """What keeps a pod without requests from its devices keeps a larger one, too."""
+        if shape not in self._of_any_size:
+            found = self._explain(without_size(pod))
+            details = tuple(d for d in found.details if d.code is not Code.NODE_WITHOUT_DEVICES)
+            is_general = (_TRIED | _OF_SCHEDULER).isdisjoint(circumstances.codes(details))
+            self._of_any_size[shape] = None
+            if is_general and found.summary and found.summary == cause_of(details):
+                self._of_any_size[shape] = self._with_reasons(replace(found, details=details), pod)
+        return self._of_any_size[shape]
+
+    def _with_reasons(self, found: Finding, pod: JSON) -> _Explained:
+        claims = _stored(pod, [*claim_names(pod).values()], self._cluster)
+        asked = [claim["spec"] for claim in claims if claim]
+        return found, json.dumps([asked, *_reasons(found, pod)], default=str)
+
+
+def _has_several_parts(pod: JSON) -> bool:
+    spec = pod["spec"]
+    return bool(spec["containers"][1:] or spec.get("initContainers") or spec.get("resources"))
+
+
+def _replicas(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
+    """Describes the pods of the same owner, since a change is tried on all of them."""
+    if custom := custom_workloads.workload_of(pod):  # with all its roles
+        return str(custom)
+    owner = workloads.owner_of(pod)
+    if not owner:
+        return ""
+    if owner[0] in ("Deployment", "StatefulSet"):  # its number of replicas and strategy count
+        return str([owner, pod["metadata"]["ownerReferences"][0]["name"]])
+    nodes = str(sorted(nodes_of[owner].items()))
+    if any(nodes_of[owner]):  # those that run would give up their own devices
+        return nodes + str(owner)
+    return nodes
+
+
+def _stored(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> list[JSON | None]:
+    return [cluster.find("ResourceClaim", namespace_of(pod), name) for name in claims]
+
+
+def _is_own(claim: Key, users: Counter[Key], cluster: ClusterSnapshot) -> bool:
+    return users[claim] == 1 and cluster.find("ResourceClaim", *claim) is not None
+
+
+def _without_claim_names(spec: JSON, names: Mapping[str, str], own: Sequence[str]) -> None:
+    """Numbers the entries of ``resourceClaims``, and the claims that the pod alone has."""
+    entries = spec.get("resourceClaims") or []
+    numbers = {entry["name"]: number for number, entry in enumerate(entries)}
+    spec["resourceClaims"] = []
+    for entry in entries:
+        claim = names.get(entry["name"])
+        sources = {field: value for field, value in entry.items() if value and field != "name"}
+        if claim in own:
+            sources = dict.fromkeys(sources, own.index(claim))
+        spec["resourceClaims"].append(sources)
+    for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
+        resources = container.get("resources") or {}
+        used = [
+            use | {"name": numbers.get(use.get("name"))} for use in resources.get("claims") or ()
+        ]
+        container["resources"] = resources | {"claims": used}
+
+
+def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: ClusterSnapshot) -> str:
+    """Returns a text that is the same for pods that differ at most in size, such as replicas.
+
+    ``own`` has those of the ``claims`` that exist, and that no other pod names.
+    """
+    found = _stored(pod, claims, cluster)
+    parts = [
+        c and (c["spec"], c.get("status"), "deletionTimestamp" in c["metadata"]) for c in found
+    ]
+    reduced = workloads.reduced_pod(pod)
+    if not (admission.is_manifest(pod) and _has_limits(pod, cluster)):  # these may refuse a size
+        reduced = without_size(reduced)
+    spec, metadata = reduced["spec"], reduced["metadata"]
+    _without_claim_names(spec, claim_names(pod), own)
+    mounted = volumes.of_pod(pod, cluster)  # each pod of a StatefulSet has its own
+    spec["volumes"] = [len(mounted.unknown), mounted.selectors, mounted.obstacles]
+    labels = metadata.get("labels") if _selects_pods(spec) else None
+    made = extended_claim_status(pod)
+    namespace = namespace_of(pod)
+    # Otherwise a template decides, or other pods share a claim.
+    has_own_claims = len(own) == len(spec["resourceClaims"])
+    if has_own_claims and not _depends_on_namespace(pod, cluster):
+        namespace = ""
+    remarks = (
+        *circumstances.autoscaler(pod, cluster),
+        *circumstances.queue(pod, cluster),
+        *omissions.of_pod(pod, cluster),
+    )
+    surroundings = [list(_reasons(remark, pod)) for remark in remarks]
+    return json.dumps([namespace, spec, labels, made, parts, surroundings], default=str)
+
+
+def _selects_pods(spec: JSON) -> bool:
+    affinities = (spec.get("affinity") or {}).keys() - {"nodeAffinity"}
+    return bool(affinities or spec.get("topologySpreadConstraints"))
+
+
+def _depends_on_namespace(pod: JSON, cluster: ClusterSnapshot) -> bool:
+    """Returns whether an equal pod with equal claims may fare otherwise in another namespace."""
+    spec = pod["spec"]
+    if admission.is_manifest(pod) or volume_claims(pod) or extended_claim_status(pod):
+        return True
+    if _selects_pods(spec) or spec.get("schedulingGates"):
+        return True
+    return _has_limits(pod, cluster)
+
+
+def _has_limits(pod: JSON, cluster: ClusterSnapshot) -> bool:
+    return any(cluster.names(kind, namespace_of(pod)) for kind in ("ResourceQuota", "LimitRange"))
+
+
+def _reasons(finding: Finding, pod: JSON) -> Iterator[object]:
+    """Yields what two pods have in common if they wait for the same reason."""
+    facts = {} if finding.code in _OWN else finding.facts
+    yield finding.code, {name: value for name, value in facts.items() if name not in _NAMES}
+    if finding.code in _QUOTING:
+        yield _without_own_names(finding.text, pod)
+    for detail in finding.details:
+        yield from _reasons(detail, pod)
+
+
+def _without_own_names(text: str, pod: JSON) -> str:
+    """Drops the names of the pod, its volumes, claims and Kueue Workload, so equal pods compare."""
+    own = {f"{namespace_of(pod)}/{pod['metadata']['name']}", *volume_claims(pod)}
+    own.update(claim_names(pod).values())
+    words = re.findall(r"[\w./-]+", re.sub(r"Workload \S+ says", "", text))
+    return " ".join(word for word in words if word.rstrip(".") not in own)

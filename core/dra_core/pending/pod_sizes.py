@@ -1,0 +1,68 @@
+"""Tells which requests for cpu, memory and storage come to the same in a cluster."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+
+from dra_core.allocation.placement.node_resources import needs_resources
+from dra_core.allocation.placement.nodes import offered, requests
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.wire import JSON
+
+
+class PodSizes:
+    def __init__(self, cluster: ClusterSnapshot) -> None:
+        self._cluster = cluster
+        #: By resource: what each node has left, in ascending order.
+        self._left: dict[str, list[int]] = {}
+        devices = (device for pool in cluster.devices.pools() for device in pool.devices)
+        self._devices_take_room = any(map(needs_resources, devices))
+
+    def size_of(self, pod: JSON) -> str:
+        """Returns a text that is the same for pods that lack the same on the same nodes."""
+        if self._devices_take_room:
+            return exact_size(pod)
+        return str(self._too_small(pod))
+
+    def exceeds_all_nodes(self, pod: JSON) -> bool:
+        fleet = self._cluster.fleet()
+        return fleet.known and len(fleet.nodes) in self._too_small(pod).values()
+
+    def _too_small(self, pod: JSON) -> dict[str, int]:
+        """Counts the nodes that have too little of each resource."""
+        amounts = ((name, amount) for name, amount in requests(pod).items() if "/" not in name)
+        return {name: bisect_left(self._left_of(name), amount) for name, amount in amounts}
+
+    def _left_of(self, resource: str) -> list[int]:
+        if resource not in self._left:
+            fleet = self._cluster.fleet()
+            self._left[resource] = sorted(
+                max(offered(node, resource) - fleet.used_on(node)[resource], 0)
+                for node in fleet.nodes.values()
+            )
+        return self._left[resource]
+
+
+def exact_size(pod: JSON) -> str:
+    spec = pod["spec"]
+    parts = (spec, *spec["containers"], *(spec.get("initContainers") or ()))
+    resources = (part.get("resources") or {} for part in parts)
+    return str([(item.get("requests"), item.get("limits")) for item in resources])
+
+
+def without_size(pod: JSON) -> JSON:
+    """Returns a copy that requests only claims and extended resources."""
+    spec = _without_amounts(pod["spec"])
+    for name in ("containers", "initContainers"):
+        if spec.get(name):
+            spec[name] = list(map(_without_amounts, spec[name]))
+    return pod | {"spec": spec}
+
+
+def _without_amounts(part: JSON) -> JSON:
+    resources = dict(part.get("resources") or {})
+    for kind in ("requests", "limits"):
+        amounts = resources.pop(kind, None) or {}
+        if extended := {name: amount for name, amount in amounts.items() if "/" in name}:
+            resources[kind] = extended
+    return part | {"resources": resources}
