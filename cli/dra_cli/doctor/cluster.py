@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_cli.doctor import (
+    bare_nodes,
     claims,
     missing_cards,
     missing_features,
@@ -50,6 +51,7 @@ CHECKS: Final = (
     Check(stopped_drivers.failing_pods, "drivers that do not run", ("Pod",), since=2),
     Check(stopped_drivers.missing_pods, "nodes without a driver's pod", ("Pod", "Node"), since=2),
     Check(stopped_drivers.awaited, "drivers for which pods wait", ("Pod",)),
+    Check(bare_nodes.awaited, "nodes without the devices of their peers", ("Pod", "Node")),
     Check(programs.empty_drivers, "drivers without devices"),
     Check(registration.unregistered_drivers, "drivers that no kubelet has registered"),
     Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",), since=2),

@@ -37,6 +37,8 @@ class Code(enum.StrEnum):
     PUBLISHED_TWICE = "published-twice"
     #: A node publishes fewer cards than most nodes with the same driver, model and instance type.
     CARDS_MISSING = "cards-missing"
+    #: Pods wait for a kind of device, and a node that should have one publishes none.
+    DEVICES_MISSING = "devices-missing"
     #: The clock of a node differs from that of the API server by more than 30 s.
     NODE_CLOCK = "node-clock"
     #: Slices belong to a node that does not exist.
@@ -157,6 +159,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.POOL_OF_SEVERAL_NODES: (_ERROR, "name each node's pool after the node"),
     Code.PUBLISHED_TWICE: (_WARNING, "exclude the device in the configuration of one driver"),
     Code.CARDS_MISSING: (_WARNING, "unless it is built so, see its kernel log for a lost card"),
+    Code.DEVICES_MISSING: (
+        _WARNING,
+        "see whether the driver's DaemonSet selects and tolerates the node, and its log there",
+    ),
     Code.NODE_CLOCK: (_WARNING, "synchronize the clocks: timedatectl set-ntp true"),
     Code.NODE_MISSING: (_WARNING, "delete the slices if the node does not return"),
     Code.NODE_NOT_READY: (_WARNING, "repair the node: kubectl describe node"),

@@ -61,6 +61,12 @@ MEANT = {
         template(request("gpu"), request("nic", NIC)),
         pod("p"),
     ],
+    "hardware": [
+        *full({"nvidia.com/gpu.present": "true"}),
+        bare("b", {"nvidia.com/gpu.present": "true"}),
+        pod("p"),
+    ],
+    "own label": [*full({"tier": "x"}), bare("b", {"tier": "x"}), bare("c"), pod("p")],
     "event": [*full(), bare("b"), report("b", "DiscoveryFailed", "no module"), pod("p")],
 }
 
@@ -70,6 +76,61 @@ def test_a_node_that_seems_meant_for_the_pod_is_the_cause(tmp_path, sign):
     first, *others = explained(tmp_path, *MEANT[sign])
     assert f"{IDLE} {GPU}" in "\n".join([first, *others[:1]])
     assert "has room for the pod" in first
+
+
+def doctor_blames(tmp_path, *objects):
+    report = dra("doctor", "-o=json", "-f", write(tmp_path / "a.yaml", *objects)).json()
+    return [item["object"] for item in report["findings"] if item["code"] == "devices-missing"]
+
+
+@pytest.mark.parametrize("sign", ["instance type", "selector", "hardware", "own label"])
+def test_doctor_names_that_node_while_a_pod_waits(tmp_path, sign):
+    *cluster, waiting = MEANT[sign]
+    assert doctor_blames(tmp_path, *cluster, waiting) == ["Node b"]
+    assert doctor_blames(tmp_path, *cluster) == []
+    waiting = waiting | {
+        "metadata": waiting["metadata"] | {"creationTimestamp": "2999-01-01T00:00:00Z"}
+    }
+    assert doctor_blames(tmp_path, *cluster, waiting) == []
+
+
+def with_obstacle(obstacle, labels):
+    if obstacle == "is in use":
+        return full(labels)
+    taints = [{"key": "a.io/hot", "effect": "NoSchedule"}] if obstacle == "is tainted" else []
+    objects = labelled(node("a", {"taints": taints}), labels)
+    objects[0]["spec"]["unschedulable"] = not taints
+    return [*objects, template()]
+
+
+ROLE, FUSE = {"node-role.kubernetes.io/worker": ""}, "fuse.example.com"
+#: The labels of nodes a and b, and further objects.
+NO_EVIDENCE = {
+    "k3s": ({TYPE: "k3s", "beta.kubernetes.io/instance-type": "k3s"}, [bare("c")]),
+    "rke2": ({TYPE: "rke2"}, []),
+    "role": (ROLE, [bare("c"), pod("p", pod_spec(nodeSelector=ROLE))]),
+    "zone": ({"topology.kubernetes.io/zone": "z", "kubernetes.io/arch": "amd64"}, [bare("c")]),
+    "whole cluster": ({"cluster": "prod"}, []),
+    "half of the peers": ({TYPE: "n1"}, [bare("c", {TYPE: "n1"})]),
+    "other machine": ({"spot": "no"}, [bare("b", {"spot": "no", TYPE: "m5"}), bare("c")]),
+    "fuse": (
+        {},
+        [
+            *node("a", 1, driver=FUSE)[1:],
+            *node("b", 1, driver=FUSE),
+            template(request("gpu"), request("other", FUSE)),
+        ],
+    ),
+}
+
+
+@pytest.mark.parametrize("obstacle", ["is in use", "is tainted", "where the pod cannot run"])
+@pytest.mark.parametrize("case", NO_EVIDENCE)
+def test_without_evidence_the_device_that_fits_comes_first(tmp_path, case, obstacle):
+    labels, more = NO_EVIDENCE[case]
+    objects = [*with_obstacle(obstacle, labels), bare("b", labels), pod("p"), *more]
+    assert obstacle in explained(tmp_path, *objects)[0]
+    assert doctor_blames(tmp_path, *objects) == []
 
 
 def test_any_other_node_without_such_devices_is_named_after_the_cause(tmp_path):

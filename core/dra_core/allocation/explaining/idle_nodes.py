@@ -6,25 +6,24 @@ invisible, and the cluster looks full.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.explaining.node_evidence import Evidence
 from dra_core.allocation.placement.nodes import offered, requests
 from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.cel import CelError
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import Claim
+from dra_core.model.objects import empty_map
 from dra_core.model.requests import DeviceSelector
 from dra_core.wire import JSON
 
-_INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
-#: Nodes with and without devices have these labels alike.
-_GENERAL_LABELS: Final = ("kubernetes.io/os", "kubernetes.io/arch", "topology.kubernetes.io/")
 #: How many nodes the facts name.
 _NAMED: Final = 100
 
@@ -35,9 +34,11 @@ class IdleNodes:
 
     suspect: Sequence[Finding] = ()
     others: Sequence[Finding] = ()
+    #: All nodes of ``suspect``, by a text such as "no device of class gpu".
+    lacking: Mapping[str, Sequence[str]] = empty_map()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class _Wish:
     """A request with its alternatives, and the nodes that have such a device, free or not."""
 
@@ -46,6 +47,10 @@ class _Wish:
     #: Whether these devices belong to their nodes, and are not reached over a network.
     is_local: bool
     is_extended: bool
+
+    @property
+    def class_names(self) -> list[str]:
+        return list(dict.fromkeys(option.request.device_class_name for option in self.options))
 
 
 def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> IdleNodes:
@@ -60,23 +65,22 @@ def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> 
         return IdleNodes()  # what no node has is the cause
     # Some drivers take a device out of their slice while it is in use.
     hiding = {device.pool for device in places.devices.unpublished()}
-    signs = _Signs(places.pod, wishes, places)
+    evidence = {wish: _evidence(places.pod, wish, wishes, places) for wish in wishes}
     suspect: dict[str, list[str]] = {}
     others: dict[str, list[str]] = {}
     for name, node in places.nodes.items():
         wish = _first_missing(wishes, node, places)
         if wish is None or name in hiding:
             continue
-        classes = " or ".join(dict.fromkeys(o.request.device_class_name for o in wish.options))
-        what = f"no device of class {classes}"
+        what = f"no device of class {' or '.join(wish.class_names)}"
         has_class = _has_class(wish, node, places)
         if has_class:
             what += f" that request {wish.options[0].name.partition('/')[0]} selects"
-        if name in troubled or (not has_class and signs.is_meant(node, wish)):
+        if name in troubled or (not has_class and evidence[wish].should_have(node)):
             suspect.setdefault(what, []).append(name)
         elif not has_class:
             others.setdefault(what, []).append(name)
-    return IdleNodes(_findings(suspect), _findings(others))
+    return IdleNodes(_findings(suspect), _findings(others), suspect)
 
 
 def _wishes(claims: Sequence[Claim], places: Places) -> Iterator[_Wish]:
@@ -138,30 +142,16 @@ def _selects(selectors: Iterable[DeviceSelector], device: PublishedDevice) -> bo
         return True
 
 
-class _Signs:
-    """Tells a node that has lost its devices from one that never had any, as far as that shows."""
-
-    def __init__(self, pod: JSON, wishes: Sequence[_Wish], places: Places) -> None:
-        self._wishes = wishes
-        self._resources = [name for name in requests(pod) if "/" in name]
-        keys = pod["spec"].get("nodeSelector") or {}
-        self._is_narrowed = any(not key.startswith(_GENERAL_LABELS) for key in keys)
-        self._types = {
-            id(wish): {_instance_type(places.fleet.nodes.get(name)) for name in wish.nodes} - {""}
-            for wish in wishes
-        }
-
-    def is_meant(self, node: JSON, missing: _Wish) -> bool:
-        if self._is_narrowed or _instance_type(node) in self._types[id(missing)]:
-            return True
-        if any(offered(node, resource) for resource in self._resources):
-            return True
-        name = node["metadata"]["name"]
-        return any(wish.is_local and name in wish.nodes for wish in self._wishes)
-
-
-def _instance_type(node: JSON | None) -> str:
-    return labels_of(node).get(_INSTANCE_TYPE, "") if node else ""
+def _evidence(pod: JSON, wish: _Wish, wishes: Sequence[_Wish], places: Places) -> Evidence:
+    nodes = places.fleet.nodes
+    companions: defaultdict[str, set[str]] = defaultdict(set)
+    for other in wishes:
+        if other is not wish and other.is_local:
+            companions[f"{other.options[0].name} {other.class_names}"].update(other.nodes)
+    for resource in requests(pod):
+        if "/" in resource:
+            companions[resource].update(name for name in nodes if offered(nodes[name], resource))
+    return Evidence(pod, nodes, wish.class_names, wish.nodes, companions)
 
 
 def _findings(lacking: dict[str, list[str]]) -> list[Finding]:
