@@ -6,9 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_core.errors import ApiBusy, ApiUnavailable
+from dra_core.errors import ApiBusy, ApiConflict, ApiUnavailable
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.work_queue import WorkQueue
+from dra_service.process.retries import Again
 
 
 @pytest.fixture
@@ -93,3 +94,15 @@ def test_a_slow_key_delays_no_other_and_never_runs_twice_at_a_time(queue, clock)
     may_end.set()
     thread.join()
     assert ran == ["quick"]
+
+
+def test_a_conflict_is_retried_without_a_backoff(queue, clock):
+    queue.add("c", ["a"])
+    assert times_of_runs(queue, clock, Mock(side_effect=ApiConflict("409"))) == list(range(7))
+
+
+def test_keys_that_are_done_or_gone_leave_nothing_in_memory(queue, clock):
+    queue.add("c", ["done", "gone"])
+    queue.discard("c", "gone")
+    assert times_of_runs(queue, clock, lambda _: Again.on_change()) == [0]
+    assert not queue._entries["c"]

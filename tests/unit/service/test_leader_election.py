@@ -193,3 +193,34 @@ def test_a_deleted_lease_of_a_suspended_leader_is_taken_once_it_has_expired(serv
     assert not b.is_leader
     run(server, 4, b)
     assert [a.is_leader, b.is_leader] == [False, True]
+
+
+def test_nobody_takes_over_before_the_expiry_that_the_leader_knows(server: Server) -> None:
+    leader, other = Instance(server, "a", 0.0), Instance(server, "b", 500.0)
+    leader.election.renew()
+    expiry = leader.election.expiry
+    while not other.is_leader:
+        other.election.renew()
+        server.seconds += 1
+    assert expiry == 15 < server.seconds
+    assert leader.election.expiry is None
+
+
+def test_a_lease_that_is_won_back_begins_a_new_term(server: Server) -> None:
+    election = Instance(server, "a", 0.0).election
+    terms = []
+    for pause in (2, 2, 11, 2):
+        election.renew()
+        server.seconds += pause
+        terms.append(election.term)
+    assert terms == [1, 1, None, 2]
+
+
+@pytest.mark.parametrize("error", [None, ApiUnavailable("down")])
+def test_a_release_leaves_the_lease_of_a_successor_and_never_fails(server: Server, error) -> None:
+    instance = Instance(server, "a", 0.0)
+    instance.election.renew()
+    taken = server.write("b", server.lease, 15)
+    server.error = error
+    instance.election.release()
+    assert (server.lease, instance.is_leader) == (taken, False)

@@ -17,7 +17,7 @@ from dra_core import times
 from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.claims import DeviceStatus
 from dra_core.names import ClaimUID, DriverName
-from dra_operator.api import AttachmentOwner, AttachRequest, RetryLater
+from dra_operator.api import AttachmentOwner, AttachProgress, AttachRequest, RetryLater
 from dra_operator.attaching.interfaces import Limits
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
 from dra_service.process.backoff import Backoff
@@ -664,3 +664,43 @@ def test_a_claim_fails_even_if_the_device_cannot_be_tainted() -> None:
     harness.run(30)
     assert harness.server.status(uid, GPU, FAILED) == "True"
     assert not harness.server.rules
+
+
+def test_an_expired_taint_that_cannot_be_deleted_is_deleted_later() -> None:
+    harness, _ = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.run(5)
+    harness.server.down = True
+    harness.run(100)
+    assert harness.server.rules
+    harness.server.down = False
+    harness.run(100)
+    assert not harness.server.rules
+
+
+def test_a_detach_that_takes_time_is_followed_to_its_end() -> None:
+    harness, uid = with_claim()
+    harness.run(5)
+    harness.fabric.detach = Mock(side_effect=[AttachProgress(False)] * 3 + [AttachProgress(True)])
+    harness.server.deallocate(uid)
+    harness.run(2)
+    assert "DeviceDetached" not in reasons(harness)
+    harness.run(2)
+    assert reasons(harness)[-1] == "DeviceDetached"
+
+
+def test_a_write_of_a_condition_follows_retry_after() -> None:
+    harness, uid = with_claim()
+    harness.run(1)
+    harness.server.before_apply = Mock(side_effect=[ApiUnavailable("503", 8.0), None])
+    harness.run(9)
+    assert harness.server.status(uid, GPU, READY) == "False"
+    harness.run(1)
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+@pytest.mark.parametrize("answer", [False, AttachProgress(False)])
+def test_a_verification_that_returns_no_is_repeated(answer) -> None:
+    attacher = TimeLimitedAttacher(Mock(verify=lambda *_: answer))
+    with pytest.raises(RetryLater, match="returned"):
+        attacher.verify(Mock(), 60.0)

@@ -1113,3 +1113,11 @@ def test_only_the_leader_reports_and_the_report_can_be_disabled() -> None:
     harness.leading = True
     harness.run(100)
     assert without_driver(harness) == ["u1"]
+
+
+def test_an_eviction_is_repeated_after_a_bug() -> None:
+    harness = tainted("u1")
+    bugs = iter([KeyError("bug")])
+    harness.errors["evict"] = lambda: next(bugs, None)
+    harness.run(5)
+    assert harness.times() == [0.0, 1.0]

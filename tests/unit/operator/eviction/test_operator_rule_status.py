@@ -317,3 +317,27 @@ def test_a_rule_that_is_gone_or_replaced_gets_no_condition() -> None:
     harness.current = EvictionProgress(pending=1, namespaces=1)
     harness.run(20)
     assert harness.writes == []
+
+
+def test_a_rule_is_not_finished_while_the_store_may_lack_a_pod() -> None:
+    harness = Harness()
+    harness.writer = RuleStatusWriter(
+        harness,
+        harness,
+        harness,
+        Metrics(),
+        harness,
+        events=harness,
+        is_current=lambda _: harness.seconds > 5,
+    )
+    harness.run(20)
+    assert harness.conditions == [(7.0, "False", "NotStarted")]
+
+
+def test_a_bug_with_one_rule_affects_no_other_and_is_retried() -> None:
+    harness = Harness(a_rule("odd"), a_rule("plain"))
+    odd = harness.stored.pop("odd")
+    harness.run(1)
+    harness.stored["odd"] = odd
+    harness.run(10)
+    assert [(at, name) for at, name, _, _ in harness.writes] == [(0.0, "plain"), (10.0, "odd")]
