@@ -107,7 +107,7 @@ class Lifetime:
         for function in reversed(self._at_shutdown):
             try:
                 vendor_code.call(function)
-            except Exception:  # noqa: BLE001 - the other functions must run
+            except (Exception, SystemExit):  # noqa: BLE001 - the other functions must run
                 _log.exception("function of at_shutdown() failed")
 
     def end(self) -> int:
@@ -121,7 +121,9 @@ class Lifetime:
         def run() -> None:
             try:
                 vendor_code.call(work)
-            except Exception:  # noqa: BLE001
+            except (Exception, SystemExit) as error:  # noqa: BLE001
+                if isinstance(error, SystemExit) and not error.code:
+                    return
                 _log.exception("thread failed", thread=name)
                 self.failed = True
                 self.control.stop()
