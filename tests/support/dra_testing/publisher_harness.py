@@ -220,6 +220,10 @@ class PublisherHarness:
         )
         self.relist()
 
+    def step(self) -> float | None:
+        """Returns in how many seconds the next step is due, or None if nothing is left to do."""
+        return self.publisher.step()
+
     def relist(self) -> None:
         for scope in Scope if self.node else (Scope.SHARED,):
             self.publisher.handle(Relisted(scope, self.api.list(scope).items))
@@ -233,4 +237,4 @@ class PublisherHarness:
         """The driver reports these pools; returns in how many seconds the next step is due."""
         self.report(*pools)
         self.publisher.handle(DiscoveryResult(pools))
-        return self.publisher.step()
+        return self.step()

@@ -54,13 +54,16 @@ class RecordingClient(ApiClient):
 
     def _send(self, _what, method, url, body, *, headers, **_):
         parts = urlsplit(url)
-        data = json.loads(body if isinstance(body, bytes) else json.dumps(body))
         content = headers.get("Content-Type", "application/json")
-        self.requests.append(
-            Request(method, parts.path, data, dict(parse_qsl(parts.query)), content)
-        )
-        answer, status, fields = (
-            self._answers.popleft() if self._answers else (data or {}, 200, None)
-        )
-        stream = io.BytesIO(json.dumps(answer).encode())
+        data = body
+        if not content.endswith("protobuf"):
+            data = json.loads(body if isinstance(body, bytes) else json.dumps(body))
+        request = Request(method, parts.path, data, dict(parse_qsl(parts.query)), content)
+        self.requests.append(request)
+        answer, status, fields = self._answers.popleft() if self._answers else self.serve(request)
+        stream = io.BytesIO(answer if isinstance(answer, bytes) else json.dumps(answer).encode())
         return urllib3.HTTPResponse(stream, fields, status, preload_content=False)
+
+    def serve(self, request):
+        """Returns body, status and headers for a request without a waiting answer."""
+        return request.body or {}, 200, None
