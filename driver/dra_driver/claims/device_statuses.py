@@ -13,7 +13,7 @@ from typing import Final
 import structlog
 
 from dra_core.claims import device_details
-from dra_core.errors import ApiUnavailable, ClaimGone, DraError, ThreadLimitReached
+from dra_core.errors import ClaimGone, DraError, ThreadLimitReached
 from dra_core.model.claims import ClaimReference
 from dra_core.names import DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
@@ -21,6 +21,7 @@ from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.status_refusals import StatusRefusals
 from dra_service.process import threads
 from dra_service.process.backoff import Backoff
+from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
@@ -47,15 +48,14 @@ class DeviceStatuses:
         self._refusals = refusals
         #: Guards the fields below.
         self._changed = threading.Condition()
-        #: When each claim is due, and how often it has failed.
-        self._due: dict[ClaimReference, tuple[float, int]] = {}
+        self._due: dict[ClaimReference, Retry] = {}
         self._running = False
         self._stopping = False
 
     def update(self, claim: ClaimReference) -> None:
         """Bring the claim's status in line with its record, soon. No record means no data."""
         with self._changed:
-            self._due[claim] = 0.0, 0
+            self._due[claim] = Retry()
             self._changed.notify()
             if not self._running:
                 try:
@@ -71,21 +71,21 @@ class DeviceStatuses:
 
     def _run(self) -> None:
         while found := self._next():
-            claim, failures = found
+            claim, retry = found
             try:
                 self._write(claim)
             except ClaimGone:
                 continue
             except Exception as error:  # noqa: BLE001 - other claims must get their status
-                self._failed(claim, failures + 1, error)
+                self._failed(claim, retry, error)
 
-    def _next(self) -> tuple[ClaimReference, int] | None:
+    def _next(self) -> tuple[ClaimReference, Retry] | None:
         with self._changed:
             while self._due and not self._stopping:
-                claim = min(self._due, key=self._due.__getitem__)
-                wait = self._due[claim][0] - time.monotonic()
+                claim = min(self._due, key=lambda claim: self._due[claim].due_at)
+                wait = self._due[claim].due_at - time.monotonic()
                 if wait <= 0:
-                    return claim, self._due.pop(claim)[1]
+                    return claim, self._due.pop(claim)
                 self._changed.wait(wait)
             self._running = False
             return None
@@ -103,15 +103,13 @@ class DeviceStatuses:
             _log.info("device status written", claim=str(reference), devices=len(entries))
             self._refusals.forget(reference)
 
-    def _failed(self, claim: ClaimReference, failures: int, error: Exception) -> None:
+    def _failed(self, claim: ClaimReference, retry: Retry, error: Exception) -> None:
+        retry.fail(time.monotonic(), error, _RETRIES)
         text = str(error) if isinstance(error, DraError) else repr(error)
-        if failures & (failures - 1) == 0:  # ever more rarely
+        if retry.failures.bit_count() == 1:  # ever more rarely: 1, 2, 4, 8
             _log.warning("failed to write device status", claim=str(claim), error=text)
         temporary = isinstance(error, DraError) and error.retryable
-        if failures == _PATIENCE or not temporary:
+        if retry.failures == _PATIENCE or not temporary:
             self._refusals.report(claim, error)
-        pause = _RETRIES.delay(failures)
-        if isinstance(error, ApiUnavailable):
-            pause = max(pause, error.retry_after)
         with self._changed:
-            self._due.setdefault(claim, (time.monotonic() + pause, failures))
+            self._due.setdefault(claim, retry)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import queue
-import random
 import time
 from collections.abc import Mapping
 from typing import Any, Final
@@ -15,13 +14,13 @@ from dra_core.names import DriverName
 from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.events import EventSource, post_event
 from dra_service.process import threads
-from dra_service.process.backoff import Backoff
+from dra_service.process.backoff import JitteredBackoff
 
 _log = structlog.get_logger(__name__)
 
 #: Events that can wait to be sent; attempts to send an Event, which take about a minute.
 _QUEUE, _ATTEMPTS = 32, 8
-_BACKOFF: Final = Backoff(0.5, 30.0)
+_BACKOFF: Final = JitteredBackoff(0.5, 30.0)
 _REFERENCE: Final = ("apiVersion", "kind", "namespace", "name", "uid")
 
 Object = Mapping[str, Any]
@@ -74,6 +73,6 @@ class EventSender:
                 _log.debug("failed to send event", reason=event["reason"], error=str(error))
                 if not error.retryable:
                     return
-                time.sleep(_BACKOFF.delay(failures) * random.uniform(0.5, 1.0))  # noqa: S311
+                time.sleep(_BACKOFF.delay(failures))
             else:
                 return

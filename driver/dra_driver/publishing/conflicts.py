@@ -29,6 +29,7 @@ from dra_core.errors import ApiError
 from dra_core.model.slices import Pool
 from dra_core.names import NodeName, PoolName
 from dra_driver.publishing.events import EventRecorder
+from dra_service.process.retries import Again
 
 #: Seconds until a publisher reads the pool names of other nodes again. On a node without a conflict
 #: the interval doubles up to the longer one, for each of its names. When the driver reports a new
@@ -195,14 +196,14 @@ class PublisherConflicts:
         #: Why this publisher must not write; empty if it may.
         self.last_error = ""
 
-    def delay(
+    def resolve(
         self,
         slices: Iterable[Mapping[str, Any]],
         write_mark: Callable[[str], None],
         *,
         idle: bool = False,
-    ) -> float:
-        """Check whether another instance writes the slices. Returns the seconds to wait, or 0.
+    ) -> Again:
+        """Find out whether another instance writes the slices. Once that is done, this one may.
 
         ``write_mark(name)`` must annotate the slice ``name`` as written by this instance. ``idle``
         means that this instance has no pools.
@@ -221,10 +222,10 @@ class PublisherConflicts:
             self._challenged, self._deadline = min(older), now + ANSWER_TIMEOUT
             self.last_error = self.last_error or "checking if another instance writes these slices"
         if self._challenged:
-            return max(self._deadline - now, 0.01)
+            return Again.after(max(self._deadline - now, 0.01))
         if older:
             self._report(self.last_error)
-            return max(self._next_challenge - now, 0.01)
+            return Again.after(max(self._next_challenge - now, 0.01))
         self.last_error = ""
         younger = next((m for m in others.values() if m > self.mark), "")
         self._report(
@@ -233,7 +234,7 @@ class PublisherConflicts:
             if younger
             else ""
         )
-        return 0.0
+        return Again.on_change()
 
     def _check_answer(self, older: dict[str, str], now: float) -> dict[str, str]:
         if self._challenged in older:

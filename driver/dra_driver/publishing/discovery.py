@@ -22,7 +22,7 @@ from dra_core.model.slices import Pool
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.schema.servers import GATES, Server
 from dra_driver.publishing.events import EventRecorder
-from dra_driver.publishing.rate_limits import backoff
+from dra_driver.publishing.rate_limits import BACKOFF
 from dra_driver.publishing.rules import copies
 from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
 
@@ -109,7 +109,7 @@ class Discovery:
             ended = self._clock()
             failures = failures + 1 if found.error else 0
             self._handle(found)
-            wait = backoff(failures) if failures else self._rescan
+            wait = BACKOFF.delay(failures) if failures else self._rescan
             if self._changed.wait(min(wait, self._rescan)):
                 self._stopping.wait(max(DELAY, ended + MIN_INTERVAL - self._clock()))
 

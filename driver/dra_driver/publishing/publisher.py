@@ -9,7 +9,6 @@ so that they can take over at any time.
 
 from __future__ import annotations
 
-import math
 import queue
 import threading
 import time
@@ -44,6 +43,7 @@ from dra_driver.publishing.slice_store import Scope, SliceStore
 from dra_driver.publishing.slice_writer import SliceWriter
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
+from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
@@ -180,8 +180,8 @@ class Publisher:
         while not self._stopping.is_set():
             self._handle_messages(self.step())
 
-    def _handle_messages(self, wait: float | None) -> None:
-        until = math.inf if wait is None else self._clock() + wait
+    def _handle_messages(self, again: Again) -> None:
+        until = self._clock() + again.seconds
         while not self._stopping.is_set():
             left = until - self._clock()
             if left <= 0 and self._inbox.empty():
@@ -190,69 +190,65 @@ class Publisher:
                 message = self._inbox.get(timeout=min(max(0.0, left), _WAIT_MAX))
             except queue.Empty:
                 continue
-            if (delay := 0.0 if message is None else self.handle(message)) is not None:
-                until = min(until, self._clock() + delay)
+            again = Again.now() if message is None else self.handle(message)
+            until = min(until, self._clock() + again.seconds)
 
-    def handle(self, message: Message) -> float | None:
-        """Store new pools of the driver, or a change of the slices in the cluster.
-
-        Returns the seconds until :meth:`step` must run, or None if nothing needs to be written.
-        """
+    def handle(self, message: Message) -> Again:
+        """Store new pools of the driver, or a change of slices. Returns when a step is due."""
         try:
             return self._handle(message)
         except Exception:  # noqa: BLE001 - an invalid object must not end publishing
             _log.exception(
                 "failed to process discovered pools or watched slices", kind=type(message).__name__
             )
-            return CORRECTION_DELAY
+            return Again.after(CORRECTION_DELAY)
 
-    def _handle(self, message: Message) -> float | None:
+    def _handle(self, message: Message) -> Again:
         if isinstance(message, DiscoveryResult):
             if not self._withdrawing:
                 self._metrics.discoveries_total.labels("failed" if message.error else "done").inc()
                 self._desired.update(message, self.features.minor or NEWEST.minor)
-            return 0.0
+            return Again.now()
         if isinstance(message, Relisted):
             self._version_known = False  # the API server may have been upgraded
             self.features.forget()
             self._store.replace(message.scope, message.items)
-            return CORRECTION_DELAY
+            return Again.after(CORRECTION_DELAY)
         if not self._store.apply(message):
-            return None
+            return Again.on_change()
         if message.kind == "DELETED":
             self.features.forget_node()
-        return self._conflict_backoff.delay
+        return Again.after(self._conflict_backoff.delay)
 
-    def step(self) -> float | None:
-        """Write the difference between the driver's pools and the slices in the cluster.
-
-        Returns the seconds until the next call, or None to wait for a message.
-        """
+    def step(self) -> Again:
+        """Write the difference between the driver's pools and the slices in the cluster."""
         try:
-            wait = self._reconcile()
+            again = self._reconcile()
         except NotPublishing:
-            wait = 0.0
+            again = Again.now()
         except Exception as error:  # noqa: BLE001 - the driver must still serve claims
-            wait = self._report_failure({"": error})
+            again = self._report_failure({"": error}, Again.on_change())
         if not self.standby:
             self._events.flush()
-        return wait
+        return again
 
-    def _reconcile(self) -> float | None:
+    def _reconcile(self) -> Again:
         if not self._check_lock():
-            return _LOCK_INTERVAL
+            return Again.after(_LOCK_INTERVAL)
         if not self._store.synced:
             self._last_error = "the ResourceSlices in the cluster are not listed yet, see the log"
-            return None
-        if self._retries.server_delay > 0.0 and not self._withdrawing:
-            return self._retries.server_delay
+            return Again.on_change()
+        server_ready = self._retries.server_ready
+        if server_ready > Again.now() and not self._withdrawing:
+            return server_ready
         self._writer.relist_if_uncertain()
         idle = self._desired.pools == {} or self._is_withholding
-        if delay := self._conflicts.delay(self._store.items(), self._writer.write_mark, idle=idle):
+        conflict = self._conflicts.resolve(self._store.items(), self._writer.write_mark, idle=idle)
+        if not conflict.is_done:
             self._last_error = self._conflicts.last_error
             if self._withdrawing:
                 self.withdrawn.set()  # the slices belong to another publisher
-            return delay
+            return conflict
         if self._withdrawing:
             return self._run({_WITHDRAW: self._delete_all})
         return self._publish()
@@ -267,11 +263,11 @@ class Publisher:
             _log.info("became the publisher")
         return not self.standby
 
-    def _publish(self) -> float | None:
+    def _publish(self) -> Again:
         is_withholding = self._is_withholding  # another thread may change it
         if self._desired.pools is None and not is_withholding:
             self._last_error = "the driver has not reported its devices yet"
-            return None
+            return Again.on_change()
         self._writer.forget_owner()
         self.features.expire()
         if not self._version_known:
@@ -286,7 +282,7 @@ class Publisher:
             self._store.require(Scope.SHARED)
             self._watch_shared()
             if not self._store.synced:
-                return 0.0
+                return Again.now()
         published = {item["spec"]["pool"]["name"] for item in self._store.items()}
         pools = self._names.without_conflicts([found.pool for found in valid.values()], published)
         is_complete = True
@@ -298,24 +294,23 @@ class Publisher:
         publish = partial(self._pools.publish, is_withholding=is_withholding)
         tasks = {str(p.name): partial(publish, valid[p.name], minor) for p in pools}
         names = {pool.name for pool in pools} | self._desired.never_valid
-        wait = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
-        if wait is not None:
-            return wait
+        again = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
+        if not again.is_done:
+            return again
         return self._finish(len(pools), is_complete=is_complete)
 
-    def _finish(self, pool_count: int, *, is_complete: bool) -> float | None:
-        """Report a step that has nothing left to write. Returns the seconds until the next."""
+    def _finish(self, pool_count: int, *, is_complete: bool) -> Again:
+        """Report a step that has nothing left to write."""
         self._events.keep_alive("DevicesRejected")  # dra explain and dra doctor quote the Event
         if not is_complete:
             _log.info("waiting for the kubelet before publishing")
             self._last_error = "new pools are published once a kubelet has registered the driver"
         elif not self._names.confirm():
-            return 0.0
+            return Again.now()
         elif not self._synchronized:
             self._synchronized = True
             _log.info("slices synchronized", pools=pool_count)
-        waits = (self._retention.usage.next_check, self.features.next_retry())
-        return min((seconds for seconds in waits if seconds is not None), default=None)
+        return min(self._retention.usage.next_check, self.features.next_retry())
 
     def _with_removed_pools(self, valid: _Pools) -> _Pools:
         pools, invalid = {name: v.pool for name, v in valid.items()}, self._desired.never_valid
@@ -341,12 +336,12 @@ class Publisher:
             _log.info("all slices deleted")
         self.withdrawn.set()
 
-    def _run(self, tasks: Mapping[str, Callable[[], None]]) -> float | None:
+    def _run(self, tasks: Mapping[str, Callable[[], None]]) -> Again:
         errors: dict[str, Exception] = {}
-        delay = math.inf
+        again = Again.on_change()
         for name, task in tasks.items():
             if self._stopping.is_set():
-                delay = 0.0  # not done, but what is written must still be remembered
+                again = Again.now()  # not done, but what is written must still be remembered
                 break
             made = self._writer.writes_made
             try:
@@ -354,7 +349,7 @@ class Publisher:
             except NotPublishing:
                 raise
             except WriteDelayed as delayed:
-                delay = min(delay, delayed.seconds)
+                again = min(again, Again.after(delayed.seconds))
                 if delayed.others:
                     break
                 continue
@@ -366,19 +361,18 @@ class Publisher:
         self._retries.retain(tasks)
         self._metrics.features_unavailable.set(len(self.features.reasons()))
         if errors:
-            return self._report_failure(errors, delay)
-        if delay < math.inf:
-            return delay
-        self._last_error = self._pools.none_accepted()
-        return None
+            return self._report_failure(errors, again)
+        if again.is_done:
+            self._last_error = self._pools.none_accepted()
+        return again
 
-    def _report_failure(self, errors: Mapping[str, Exception], delay: float = math.inf) -> float:
+    def _report_failure(self, errors: Mapping[str, Exception], others: Again) -> Again:
         texts = [_describe(error) for error in errors.values()]
         self._last_error = f"failed to publish: {'; '.join(texts)}"
         self._metrics.failures_total.inc()
-        wait = self._retries.record_failures(errors, delay)
-        _log.warning("failed to publish", errors=texts, retry_seconds=round(wait, 2))
-        return wait
+        again = self._retries.fail(errors, others)
+        _log.warning("failed to publish", errors=texts, retry_seconds=round(again.seconds, 2))
+        return again
 
 
 def _describe(error: Exception) -> str:

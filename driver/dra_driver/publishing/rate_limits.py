@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
-from dra_core.errors import ApiUnavailable
-from dra_service.process.backoff import Backoff, TokenBucket
+from dra_service.process.backoff import JitteredBackoff, TokenBucket
+from dra_service.process.retries import Again, Retry, retry_after
 
 #: Seconds until the first retry after a failure, and the longest pause between retries.
 RETRY_MIN, RETRY_MAX = 0.5, 30.0
-#: Longest ``Retry-After`` that is respected, in seconds: a proxy may send any number.
-RETRY_AFTER_MAX: Final = 120.0
+BACKOFF: Final = JitteredBackoff(RETRY_MIN, RETRY_MAX)
 #: Writes that can be made without a pause, and then writes per second. A pool of 10,000 devices has
 #: 79 slices: all of them can be written without a pause, and again after three seconds or more.
 BURST, RATE = 100.0, 30.0
@@ -27,41 +25,34 @@ QUIET: Final = 0.5
 CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
 
 
-def backoff(failures: int) -> float:
-    """Returns the seconds until a retry, with jitter so that nodes do not all retry at once."""
-    return Backoff(RETRY_MIN, RETRY_MAX).delay(max(failures, 1)) * random.uniform(0.5, 1.0)  # noqa: S311
-
-
 class RetrySchedule:
-    """Decides when failed writes are retried. Respects ``Retry-After`` of the API server."""
+    """Has a :class:`.Retry` for each task. A ``Retry-After`` for one task holds for all."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._failures: dict[str, int] = {}
+        self._retries: dict[str, Retry] = {}
         self._server_ready_at = -math.inf
 
     @property
-    def server_delay(self) -> float:
-        """Returns how many seconds the API server asks clients to wait (``Retry-After``)."""
-        return max(0.0, self._server_ready_at - self._clock())
+    def server_ready(self) -> Again:
+        return Again.after(self._server_ready_at - self._clock())
 
     def reset(self, task: str) -> None:
-        self._failures.pop(task, None)
+        self._retries.pop(task, None)
 
     def retain(self, tasks: Collection[str]) -> None:
-        self._failures = {task: n for task, n in self._failures.items() if task in tasks}
+        self._retries = {task: retry for task, retry in self._retries.items() if task in tasks}
 
-    def record_failures(self, errors: Mapping[str, Exception], other_delay: float) -> float:
-        """Count a failure for each pool in ``errors``. Returns the seconds until the next retry."""
-        for task in errors:
-            self._failures[task] = self._failures.get(task, 0) + 1
-        retry_after = max(
-            (e.retry_after for e in errors.values() if isinstance(e, ApiUnavailable)), default=0.0
-        )
-        retry_after = min(retry_after, RETRY_AFTER_MAX)
-        if retry_after:
-            self._server_ready_at = self._clock() + retry_after
-        return max(retry_after, min(other_delay, *(backoff(self._failures[t]) for t in errors)))
+    def fail(self, errors: Mapping[str, Exception], again: Again) -> Again:
+        """Count the failure of each task in ``errors``. The other tasks are due ``again``."""
+        now = self._clock()
+        for task, error in errors.items():
+            retry = self._retries.setdefault(task, Retry())
+            again = min(again, retry.fail(now, error, BACKOFF))
+        asked = max(map(retry_after, errors.values()))
+        if asked:
+            self._server_ready_at = now + asked
+        return max(again, Again.after(asked))
 
 
 class WriteDelayed(Exception):

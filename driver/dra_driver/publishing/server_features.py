@@ -28,6 +28,7 @@ from dra_core.schema.servers import newer_notice
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rules import features
 from dra_driver.publishing.rules.pool_validator import NEWEST
+from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
@@ -113,10 +114,10 @@ class ServerFeatures:
         self._node_retry_at = self._clock() + next(self._node_retries, math.inf)
         self.round += 1
 
-    def next_retry(self) -> float | None:
-        """Returns the seconds until node-allocatable resources are tried again, if they are."""
+    def next_retry(self) -> Again:
+        """Returns when node-allocatable resources are tried again."""
         until = min(self._node_retry_at, self.unavailable.get(features.NODE_ALLOCATABLE, math.inf))
-        return None if until == math.inf else max(0.0, until - self._clock())
+        return Again.after(until - self._clock())
 
     def probe(self, wanted: PublishedSlice, dry_run: DryRun) -> bool:
         """Returns whether the API server lacks a feature that the slice uses. May send dry runs."""

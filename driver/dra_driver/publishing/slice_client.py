@@ -19,7 +19,7 @@ from dra_core.errors import ApiError, ApiExpired, ApiInvalid, ApiNotFound, ApiUn
 from dra_core.names import DriverName, NodeName
 from dra_driver.publishing.conflicts import NodePool, names_in_use
 from dra_driver.publishing.other_drivers import OtherDrivers
-from dra_driver.publishing.rate_limits import NotPublishing, backoff
+from dra_driver.publishing.rate_limits import BACKOFF, NotPublishing
 from dra_driver.publishing.slice_store import Scope, owners
 from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.watch import ListResult, WatchEvent, list_all, list_and_watch, watch
@@ -204,5 +204,5 @@ class SliceWatch:
         elif not isinstance(error, ApiExpired) and not self._stopping.is_set():
             scope = self._scope.value
             _log.warning("failed to watch slices", scope=scope, error=str(error), failures=failures)
-        if self._stopping.wait(backoff(failures)):
+        if self._stopping.wait(BACKOFF.delay(failures)):
             raise NotPublishing

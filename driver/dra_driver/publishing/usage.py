@@ -21,6 +21,7 @@ from dra_core.names import ClaimUID, DriverName, PoolName
 from dra_core.pools.pool_state import in_use
 from dra_core.quantity import stored_quantity
 from dra_service.kube.client import JSON, ApiClient
+from dra_service.process.retries import Again
 
 #: Seconds between checks whether claims use removed devices. An unused device is no longer
 #: published, but it is forgotten only after a list of claims that was made at least this many
@@ -108,9 +109,8 @@ class DeviceUsage:
         self.last_error = ""
 
     @property
-    def next_check(self) -> float | None:
-        """Returns the seconds until the next check, or None if there are no removed devices."""
-        return CHECK_INTERVAL if self._removed else None
+    def next_check(self) -> Again:
+        return Again.after(CHECK_INTERVAL) if self._removed else Again.on_change()
 
     def start_round(self) -> None:
         self._removed = {d: t for d, t in self._removed.items() if d in self._checked}

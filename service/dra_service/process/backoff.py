@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import math
+import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -58,3 +59,10 @@ class Backoff:
     def delay(self, failures: int, minimum: float = 0.0) -> float:
         """Returns the seconds to wait after this number of consecutive failures."""
         return max(minimum, min(self.maximum, self.initial * 2.0 ** min(failures - 1, 16)))
+
+
+class JitteredBackoff(Backoff):
+    """Up to half shorter at random, so that the drivers of all nodes do not retry at once."""
+
+    def delay(self, failures: int, minimum: float = 0.0) -> float:
+        return max(minimum, super().delay(failures) * random.uniform(0.5, 1.0))  # noqa: S311

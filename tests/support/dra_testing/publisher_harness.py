@@ -30,6 +30,10 @@ def copied(body: Any) -> Any:
     return json.loads(json.dumps(body))
 
 
+def _seconds(again) -> float | None:
+    return None if again.is_done else again.seconds
+
+
 def device(name: str, **fields: Any) -> Device:
     return Device(DeviceName(name), **fields)
 
@@ -222,7 +226,10 @@ class PublisherHarness:
 
     def step(self) -> float | None:
         """Returns in how many seconds the next step is due, or None if nothing is left to do."""
-        return self.publisher.step()
+        return _seconds(self.publisher.step())
+
+    def handle(self, message) -> float | None:
+        return _seconds(self.publisher.handle(message))
 
     def relist(self) -> None:
         for scope in Scope if self.node else (Scope.SHARED,):

@@ -113,7 +113,7 @@ def test_an_event_that_fails_does_not_cost_the_next(monkeypatch, refusals, tries
 
 @pytest.mark.parametrize("error", [ApiExpired, ApiUnavailable, ApiForbidden, KeyError])
 def test_slices_are_listed_again_after_any_error_of_their_watch(monkeypatch, error):
-    monkeypatch.setattr(slice_client, "backoff", lambda _: 0)
+    monkeypatch.setattr(slice_client, "BACKOFF", Backoff(0, 0))
     slices = Mock()
     slices.list.side_effect = [error("no"), ListResult((), "1"), ListResult(({},), "2")]
     slices.watch.side_effect = error("no")

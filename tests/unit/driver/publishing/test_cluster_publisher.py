@@ -121,10 +121,10 @@ def test_an_instance_without_the_lock_writes_nothing(harness: PublisherHarness) 
     assert harness.publisher.last_error == ""
     assert harness.api.writes == []
     harness.holds_lock = True
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     harness.holds_lock = False
     harness.publisher.withdraw()
-    assert harness.publisher.step() is not None
+    assert harness.step() is not None
     assert len(harness.api.writes) == 1
 
 
@@ -137,11 +137,11 @@ def test_an_instance_that_loses_the_lock_stops_between_two_writes(
     harness.api.check = lose_lock
     harness.publish(pool(devices=500))
     assert len(harness.api.writes) == 2, "of four"
-    harness.publisher.step()
+    harness.step()
     assert harness.publisher.standby
     harness.api.check = lambda _: None
     harness.holds_lock = True
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert len(harness.api.items) == 4
 
 
@@ -319,5 +319,5 @@ def test_an_instance_that_loses_the_lock_before_it_marks_a_slice_stands_by(
     harness.lock_checks, harness.holds_lock = iter([True]), False
     assert harness.publish(pool()) == 0.0
     assert "failures_total 1" not in harness.metrics.text()
-    harness.publisher.step()
+    harness.step()
     assert harness.publisher.standby

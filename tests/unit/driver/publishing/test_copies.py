@@ -141,7 +141,7 @@ def test_a_pool_that_cannot_be_copied_does_not_block_others(
     discovery = Discovery(lambda: answers.pop(0), lambda _: None, rescan=1.0)
     for _ in range(2):
         harness.publisher.handle(discovery.discover())
-        harness.publisher.step()
+        harness.step()
     assert harness.api.names("a") == ["x"]
     assert harness.api.names("b") == ["z"]
     assert "pool 'a' is not valid" in harness.publisher.last_error
@@ -158,7 +158,7 @@ def test_a_pool_that_was_invalid_is_copied_again_once_it_is_valid(
     for health in ("good", "good", "bad"):
         attributes["health"] = health
         harness.publisher.handle(discovery.discover())
-        harness.publisher.step()
+        harness.step()
     assert harness.api.devices("a") == [{"name": "x", "attributes": {"health": {"string": "bad"}}}]
 
 

@@ -78,9 +78,10 @@ class Machine:
     def round(self) -> float:
         """Publish if that is allowed; returns the delay otherwise."""
         slices = self.cluster.slices
-        wait = self.conflicts.delay(
+        again = self.conflicts.resolve(
             slices.values(), lambda name: self.cluster.mark(name, self.conflicts.mark)
         )
+        wait = 0.0 if again.is_done else again.seconds
         if not wait:
             for name, item in slices.items():
                 if self.conflicts.is_foreign(item) or "annotations" not in item["metadata"]:

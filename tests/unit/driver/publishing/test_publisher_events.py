@@ -22,7 +22,7 @@ def harness() -> PublisherHarness:
 
 def fail_discovery(harness: PublisherHarness, why: str) -> None:
     harness.publisher.handle(DiscoveryResult(error=f"discovery failed: {why}"))
-    harness.publisher.step()
+    harness.step()
 
 
 def test_a_failed_discovery_is_reported_once_even_before_anything_is_published(
@@ -94,7 +94,7 @@ def test_an_event_waits_until_the_node_can_be_read(harness: PublisherHarness) ->
     fail_discovery(harness, "no permission")
     harness.publisher.handle(DiscoveryResult((pool("a"),)))
     harness.api.owner_error = None
-    harness.publisher.step()
+    harness.step()
     assert len(harness.notes) == 1, "a solved problem is not reported"
 
 
@@ -105,13 +105,13 @@ def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublisherHarness) -> 
     item["metadata"].pop("ownerReferences")
     item["metadata"]["resourceVersion"] = "100"
     harness.api.version = 100
-    assert harness.publisher.handle(WatchEvent("MODIFIED", copied(item))) is not None
+    assert harness.handle(WatchEvent("MODIFIED", copied(item))) is not None
     writes = len(harness.api.writes)
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     (item,) = harness.api.items.values()
     assert [o["uid"] for o in item["metadata"]["ownerReferences"]] == ["u"]
     assert item["spec"]["pool"]["generation"] == 1
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert len(harness.api.writes) == writes + 1
 
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
-from dra_driver.publishing.rate_limits import QUIET, RETRY_AFTER_MAX, RETRY_MIN
+from dra_core.errors import RETRY_AFTER_MAX, ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
+from dra_driver.publishing.rate_limits import QUIET, RETRY_MIN
 from dra_driver.publishing.rules import layout
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope
@@ -58,7 +58,7 @@ def test_retry_after_is_respected_even_if_the_pools_change(
     assert harness.publish(pool("a", "y")) == 15.0
     assert "busy" in harness.publisher.last_error
     harness.now += 15.0
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert harness.api.names("a") == ["y"]
     harness.api.faults["a"] = [ApiUnavailable("busy", 90_000.0), None]
     assert harness.publish(pool("a", "x")) == RETRY_AFTER_MAX
@@ -108,7 +108,7 @@ def test_withdrawing_deletes_slices_whose_creation_got_no_answer(harness: Publis
     assert harness.publish(pool("a", "x")) is not None
     assert len(harness.api.items) == 1
     harness.publisher.withdraw()
-    harness.publisher.step()
+    harness.step()
     assert harness.api.items == {}
 
 
@@ -129,7 +129,7 @@ def test_a_deletion_with_a_conflict_is_repeated(harness: PublisherHarness) -> No
     assert harness.publish(pool("b", "y")) is not None
     assert harness.publisher.last_error
     harness.api.delete = kept  # type: ignore[method-assign]
-    assert harness.publisher.step() == CHECK_INTERVAL
+    assert harness.step() == CHECK_INTERVAL
     assert len(harness.api.items) == 1
 
 
@@ -143,7 +143,7 @@ def test_withdrawing_is_retried_soon_even_if_pools_failed_often(harness: Publish
 
     harness.api.delete = fails  # type: ignore[method-assign]
     harness.publisher.withdraw()
-    wait = harness.publisher.step()
+    wait = harness.step()
     assert wait is not None
     assert wait <= RETRY_MIN
 
@@ -159,11 +159,11 @@ def test_retry_after_does_not_delay_withdrawing(harness: PublisherHarness) -> No
 
     harness.api.delete = fails  # type: ignore[method-assign]
     harness.publisher.withdraw()
-    wait = harness.publisher.step()
+    wait = harness.step()
     assert wait is not None
     assert wait <= RETRY_MIN
     harness.api.delete = kept  # type: ignore[method-assign]
-    harness.publisher.step()
+    harness.step()
     assert harness.api.items == {}
 
 
@@ -183,7 +183,7 @@ def test_a_slice_that_cannot_be_deleted_does_not_block_others(
     harness.api.delete = refuses  # type: ignore[method-assign]
     if withdrawing:
         harness.publisher.withdraw()
-        assert harness.publisher.step() is not None
+        assert harness.step() is not None
     else:
         assert harness.publish() is not None
     assert [i["spec"]["pool"]["name"] for i in harness.api.items.values()] == [kept]

@@ -74,7 +74,7 @@ def test_a_delayed_change_starts_once_it_can_be_made_without_a_pause(
     harness.now += wait / 2
     assert harness.publish(full(slices, 3)) == pytest.approx(wait / 2)
     harness.now += wait / 2
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert serials(harness) == {3}, "the newest devices; the ones before were never written"
     assert len(harness.api.writes) == 3 * slices
 
@@ -116,7 +116,7 @@ def test_a_slice_that_was_created_without_an_answer_is_withdrawn(harness: Publis
     harness.api.lost_answers = [ApiUnavailable("connection lost")]
     assert harness.publish(full(1, 0)) is not None
     harness.publisher.withdraw()
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert harness.api.items == {}
     assert harness.publisher.withdrawn.is_set()
 
@@ -128,8 +128,8 @@ def test_a_change_that_makes_progress_is_continued_soon(harness: PublisherHarnes
     assert waits[-1] >= RETRY_MAX / 2, "without progress"
     harness.api.faults.clear()
     harness.api.faults_at = {2: ApiUnavailable("the second write")}
-    assert 0.0 < (harness.publisher.step() or 0.0) <= RETRY_MIN
-    assert harness.publisher.step() is None
+    assert 0.0 < (harness.step() or 0.0) <= RETRY_MIN
+    assert harness.step() is None
     assert serials(harness) == {0}
 
 
@@ -144,10 +144,10 @@ def test_slices_are_listed_again_only_if_a_write_may_have_been_made(
     before = harness.api.lists
     harness.api.faults_at = {1: error}
     assert harness.publish(full(1, 1)) is not None
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert serials(harness) == {1}
     assert harness.api.lists == before + lists
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert harness.api.lists == before + lists
 
 
@@ -172,17 +172,17 @@ def test_unchanged_slices_are_not_parsed_again(
     monkeypatch.setattr(wire, "published_slice", counted)
     harness.publish(full(3, 0))
     harness.publish(full(3, 1))
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert read == []
     listed = harness.api.list(Scope.NODE).items
     harness.publisher.handle(Relisted(Scope.NODE, listed))
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert read == [], "an unchanged list"
     changed = harness.api.items[listed[1]["metadata"]["name"]]
     changed["metadata"]["resourceVersion"] = "1000"
     changed["spec"]["devices"][0]["attributes"]["serial"] = {"int": 7}
     harness.publisher.handle(WatchEvent("MODIFIED", copied(changed)))
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert set(read) == {changed["metadata"]["name"]}
     assert serials(harness) == {1}, "the change of another client is reverted"
 
@@ -241,7 +241,7 @@ def test_the_last_change_does_not_wait_for_the_end_of_the_pause(harness: Publish
     harness.now += QUIET / 2
     assert harness.publish(full(2, 2)) == QUIET / 2, "a rescan is no change"
     harness.now += QUIET / 2
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert serials(harness) == {2}
 
 
@@ -283,7 +283,7 @@ def test_a_change_that_fails_halfway_is_continued_without_a_pause(
     harness.publish(full(8, 1))
     harness.now += harness.publish(full(8, 2)) or 0.0
     harness.api.faults_at = {2: ApiUnavailable("the second write")}
-    harness.publisher.step()
+    harness.step()
     assert {item["spec"]["pool"]["generation"] for item in harness.api.items.values()} == {2, 3}
     assert harness.publish(full(8, 3)) is None
     assert serials(harness) == {3}
@@ -315,7 +315,7 @@ def test_a_paused_pool_does_not_delay_others(harness: PublisherHarness) -> None:
     assert harness.publish(full(1, 2, "a"), full(1, 1, "b")) == QUIET
     assert serials(harness, "a") == {1}
     assert serials(harness, "b") == {1}
-    harness.publisher.step()
+    harness.step()
     assert serials(harness, "a") == {2}
 
 

@@ -122,12 +122,12 @@ def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherHarness) 
     assert harness.api.names("a") == ["x"], "a claim still has it"
     assert "all devices are rejected (DevicesRejected), e.g. 'y'" in harness.publisher.last_error
     harness.now += 3000
-    harness.publisher.step()
+    harness.step()
     assert str(harness.notes).count("cannot be published") == 2, "Events expire after an hour"
     harness.publish(pool("a", "y"), pool("b", "z"))
     assert harness.publisher.last_error == ""
     harness.now += 3000
-    harness.publisher.step()
+    harness.step()
     assert str(harness.notes).count("cannot be published") == 3, "also beside a valid device"
 
 
@@ -143,16 +143,16 @@ def test_a_rejected_device_is_retried_by_a_dry_run(
     writes = len(harness.api.writes)
     harness.now += RETRY_INTERVAL - 1
     harness.relist()
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert harness.api.dry_runs == 0
     harness.now += 2
     for _ in range(2):
-        assert harness.publisher.step() is None
+        assert harness.step() is None
         assert len(harness.api.writes) == writes
         assert harness.api.dry_runs == 1, "once in each interval"
     reject(harness)
     harness.now += RETRY_INTERVAL + 1
-    assert harness.publisher.step() is None
+    assert harness.step() is None
     assert harness.api.names("a") == [f"d-{n}" for n in range(6)]
     assert 'devices_rejected{by="server",pool="a"} 0' in harness.metrics.text()
     tries = harness.api.dry_runs
@@ -170,7 +170,7 @@ def test_a_device_that_is_rejected_again_is_reported_once(
     assert len(harness.notes) == 2
     for _ in range(6):
         harness.now += RETRY_INTERVAL / 2 + 1
-        harness.publisher.step()
+        harness.step()
     assert harness.api.dry_runs >= 4
     assert harness.notes[2:] == [harness.notes[1]], "only repeated after half an hour"
     assert capsys.readouterr().out.count("device rejected") == 2
@@ -228,11 +228,11 @@ def test_rejected_devices_are_retried_after_an_upgrade_of_the_server(
     harness.publish(pool("a", "x", "y"))
     reject(harness)
     harness.relist()
-    harness.publisher.step()
+    harness.step()
     assert harness.api.names("a") == ["y"]
     harness.api.minor = 36
     harness.relist()
-    harness.publisher.step()
+    harness.step()
     assert harness.api.names("a") == ["x", "y"]
 
 
@@ -290,7 +290,7 @@ def test_pools_stay_after_a_failed_or_invalid_discovery(harness: PublisherHarnes
         harness.api.items.clear()
         harness.relist()
         harness.publisher.handle(found)
-        harness.publisher.step()
+        harness.step()
         assert harness.api.names("a") == ["x"]
         assert harness.publisher.last_error
 
@@ -348,7 +348,7 @@ def test_the_server_version_is_read_again_after_a_list(
     harness.publish(pool("a", "x"))
     harness.relist()
     harness.api.minor = 38
-    harness.publisher.step()
+    harness.step()
     assert harness.publisher.features.minor == 38
 
 
@@ -410,7 +410,7 @@ def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: Publis
     def restart_kubelet() -> float | None:
         _, item = harness.api.items.popitem()
         harness.publisher.handle(WatchEvent("DELETED", item))
-        return harness.publisher.step()
+        return harness.step()
 
     def mapped() -> bool:
         return "nodeAllocatableResources" in harness.api.devices("a")[0]
@@ -422,20 +422,20 @@ def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: Publis
     assert not mapped()
     assert wait == 1
     harness.api.check, harness.now = accept, harness.now + wait
-    harness.publisher.step()
+    harness.step()
     assert mapped()
 
     wait = restart_kubelet()  # the Node still declares what the last kubelet did
     assert mapped()
     harness.api.check, harness.now = refuse, harness.now + wait
-    harness.publisher.step()
+    harness.step()
     assert not mapped()
 
     harness.api.check = accept
     waits = [restart_kubelet()]
     for _ in range(6):
         harness.now += waits[-1]
-        waits.append(harness.publisher.step())
+        waits.append(harness.step())
     assert waits == [1, 2, 4, 8, 16, 32, None]
     assert mapped()
 

@@ -22,7 +22,7 @@ def test_it_waits_for_the_driver_and_the_kubelet_and_says_so():
     harness = PublisherHarness()
     harness.start(awaits_registration=True)
     publisher = harness.publisher
-    assert publisher.step() is None
+    assert harness.step() is None
     assert publisher.last_error == "the driver has not reported its devices yet"
     harness.publish(pool("a", "x"))
     assert "once a kubelet has registered the driver" in publisher.last_error

@@ -60,7 +60,7 @@ def test_a_removed_device_stays_while_it_is_allocated(harness: PublisherHarness)
     assert tainted(harness) == ["a/x"]
     harness.allocated = set()
     harness.now += CHECK_INTERVAL
-    harness.publisher.step()
+    harness.step()
     assert harness.api.names("a") == ["y"]
 
 
@@ -76,7 +76,7 @@ def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
     harness.publish(replace(pool("a", "y"), evict_after=lambda _: 60.0))
     assert effects() == ["NoSchedule"]
     harness.now += 60.0
-    harness.publisher.step()
+    harness.step()
     assert effects() == ["NoExecute"]
     harness.publish(pool("a", "x", "y"))
     assert effects() == []
@@ -85,7 +85,7 @@ def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
 def test_a_retained_device_has_only_the_taint_of_the_present_reason(harness) -> None:
     def keys_after(result):
         harness.publisher.handle(result)
-        harness.publisher.step()
+        harness.step()
         (item,) = harness.api.items.values()
         return [t["key"] for d in item["spec"]["devices"] for t in d.get("taints", ())]
 
@@ -130,7 +130,7 @@ def test_a_device_that_is_allocated_while_it_is_removed_comes_back(
     assert harness.api.names("a") == ["y"]
     harness.allocated = {identity("a", "x")}
     harness.now += CHECK_INTERVAL
-    harness.publisher.step()
+    harness.step()
     assert tainted(harness) == ["a/x"]
 
 
@@ -198,7 +198,7 @@ def test_the_record_gets_changed_attributes_within_a_minute(harness, tmp_path) -
     for model in ("old", "new"):
         harness.publish(pool("a", device("x", attributes={"model": model})))
     harness.now += 60.0
-    harness.publisher.step()
+    harness.step()
     assert '"new"' in (tmp_path / "published.json").read_text()
 
 
@@ -369,7 +369,7 @@ def test_an_unused_device_is_removed_although_lists_take_time(
     wait = harness.publish(pool("a", "z"))
     for _ in range(5):
         harness.now += wait or 0.0
-        wait = harness.publisher.step()
+        wait = harness.step()
         harness.allocated = set()
     assert harness.api.names("a") == ["z"]
     assert wait is None, "the claims are not listed any more"
@@ -400,7 +400,7 @@ def test_removed_devices_stay_while_claims_cannot_be_listed(
     )
     harness.claim_error = None
     harness.now += CHECK_INTERVAL
-    harness.publisher.step()
+    harness.step()
     assert harness.api.names("a") == ["y"]
 
 

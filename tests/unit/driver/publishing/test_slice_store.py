@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dra_driver.publishing.rate_limits import BURST, RATE, RETRY_MAX, RETRY_MIN, backoff
+from dra_driver.publishing.rate_limits import BACKOFF, BURST, RATE, RETRY_MAX, RETRY_MIN
 from dra_driver.publishing.slice_store import Scope, SliceStore
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
@@ -69,6 +69,6 @@ def test_writes_wait_after_a_burst() -> None:
 
 def test_retries_back_off_up_to_a_limit() -> None:
     for failures in range(1, 40):
-        wait = backoff(failures)
+        wait = BACKOFF.delay(failures)
         doubled = min(RETRY_MAX, RETRY_MIN * 2 ** (failures - 1))
         assert doubled / 2 <= wait <= doubled

@@ -35,17 +35,17 @@ def test_taints_and_attributes_follow_the_driver(harness):
     assert harness.api.devices("a")[0]["attributes"] == {"firmware": {"int": 2}}
     assert not harness.notes
     harness.publisher.withhold(False)
-    harness.publisher.step()
+    harness.step()
     assert taints(harness) == {"used": {}, "free": {}}
 
 
 def test_the_grace_of_a_removed_device_begins_at_its_removal(harness):
-    harness.publisher.step()
+    harness.step()
     harness.now += 600
     harness.publish(pool("a", "free", evict_after=lambda _: 60.0))
     assert taints(harness) == {"used": {f"{DRIVER}/removed": "NoSchedule", **WITHHELD}}
     harness.now += 60
-    harness.publisher.step()
+    harness.step()
     assert taints(harness) == {"used": {f"{DRIVER}/removed": "NoExecute", **WITHHELD}}
 
 
@@ -57,13 +57,13 @@ def test_free_devices_are_withdrawn_without_a_valid_report(harness, report):
     harness.publisher.withhold(True)
     if report:
         harness.publisher.handle(report)
-    harness.publisher.step()
+    harness.step()
     assert taints(harness) == {"used": WITHHELD}
 
 
 def test_a_device_in_use_stays_in_a_cluster_without_taints(harness):
     harness.api.dropped = {"taints"}
-    harness.publisher.step()
+    harness.step()
     assert taints(harness) == {"used": {}}
 
 
@@ -80,6 +80,6 @@ def test_a_device_that_the_server_rejects_does_not_keep_free_ones_published(harn
 
 def test_claims_are_not_listed_again_and_again(harness):
     for _ in range(20):
-        harness.publisher.step()
+        harness.step()
         harness.now += 5
     assert harness.claim_lists <= 3
