@@ -1,10 +1,26 @@
-"""Writes the slices of one pool, leaving out features and devices that the API server refuses."""
+"""Writes the slices of one pool, leaving out features and devices that the API server refuses.
+
+Only the API server knows what it will store, and only the claims tell which removed devices must
+stay. Both cost requests. So an attempt begins with a draft from what is known already, and
+:func:`next_step` names what the draft needs next:
+
+1. Its features are tried by dry runs. The server drops the fields of a disabled feature in silence,
+   and a device without them would be allocated with another meaning.
+2. If it lacks devices that were published, their claims are looked up, and the devices in use are
+   added back. That can list all claims, so it waits until the server would store the draft.
+3. Its slices are written as :mod:`.rules.planner` says, or deleted if there is nothing to publish.
+
+If the server refuses a feature or a device, that is remembered and the attempt ends. The next one
+drafts the pool without it, so **one refused device never keeps the others from being published**.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, replace
+from enum import Enum, auto
 from typing import Final
 
 import structlog
@@ -43,6 +59,45 @@ _RETAINED: Final = (
     "RemovedDevicesInUse",
     "removed while in use by claims; they stay published with a taint",
 )
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    facts: steps.Facts
+    draft: steps.Draft
+    #: Devices that were published or are prepared, and that the draft lacks.
+    missing: AbstractSet[DeviceName]
+    #: Whether the pool's features were tried recently, and whether in this attempt.
+    features_are_known: bool
+    has_tried_features: bool = False
+    #: Devices whose claims have been looked up.
+    looked_up: AbstractSet[DeviceName] = frozenset()
+
+
+class Step(Enum):
+    TRY_FEATURES = auto()
+    LOOK_UP_CLAIMS = auto()
+    WRITE_SLICES = auto()
+    DELETE_SLICES = auto()
+
+
+class Outcome(Enum):
+    ACCEPTED = auto()
+    #: The answer of the API server has changed what is known, so the draft is outdated.
+    DRAFT_AGAIN = auto()
+
+
+def next_step(attempt: Attempt) -> Step:
+    if not attempt.draft.publishable:
+        return Step.DELETE_SLICES
+    needs_trial = bool(attempt.missing) or not attempt.features_are_known
+    if needs_trial and not attempt.has_tried_features:
+        return Step.TRY_FEATURES
+    if attempt.missing - attempt.looked_up:
+        return Step.LOOK_UP_CLAIMS
+    if attempt.facts.is_withholding and not attempt.draft.pool.devices:
+        return Step.DELETE_SLICES  # an empty pool would say that the hardware is gone
+    return Step.WRITE_SLICES
 
 
 class RejectedDevices:
@@ -101,25 +156,37 @@ class _PoolMemory:
     reasons: tuple[str, ...] = ()
 
 
-@dataclass(slots=True)
 class PoolWriter:
     """Creates, updates and deletes the ResourceSlices of pools, one request at a time.
 
     Not thread-safe. Writes raise ApiError, or NotPublishing if another instance publishes.
     """
 
-    _store: SliceStore
-    _writer: SliceWriter
-    _retention: Retention
-    _features: ServerFeatures
-    _pacing: PoolPacing
-    _conflict_backoff: ConflictBackoff
-    _metrics: Metrics
-    _events: EventRecorder
-    _clock: Callable[[], float]
-    strict: bool
-    _generations: dict[PoolName, int] = field(default_factory=dict)
-    _memory: dict[PoolName, _PoolMemory] = field(default_factory=dict)
+    def __init__(
+        self,
+        *,
+        store: SliceStore,
+        writer: SliceWriter,
+        retention: Retention,
+        features: ServerFeatures,
+        pacing: PoolPacing,
+        metrics: Metrics,
+        events: EventRecorder,
+        clock: Callable[[], float],
+        strict: bool,
+    ) -> None:
+        self._store = store
+        self._writer = writer
+        self._retention = retention
+        self._features = features
+        self._metrics = metrics
+        self._events = events
+        self._clock = clock
+        self._strict = strict
+        self.pacing = pacing
+        self.conflict_backoff = ConflictBackoff(clock)
+        self._generations: dict[PoolName, int] = {}
+        self._memory: dict[PoolName, _PoolMemory] = {}
 
     def published(self) -> list[PublishedSlice]:
         return [self._writer.parse(item) for item in self._store.items()]
@@ -140,62 +207,93 @@ class PoolWriter:
             memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", valid.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
-            draft = self._draft(valid, memory, is_withholding=is_withholding)
-            if draft is None:
-                continue
-            self._report_rejected(pool.name, "server", draft.rejected)
-            self._report_rejected(pool.name, "retention", draft.lost)
-            self._metrics.devices_withheld.labels(pool.name).set(len(draft.withheld))
-            if not draft.publishable:
-                memory.times = None
-                self._delete(lambda name: name == pool.name)
-                self._metrics.pool_devices.labels(pool.name).set(0)
-            if not draft.publishable or self._write_pool(draft.pool):
-                self._report_published(draft, valid.rejected)
+            attempt = self._begin(valid, memory, is_withholding=is_withholding)
+            if self._carry_out(attempt) is Outcome.ACCEPTED:
                 return
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or altering slices")
 
-    def _draft(
-        self, valid: ValidatedPool, memory: _PoolMemory, *, is_withholding: bool
-    ) -> steps.Draft | None:
-        """Returns what to publish, or None after learning that the server lacks a feature."""
+    def _carry_out(self, attempt: Attempt) -> Outcome:
+        while True:
+            match next_step(attempt):
+                case Step.TRY_FEATURES:
+                    if self._try_features(attempt.draft.pool) is Outcome.DRAFT_AGAIN:
+                        return Outcome.DRAFT_AGAIN
+                    attempt = replace(attempt, has_tried_features=True)
+                case Step.LOOK_UP_CLAIMS:
+                    attempt = self._look_up_claims(attempt)
+                case Step.WRITE_SLICES:
+                    return self._write_slices(attempt)
+                case Step.DELETE_SLICES:
+                    self._delete_slices(attempt)
+                    return Outcome.ACCEPTED
+
+    def _begin(self, valid: ValidatedPool, memory: _PoolMemory, *, is_withholding: bool) -> Attempt:
         facts = steps.Facts(
-            memory.validator,
-            memory.minor,
-            self._clock(),
-            self._features.unavailable,
-            memory.rejected.by_name,
-            self._retention.last(valid.pool.name),
-            valid,
+            validator=memory.validator,
+            minor=memory.minor,
+            now=self._clock(),
+            missing_gates=self._features.unavailable,
+            rejections=memory.rejected.by_name,
+            last=self._retention.last(valid.pool.name),
+            reported=valid,
             is_withholding=is_withholding,
         )
         draft = steps.run(facts)
-        if not draft.publishable:
-            return draft
-        # Listing claims is expensive, so it is done only if the draft lacks published devices, and
-        # only once it is certain that the server would store the draft.
-        missing = self._retention.missing(draft.pool)
-        if missing or memory.probed != self._features.round:
-            if self._lacks_features(draft.pool):
-                return None
-            memory.probed = self._features.round
-        asked: set[DeviceName] = set()
-        while not missing <= asked:  # counting one device may leave out another
-            asked |= missing
-            facts = self._retention.with_usage(facts, asked)
-            asked = {name for name in asked if name in facts.allocations}
-            draft = steps.run(facts)
-            missing = self._retention.missing(draft.pool) & {d.name for d in facts.last.devices}
-        if is_withholding and not draft.pool.devices:  # an empty pool would say that all is gone
-            return replace(draft, publishable=False)
-        return draft
-
-    def _lacks_features(self, pool: Pool) -> bool:
-        """Try the pool's features also if no write is due: a stored slice keeps disabled fields."""
-        return any(
-            self._features.probe(part.as_slice("", pool, 1, 1), self._writer.dry_run)
-            for part in layout.split_pool(pool.devices, pool.shared_counters)
+        return Attempt(
+            facts,
+            draft,
+            missing=self._retention.missing(draft.pool),
+            features_are_known=memory.probed == self._features.round,
         )
+
+    def _try_features(self, pool: Pool) -> Outcome:
+        """Try the pool's features also if no write is due: a stored slice keeps disabled fields."""
+        for part in layout.split_pool(pool.devices, pool.shared_counters):
+            lacks_feature = self._features.probe(
+                part.as_slice("", pool, 1, 1), self._writer.dry_run
+            )
+            if lacks_feature:
+                return Outcome.DRAFT_AGAIN
+        self._memory[pool.name].probed = self._features.round
+        return Outcome.ACCEPTED
+
+    def _look_up_claims(self, attempt: Attempt) -> Attempt:
+        """Draft the pool with the devices in use. Counting one of them may leave out another."""
+        names = attempt.looked_up | attempt.missing
+        facts = self._retention.look_up_usage(attempt.facts, names)
+        draft = steps.run(facts)
+        published = {device.name for device in facts.last.devices}
+        return replace(
+            attempt,
+            facts=facts,
+            draft=draft,
+            missing=self._retention.missing(draft.pool) & published,
+            looked_up=names & facts.allocations.keys(),
+        )
+
+    def _write_slices(self, attempt: Attempt) -> Outcome:
+        pool = attempt.draft.pool
+        self._report_left_out(attempt.draft)
+        plan = self._plan(pool)
+        self.pacing.begin(pool.name, len(plan.writes))
+        for write in plan.writes:  # all trials first: the first write makes the pool incomplete
+            if self._try_on_server(write) is Outcome.DRAFT_AGAIN:
+                return Outcome.DRAFT_AGAIN
+        for write in plan.writes:
+            self.pacing.abandon_if_outdated(pool.name, len(plan.writes))
+            if self._write(write) is Outcome.DRAFT_AGAIN:
+                return Outcome.DRAFT_AGAIN
+        self._remember_written(pool, plan)
+        self._report_published(attempt)
+        return Outcome.ACCEPTED
+
+    def _delete_slices(self, attempt: Attempt) -> None:
+        pool = attempt.draft.pool.name
+        self._report_left_out(attempt.draft)
+        self._memory[pool].times = None
+        self._delete(lambda name: name == pool)
+        self._metrics.pool_devices.labels(pool).set(0)
+        self._report_published(attempt)
 
     def delete_others(self, wanted: Collection[PoolName] = ()) -> None:
         for name in self._memory.keys() - wanted:
@@ -219,42 +317,34 @@ class PoolWriter:
         if failed:
             raise failed
 
-    def _write_pool(self, pool: Pool) -> bool:
-        """Write the pool's slices. Returns False if the server refuses features or devices."""
+    def _plan(self, pool: Pool) -> planner.Plan:
         published = [self._writer.as_sent(item) for item in self._store.items()]
         plan = planner.plan(
             pool,
             published,
             lambda index: self._writer.name(pool.name, index),
             last_generation=self._generations.get(pool.name, 0),
-            strict=self.strict,
+            strict=self._strict,
             taint_memory=self._memory[pool.name].times,
         )
-        writes = (*plan.writes, *self._metadata_updates(pool, published, plan))
-        self._pacing.begin(pool.name, len(writes))
-        for write in writes:
-            if not isinstance(write, planner.Delete) and self._needs_adapting(write.slice):
-                return False
-        for write in writes:
-            self._pacing.abandon_if_outdated(pool.name, len(writes))
-            if not self._write(write):
-                return False
+        return replace(plan, writes=(*plan.writes, *self._metadata_updates(pool, published, plan)))
+
+    def _remember_written(self, pool: Pool, plan: planner.Plan) -> None:
         self._generations[pool.name] = plan.generation
         mine = (s for s in self.published() if s.pool == pool.name)
         self._memory[pool.name].times = taint_times.times(d for s in mine for d in s.devices)
         self._metrics.pool_devices.labels(pool.name).set(len(pool.devices))
         self._metrics.pool_generation.labels(pool.name).set(plan.generation)
-        if writes:
-            self._conflict_backoff.record_write()
-            self._pacing.end(pool.name)
+        if plan.writes:
+            self.conflict_backoff.record_write()
+            self.pacing.end(pool.name)
             _log.info(
                 "pool published",
                 pool=pool.name,
                 devices=len(pool.devices),
                 generation=plan.generation,
-                writes=len(writes),
+                writes=len(plan.writes),
             )
-        return True
 
     def _metadata_updates(
         self, pool: Pool, published: Collection[PublishedSlice], plan: planner.Plan
@@ -268,38 +358,55 @@ class PoolWriter:
             and not self._writer.has_valid_metadata(item.name)
         ]
 
-    def _needs_adapting(self, wanted: PublishedSlice) -> bool:
-        rejected = self._memory[wanted.pool].rejected
-        if rejected.names_in(wanted):
-            try:
-                self._writer.dry_run(wanted)
-                rejected.remove(wanted)
-            except (ApiInvalid, ApiForbidden) as error:
-                if not rejected.add(wanted, error.causes if isinstance(error, ApiInvalid) else ()):
-                    rejected.postpone_retry(wanted)
-            return True
-        return self._features.probe(wanted, self._writer.dry_run)
+    def _try_on_server(self, write: planner.Write) -> Outcome:
+        if isinstance(write, planner.Delete):
+            return Outcome.ACCEPTED
+        rejected = self._memory[write.slice.pool].rejected
+        if rejected.names_in(write.slice):
+            self._retry_rejected(write.slice, rejected)
+            return Outcome.DRAFT_AGAIN
+        lacks_feature = self._features.probe(write.slice, self._writer.dry_run)
+        return Outcome.DRAFT_AGAIN if lacks_feature else Outcome.ACCEPTED
 
-    def _write(self, write: planner.Write) -> bool:
-        """Write or delete a slice. Returns False if the server rejects devices or drops fields."""
+    def _retry_rejected(self, wanted: PublishedSlice, rejected: RejectedDevices) -> None:
+        try:
+            self._writer.dry_run(wanted)
+        except (ApiInvalid, ApiForbidden) as error:
+            causes = error.causes if isinstance(error, ApiInvalid) else ()
+            names_devices = rejected.add(wanted, causes)
+            if not names_devices:
+                rejected.postpone_retry(wanted)
+        else:
+            rejected.remove(wanted)
+
+    def _write(self, write: planner.Write) -> Outcome:
         if isinstance(write, planner.Delete):
             self._writer.delete(write.name)
-            return True
+            return Outcome.ACCEPTED
         try:
             stored = self._writer.write(write)
         except ApiInvalid as error:
-            if not self._memory[write.slice.pool].rejected.add(write.slice, error.causes):
+            names_devices = self._memory[write.slice.pool].rejected.add(write.slice, error.causes)
+            if not names_devices:
                 raise
-            return False
-        if self._features.compare(write.slice, stored):
-            return False
+            return Outcome.DRAFT_AGAIN
+        lacks_feature = self._features.compare(write.slice, stored)
+        if lacks_feature:
+            return Outcome.DRAFT_AGAIN
         if dropped := self._writer.new_dropped_fields(stored.name):
             fields = ", ".join(dropped)  # these fields belong to no known feature
             _log.warning("fields dropped by API server", fields=dropped)
             self._events.record("FieldsDropped", fields, f"the API server dropped {fields}")
-        return True
+        return Outcome.ACCEPTED
 
-    def _report_published(self, draft: steps.Draft, invalid: Mapping[str, str]) -> None:
+    def _report_left_out(self, draft: steps.Draft) -> None:
+        self._report_rejected(draft.pool.name, "server", draft.rejected)
+        self._report_rejected(draft.pool.name, "retention", draft.lost)
+        self._metrics.devices_withheld.labels(draft.pool.name).set(len(draft.withheld))
+
+    def _report_published(self, attempt: Attempt) -> None:
+        draft = attempt.draft
+        invalid = attempt.facts.reported.rejected
         pool, memory = draft.pool.name, self._memory[draft.pool.name]
         reasons = {**draft.rejected, **invalid, **draft.withheld}
         retained = {d: reasons.get(d, "the driver no longer reports it") for d in draft.retained}

@@ -5,6 +5,10 @@ events, compares the slices in the cluster with :class:`.DesiredPools`, and call
 :class:`.PoolWriter` to write the difference, one request after the other. If there are several
 instances, only the instance that holds the lock writes. The others also receive the watch events,
 so that they can take over at any time.
+
+A message only changes what is known, and says how soon the next step is due. Each step compares
+everything anew and returns an :class:`.Again`. So a failed write is never repeated as it was, and
+many changes at once cost one step.
 """
 
 from __future__ import annotations
@@ -29,7 +33,6 @@ from dra_driver.publishing.rate_limits import (
     BURST,
     CORRECTION_DELAY,
     RATE,
-    ConflictBackoff,
     NotPublishing,
     PoolPacing,
     RetrySchedule,
@@ -55,6 +58,38 @@ _WITHDRAW, _DELETE_OTHERS = "<withdraw>", "<delete others>"
 
 _Pools = dict[PoolName, ValidatedPool]
 Message = Relisted | WatchEvent | DiscoveryResult
+
+
+class _Inbox:
+    """All that other threads tell the publishing thread. They call :meth:`wake` after a change."""
+
+    def __init__(self, clock: Callable[[], float], *, awaits_registration: bool) -> None:
+        self._clock = clock
+        self._messages: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
+        self.awaits_registration = awaits_registration
+        self.is_withholding = False
+        self.is_withdrawing = False
+        self.stopping = threading.Event()
+
+    def put(self, message: Message) -> None:
+        self._messages.put(message)
+
+    def wake(self) -> None:
+        self._messages.put(None)
+
+    def deliver(self, handle: Callable[[Message], Again], *, until: Again) -> None:
+        """Pass messages to ``handle`` until a step is due, and no message is left."""
+        due_at = self._clock() + until.seconds
+        while not self.stopping.is_set():
+            left = due_at - self._clock()
+            if left <= 0 and self._messages.empty():
+                return
+            try:
+                message = self._messages.get(timeout=min(max(0.0, left), _WAIT_MAX))
+            except queue.Empty:
+                continue
+            again = Again.now() if message is None else handle(message)
+            due_at = min(due_at, self._clock() + again.seconds)
 
 
 class Publisher:
@@ -86,51 +121,53 @@ class Publisher:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._api = api
+        self._clock = clock
+        self._inbox = _Inbox(clock, awaits_registration=awaits_registration)
+
+        # What should be published, and what is.
         self._desired = DesiredPools(driver, node, events)
         self._retention = retention
-        self._conflicts = conflicts
-        self._events = events
-        self._metrics = metrics
-        self._holds_lock = holds_lock
-        self._watch_shared = watch_shared
-        self._clock = clock
-        self._started = clock()
-        self._inbox: queue.SimpleQueue[Message | None] = queue.SimpleQueue()  # None wakes it
-        self._stopping = threading.Event()
         self._store = SliceStore(scopes if node else (Scope.SHARED,))
+        self._watch_shared = watch_shared
+        self.features = ServerFeatures(clock, events)
+
+        # Whether this instance may write.
+        self._holds_lock = holds_lock
+        self._conflicts = conflicts
         self._names = PoolNames(api.node_pool_names, events, clock, node)
         self._retries = RetrySchedule(clock)
-        self._conflict_backoff = ConflictBackoff(clock)
+
+        # What writes.
         limit = TokenBucket(BURST, RATE, clock)
-        self._pacing = PoolPacing(limit, clock, changed_at)
-        self.features = ServerFeatures(clock, events)
         self._writer = SliceWriter(
             driver,
             node,
             api,
             self._store,
             holds_lock=holds_lock,
-            throttle=lambda: self._stopping.wait(limit.take()),
+            throttle=lambda: self._inbox.stopping.wait(limit.take()),
             metrics=metrics,
             events=events,
             conflicts=conflicts,
         )
         self._pools = PoolWriter(
-            self._store,
-            self._writer,
-            retention,
-            self.features,
-            self._pacing,
-            self._conflict_backoff,
-            metrics,
-            events,
-            clock,
+            store=self._store,
+            writer=self._writer,
+            retention=retention,
+            features=self.features,
+            pacing=PoolPacing(limit, clock, changed_at),
+            metrics=metrics,
+            events=events,
+            clock=clock,
             strict=strict,
         )
-        self._withdrawing = self._version_known = self._synchronized = False
+
+        # What it reports.
+        self._events = events
+        self._metrics = metrics
+        self._started = clock()
+        self._synchronized = False
         self._last_error = "the pools are not published yet"
-        self._awaits_registration = awaits_registration
-        self._is_withholding = False
         #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
         self.withdrawn = threading.Event()
         #: Whether another instance is the publisher.
@@ -157,41 +194,28 @@ class Publisher:
         return self._desired.none_valid or ""
 
     def registered(self) -> None:
-        self._awaits_registration = False
-        self._inbox.put(None)
+        self._inbox.awaits_registration = False
+        self._inbox.wake()
 
     def withhold(self, is_withholding: bool) -> None:
         """Publish only the devices in use, or all of them again."""
-        self._is_withholding = is_withholding
-        self._inbox.put(None)
+        self._inbox.is_withholding = is_withholding
+        self._inbox.wake()
 
     def stop(self) -> None:
-        self._stopping.set()
-        self._inbox.put(None)
+        self._inbox.stopping.set()
+        self._inbox.wake()
 
     def withdraw(self) -> None:
         """Delete all slices and publish nothing from now on. Does not wait for the deletion."""
-        self._withdrawing = True
-        self._inbox.put(None)
+        self._inbox.is_withdrawing = True
+        self._inbox.wake()
 
     # -- the publishing thread -------------------------------------------------------------------
 
     def run(self) -> None:
-        while not self._stopping.is_set():
-            self._handle_messages(self.step())
-
-    def _handle_messages(self, again: Again) -> None:
-        until = self._clock() + again.seconds
-        while not self._stopping.is_set():
-            left = until - self._clock()
-            if left <= 0 and self._inbox.empty():
-                return
-            try:
-                message = self._inbox.get(timeout=min(max(0.0, left), _WAIT_MAX))
-            except queue.Empty:
-                continue
-            again = Again.now() if message is None else self.handle(message)
-            until = min(until, self._clock() + again.seconds)
+        while not self._inbox.stopping.is_set():
+            self._inbox.deliver(self.handle, until=self.step())
 
     def handle(self, message: Message) -> Again:
         """Store new pools of the driver, or a change of slices. Returns when a step is due."""
@@ -205,12 +229,11 @@ class Publisher:
 
     def _handle(self, message: Message) -> Again:
         if isinstance(message, DiscoveryResult):
-            if not self._withdrawing:
+            if not self._inbox.is_withdrawing:
                 self._metrics.discoveries_total.labels("failed" if message.error else "done").inc()
                 self._desired.update(message, self.features.minor or NEWEST.minor)
             return Again.now()
         if isinstance(message, Relisted):
-            self._version_known = False  # the API server may have been upgraded
             self.features.forget()
             self._store.replace(message.scope, message.items)
             return Again.after(CORRECTION_DELAY)
@@ -218,7 +241,7 @@ class Publisher:
             return Again.on_change()
         if message.kind == "DELETED":
             self.features.forget_node()
-        return Again.after(self._conflict_backoff.delay)
+        return Again.after(self._pools.conflict_backoff.delay)
 
     def step(self) -> Again:
         """Write the difference between the driver's pools and the slices in the cluster."""
@@ -233,27 +256,28 @@ class Publisher:
         return again
 
     def _reconcile(self) -> Again:
-        if not self._check_lock():
+        self._follow_lock()
+        if self.standby:
             return Again.after(_LOCK_INTERVAL)
         if not self._store.synced:
             self._last_error = "the ResourceSlices in the cluster are not listed yet, see the log"
             return Again.on_change()
         server_ready = self._retries.server_ready
-        if server_ready > Again.now() and not self._withdrawing:
+        if server_ready > Again.now() and not self._inbox.is_withdrawing:
             return server_ready
         self._writer.relist_if_uncertain()
-        idle = self._desired.pools == {} or self._is_withholding
+        idle = self._desired.pools == {} or self._inbox.is_withholding
         conflict = self._conflicts.resolve(self._store.items(), self._writer.write_mark, idle=idle)
         if not conflict.is_done:
             self._last_error = self._conflicts.last_error
-            if self._withdrawing:
+            if self._inbox.is_withdrawing:
                 self.withdrawn.set()  # the slices belong to another publisher
             return conflict
-        if self._withdrawing:
+        if self._inbox.is_withdrawing:
             return self._run({_WITHDRAW: self._delete_all})
         return self._publish()
 
-    def _check_lock(self) -> bool:
+    def _follow_lock(self) -> None:
         before, self.standby = self.standby, not self._holds_lock()
         if self.standby:
             self._last_error = ""
@@ -261,23 +285,16 @@ class Publisher:
                 _log.info("another instance is the publisher, standing by")
         elif before:
             _log.info("became the publisher")
-        return not self.standby
 
     def _publish(self) -> Again:
-        is_withholding = self._is_withholding  # another thread may change it
+        is_withholding = self._inbox.is_withholding  # another thread may change it
         if self._desired.pools is None and not is_withholding:
             self._last_error = "the driver has not reported its devices yet"
             return Again.on_change()
         self._writer.forget_owner()
         self.features.expire()
-        if not self._version_known:
-            self.features.read_version(self._api.minor_version)
-            self._version_known = True
-        valid: _Pools = {}
-        if self._desired.pools is not None:
-            valid = self._with_removed_pools(self._desired.pools)
-        if is_withholding:
-            valid |= self._pools_without_report()
+        self.features.read_version(self._api.minor_version)
+        valid = self._collect_pools(is_withholding=is_withholding)
         if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):
             self._store.require(Scope.SHARED)
             self._watch_shared()
@@ -286,10 +303,12 @@ class Publisher:
         published = {item["spec"]["pool"]["name"] for item in self._store.items()}
         pools = self._names.without_conflicts([found.pool for found in valid.values()], published)
         is_complete = True
-        if self._awaits_registration:  # a kubelet deletes only the slices of drivers that it knows
+        if (
+            self._inbox.awaits_registration
+        ):  # a kubelet deletes only the slices of drivers that it knows
             is_complete = all(pool.name in published for pool in pools)
             pools = [pool for pool in pools if pool.name in published]
-        pools.sort(key=lambda pool: pool.name != self._pacing.first)
+        pools.sort(key=lambda pool: pool.name != self._pools.pacing.first)
         minor = self.features.minor or NEWEST.minor
         publish = partial(self._pools.publish, is_withholding=is_withholding)
         tasks = {str(p.name): partial(publish, valid[p.name], minor) for p in pools}
@@ -311,6 +330,14 @@ class Publisher:
             self._synchronized = True
             _log.info("slices synchronized", pools=pool_count)
         return min(self._retention.usage.next_check, self.features.next_retry())
+
+    def _collect_pools(self, *, is_withholding: bool) -> _Pools:
+        pools: _Pools = {}
+        if self._desired.pools is not None:
+            pools = self._with_removed_pools(self._desired.pools)
+        if is_withholding:
+            pools |= self._pools_without_report()
+        return pools
 
     def _with_removed_pools(self, valid: _Pools) -> _Pools:
         pools, invalid = {name: v.pool for name, v in valid.items()}, self._desired.never_valid
@@ -340,7 +367,7 @@ class Publisher:
         errors: dict[str, Exception] = {}
         again = Again.on_change()
         for name, task in tasks.items():
-            if self._stopping.is_set():
+            if self._inbox.stopping.is_set():
                 again = Again.now()  # not done, but what is written must still be remembered
                 break
             made = self._writer.writes_made

@@ -197,7 +197,7 @@ class Retention:
         names |= {d.device for d in self.usage.prepared_devices() if d.pool == pool.name}
         return names - {d.name for d in pool.devices}
 
-    def with_usage(self, facts: steps.Facts, names: Collection[DeviceName]) -> steps.Facts:
+    def look_up_usage(self, facts: steps.Facts, names: Collection[DeviceName]) -> steps.Facts:
         """Returns the facts with what is known about the use of these devices."""
         pool = facts.reported.pool.name
         used = self._in_use({DeviceId(self._driver, pool, name) for name in names})

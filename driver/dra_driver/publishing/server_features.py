@@ -58,6 +58,7 @@ class ServerFeatures:
         #: The gates of unavailable features, each with the time at which it is tried again.
         self.unavailable: dict[str, float] = {}
         self.minor: int | None = None
+        self._is_version_current = False
         self._node_retries: Iterator[float] = iter(())
         self._node_retry_at = math.inf
         #: Counts the times that knowledge has expired, so that features must be tried again.
@@ -69,11 +70,15 @@ class ServerFeatures:
         return dict(self._reported)
 
     def read_version(self, minor_version: Callable[[], int]) -> None:
+        """Ask the server at the first call, and at the first after :meth:`forget`."""
+        if self._is_version_current:
+            return
         before = self.minor
         try:
             self.minor = minor_version()
         except (ApiForbidden, ApiNotFound):
             self.minor = NEWEST.minor  # dry runs detect the fields that the server lacks
+        self._is_version_current = True
         if self.minor != before:
             _log.info("connected to API server", version=f"1.{self.minor}")
             if notice := newer_notice(self.minor):
@@ -93,7 +98,8 @@ class ServerFeatures:
         self.unavailable, self.round = unavailable, self.round + 1
 
     def forget(self) -> None:
-        """Try all features again, because the API server may have been restarted."""
+        """Try all features again, because the API server may have been restarted or upgraded."""
+        self._is_version_current = False
         self._available, self.unavailable, self.round = set(), {}, self.round + 1
 
     def forget_node(self) -> None:
