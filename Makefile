@@ -42,6 +42,39 @@ $(VENV)/.installed: requirements/dev.txt $(VENV)/.runs
 venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed packages
 venv-run: $(VENV)/.runs  ## The same with only what dragoman needs to run
 
+.PHONY: clean
+clean:  ## Remove what make made in this folder (the build cache outside stays)
+	@rm -rf $(VENV) dist build requirements/wheels .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	@find . -name __pycache__ -prune -exec rm -rf {} +
+
+# -- demo ------------------------------------------------------------------------------------------
+DEMO_sandbox := $(VENV)/bin/dra demo $(if $(KEEP),--keep)
+
+.PHONY: demo
+demo: $(if $(filter real,$(CLUSTER)),venv,venv-run)  ## Claims, a repair, an eviction and more in a sandbox (KEEP=1: leave it running)
+	@$(or $(DEMO_$(or $(CLUSTER),sandbox)),echo "make demo [KEEP=1]; in a checkout also CLUSTER=real" >&2; exit 2)
+
+# -- container image -------------------------------------------------------------------------------
+DRIVER_IMAGE := PYTHONPATH=tools $(PY) -m dra_image
+
+.PHONY: wheels image
+wheels: venv  ## Download wheels for a `docker build` without a network (PYTHON_VERSION=3.13, ARCH=x86_64)
+	@$(DRIVER_IMAGE) wheels $(if $(PYTHON_VERSION),--python $(PYTHON_VERSION)) $(if $(ARCH),--arch $(ARCH))
+
+image: venv  ## Build the container image without Docker (root, buildah); prints its OCI archive
+	@$(DRIVER_IMAGE) build
+
+.PHONY: install
+install:  ## Build the image, push it to REGISTRY=…, install the chart in the current cluster (docker, helm)
+	@tools/install.sh
+
+-include manifests/kind/kind.mk
+
+# == Only for a checkout: `dra manifests` leaves out the rest of this file. ==
+
+# `make demo CLUSTER=real` runs on a real node, which needs root and Go.
+DEMO_real := PYTHONPATH=tests/cluster $(PY) -m testcluster.demo
+
 # The tools for docs and protos have environments of their own.
 build/docs-venv/.installed build/protos-venv/.installed: build/%-venv/.installed: requirements/%.txt
 	@tools/install_pins.sh $(@D) $< $(PYTHON)
@@ -53,7 +86,7 @@ PIN := $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11
 .PHONY: requirements
 requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
-	@$(PIN) pyproject.toml requirements/dev.in -o requirements/dev.txt
+	@$(PIN) pyproject.toml --extra dev -o requirements/dev.txt
 	@$(PIN) pyproject.toml requirements/run.in -c requirements/dev.txt -o requirements/run.txt
 	@$(PIN) pyproject.toml requirements/image.in -c requirements/dev.txt -o requirements/image.txt
 	@$(PIN) requirements/build.in -c requirements/dev.txt -o requirements/build.txt
@@ -152,13 +185,6 @@ bench: venv  ## Speed beside a reference: NAME=allocate|cel|publish|prepare|evic
 	  allocate|cel|publish|prepare|evict|scale|sandbox|commands|year) $(PY) benchmarks/$(NAME).py ;; \
 	  *) echo "make bench NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year" >&2; exit 2 ;; esac
 
-.PHONY: demo
-demo: $(if $(filter real,$(CLUSTER)),venv,venv-run)  ## Claims, a repair, an eviction and more in a sandbox (CLUSTER=real: on a real node, root, Go)
-	@case "$(or $(CLUSTER),sandbox)" in \
-	  sandbox) $(VENV)/bin/dra demo $(if $(KEEP),--keep) ;; \
-	  real) PYTHONPATH=tests/cluster $(PY) -m testcluster.demo ;; \
-	  *) echo "make demo [KEEP=1] [CLUSTER=sandbox|real]" >&2; exit 2 ;; esac
-
 .PHONY: surface
 surface: venv  ## Add new public names to tests/data/public-surface.txt, which guards them
 	@PYTHONPATH=tools:tests/cluster:tests/support $(PY) -m dra_testing.public_surface
@@ -176,11 +202,6 @@ format: venv  ## Format and fix what can be fixed
 protos: build/protos-venv/.installed  ## Generate protos/dra_protos anew (CHECK=1: only compare; Python up to 3.14)
 	@build/protos-venv/bin/python protos/generate.py $(if $(CHECK),--check)
 
-.PHONY: clean
-clean:  ## Remove what make made in this folder (the build cache outside stays)
-	@rm -rf $(VENV) dist build requirements/wheels .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
-	@find . -name __pycache__ -prune -exec rm -rf {} +
-
 # -- documentation ---------------------------------------------------------------------------------
 .PHONY: reference pictures docs
 reference: venv  ## Generate docs/reference from the code
@@ -195,25 +216,12 @@ docs: build/docs-venv/.installed  ## Build the documentation as a site with sear
 	  --doctree-dir build/doctrees . build/site
 	@echo "open $(CURDIR)/build/site/index.html"
 
-# -- container image -------------------------------------------------------------------------------
-DRIVER_IMAGE := PYTHONPATH=tools $(PY) -m dra_image
-
-.PHONY: wheels image
-wheels: venv  ## Download wheels for a `docker build` without a network (PYTHON_VERSION=3.13, ARCH=x86_64)
-	@$(DRIVER_IMAGE) wheels $(if $(PYTHON_VERSION),--python $(PYTHON_VERSION)) $(if $(ARCH),--arch $(ARCH))
-
-image: venv  ## Build the container image without Docker (root, buildah); prints its OCI archive
-	@$(DRIVER_IMAGE) build
-
-# -- installation and release ----------------------------------------------------------------------
-.PHONY: install dist workflows
-install:  ## Build the image, push it to REGISTRY=…, install the chart in the current cluster (docker, helm)
-	@tools/install.sh
-
+# -- release ---------------------------------------------------------------------------------------
+.PHONY: dist workflows
 dist: venv  ## Make the files of a release in dist: wheel, sdist, chart, install.yaml, SBOM, checksums (helm)
 	@PYTHONPATH=tools $(PY) -m dra_dist --helm="$(HELM)" --registry="$(REGISTRY)" --tag="$(TAG)"
 
 workflows:  ## Check .github/workflows with actionlint (Go)
 	@go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yaml
 
--include tests/cluster/cluster.mk manifests/manifests.mk manifests/kind/kind.mk
+-include tests/cluster/cluster.mk manifests/manifests.mk

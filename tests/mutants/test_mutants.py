@@ -127,7 +127,17 @@ def _run(copy: Path, test: str, factor: int) -> subprocess.CompletedProcess[str]
     packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     sources = os.pathsep.join(str((copy / package).parent) for package in packages)
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", f"tests/{test}"],
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "-x",
+            "-p",
+            "no:cacheprovider",
+            "--suite=all",
+            f"tests/{test}",
+        ],
         cwd=copy,
         env=os.environ | {"PYTHONPATH": sources, "DRAGOMAN_SOAK": str(factor)},
         stdin=subprocess.DEVNULL,

@@ -18,8 +18,8 @@ def manifests(directory: Path) -> None:
     """Write the chart, examples and Dockerfile to a folder.
 
     DIRECTORY must be new or empty; the default is dragoman. It also gets the overlays, the recipes
-    for repair, the files for kind, and the source from which the image is built. The commands of
-    the manual work there as in a checkout.
+    for repair, the files for kind, the source from which the image is built, and the manual. Its
+    commands work there as in a checkout.
     """
     new_folder.write(directory, own_source.files(), option="DIRECTORY")
     terminal.lines(
@@ -27,7 +27,9 @@ def manifests(directory: Path) -> None:
             f"Wrote the manifests and the source of dragoman {__version__} to {directory}. Next:",
             "",
             f"    cd {shlex.quote(str(directory))}",
-            "    make kind-up                   # a cluster in kind, with simulated devices",
-            "    make install REGISTRY=…        # or install in your own cluster",
+            "    make kind-up",
+            "",
+            "That gives you a cluster in kind, with simulated devices. For your own cluster, run",
+            "make install REGISTRY=… instead. The manual begins with README.md.",
         ]
     )

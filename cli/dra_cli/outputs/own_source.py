@@ -2,12 +2,18 @@
 
 A wheel has them in the folder ``shipped`` beside this module, except for the Python packages, which
 are taken from where they are installed. So it does not matter how dragoman was installed.
+
+Tests and most tools are not among these files. So the settings and targets for them are left out,
+and a link to one of them becomes plain text.
 """
 
 from __future__ import annotations
 
+import posixpath
+import re
 import tomllib
-from pathlib import Path
+from collections.abc import Collection
+from pathlib import Path, PurePosixPath
 from typing import Final
 
 from dra_core.errors import StorageError
@@ -15,6 +21,9 @@ from dra_core.errors import StorageError
 _SHIPPED: Final = Path(__file__).with_name("shipped")
 _SITE_PACKAGES: Final = Path(__file__).parents[2]
 _CHECKOUT: Final = Path(__file__).parents[3]
+_ONLY_FOR_A_CHECKOUT: Final = b"\n# == Only for a checkout"
+#: A link in Markdown to a file, and not to a URL.
+_LINK: Final = re.compile(rb"\[(?P<text>[^\[\]]+)\]\((?P<path>[\w./-]+)(#[\w-]+)?\)")
 
 
 def is_available() -> bool:
@@ -30,11 +39,28 @@ def files() -> dict[str, bytes]:
             "install the package with pip"
         )
     try:
-        return {path: file.read_bytes() for path, file in _locations().items()}
+        found = {path: file.read_bytes() for path, file in _locations().items()}
     except OSError as error:
         raise StorageError(
             f"cannot read {error.filename}: {error.strerror}; install dragoman again"
         ) from error
+    for path in ("Makefile", "pyproject.toml"):
+        found[path] = found[path].partition(_ONLY_FOR_A_CHECKOUT)[0]
+    present = found.keys() | {
+        str(folder) for path in found for folder in PurePosixPath(path).parents
+    }
+    for path, content in found.items():
+        if path.endswith(".md"):
+            found[path] = _without_dead_links(content, posixpath.dirname(path), present)
+    return found
+
+
+def _without_dead_links(page: bytes, folder: str, present: Collection[str]) -> bytes:
+    def replacement(link: re.Match[bytes]) -> bytes:
+        target = posixpath.normpath(posixpath.join(folder, link["path"].decode()))
+        return link[0] if target in present else link["text"]
+
+    return _LINK.sub(replacement, page)
 
 
 def _locations() -> dict[str, Path]:

@@ -2,13 +2,15 @@
 
 import errno
 import os
+import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from dra_cli.app import main as dra
-from dra_docs import ROOT
+from dra_docs import ROOT, links
 from dra_testing import installed_package
 
 
@@ -36,6 +38,20 @@ def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, mon
     scripts = {word for word in planned.stdout.split() if word.endswith(".sh")}
     assert len(scripts) == 3
     assert all(os.access(folder / script, os.X_OK) for script in scripts)
+
+
+@pytest.mark.variation
+def test_the_folder_offers_nothing_that_needs_a_checkout(tmp_path):
+    assert not dra(["manifests", str(tmp_path)])
+    assert [link for page in tmp_path.rglob("*.md") for link in links.broken(page, tmp_path)] == []
+    assert "](docs/build/kopf.md" in (tmp_path / "README.md").read_text()
+    offered = subprocess.check_output(["make", "help"], cwd=tmp_path, text=True)
+    assert " ".join(re.findall(r"^  make (\S+)", offered, re.MULTILINE)) == (
+        "help venv venv-run clean demo wheels image install kind-up kind-demo kind-down"
+    )
+    (tmp_path / "test_mine.py").write_text("def test_mine(): pass")
+    command = [sys.executable, "-m", "pytest", "-p", "no:timeout", "test_mine.py"]
+    assert "1 passed" in subprocess.check_output(command, cwd=tmp_path, text=True)
 
 
 @pytest.mark.parametrize("target", ["mine", "mine/Dockerfile"])

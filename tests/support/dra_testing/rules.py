@@ -4,6 +4,10 @@
 (Linux, root, Go, git history) the run then fails if a test is skipped, deselected or expected to
 fail. On other machines the skipped tests are listed with their reasons.
 
+Without ``--suite`` and ``--cluster``, pytest runs the tests of ``make test``, and builds nothing.
+A test that is named, by its file or by ``-k``, also runs if it is long. If it needs more than
+Python, it is skipped with the flag that would run it.
+
 With several workers (pytest-xdist), one worker runs all tests of a file, and one worker runs all
 tests on the real node. The workers send what the plugin needs as part of their test reports.
 """
@@ -30,7 +34,15 @@ _WHOLE = pytest.StashKey["_Run"]()
 #: Fixtures that start a control plane.
 _CLUSTERS = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
 #: ``quick`` and ``variations`` are the two parts of ``sandbox``.
-_SUITES = ("quick", "variations", "sandbox", "kubernetes", "versions", "soak", "kernel")
+_OF_SANDBOX = ("quick", "variations", "sandbox")
+_SUITES = (*_OF_SANDBOX, "kubernetes", "versions", "soak", "kernel", "all")
+_HOW_TO_RUN = {
+    "sandbox": "needs no Kubernetes; leave out --cluster=kubernetes",
+    "kubernetes": "needs Go or real Kubernetes, or is slow; add --cluster=kubernetes",
+    "versions": "needs real Kubernetes, which takes long to build; add --cluster=kubernetes",
+    "soak": "is a long run; use make soak K=NAME",
+    "kernel": "boots a kernel in QEMU; use make test-kernel",
+}
 #: A version of Kubernetes in the parameters of a test: 1.36.3, 1.36-on, control_plane_136.
 _VERSION = re.compile(r"(?:\b1\.|_1)(\d\d)\b")
 
@@ -71,6 +83,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[_WHOLE] = run = _Run()
     config.pluginmanager.register(run, "run")
+    suite = config.getoption("--suite")
+    if not config.getoption("--cluster", None) and suite in (None, *_OF_SANDBOX):
+        config.option.cluster = "sandbox"
+        config.option.is_plain_run = suite is None  # workers get the options
     # Only long runs draw a seed, so that CI fails for a change and not for a lucky find. Seeds
     # stand in names of tests, which have to be the same for all workers.
     seed = random.SystemRandom().randrange(10**6) if "DRAGOMAN_SOAK" in os.environ else 1
@@ -89,18 +105,19 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
-def pytest_report_header() -> str:
-    return f"seed: {os.environ['DRAGOMAN_SEED']}"
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    lines = [f"seed: {os.environ['DRAGOMAN_SEED']}"]
+    if config.getoption("is_plain_run", False):
+        lines.append(
+            "of folders, only the tests of `make test` run; CONTRIBUTING.md has the others"
+        )
+    return lines
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Cheap tests first, those on the node last; the other way round with several workers."""
-    items[:] = [item for item in items if _belongs(item, config)]
-    if config.getoption("--suite") == "quick":
-        items[:] = _without_variations(items)
-    if config.getoption("--suite") == "variations":
-        quick = set(_without_variations(items))
-        items[:] = [item for item in items if item not in quick]
+    suite = config.getoption("--suite")
+    items[:] = _of_suite(items, suite) if suite else _of_command_line(items, config)
     order = ["unit", "contract", "e2e"]
     shared = hasattr(config, "workerinput")
 
@@ -124,15 +141,48 @@ def _without_variations(items: list[pytest.Item]) -> Iterator[pytest.Item]:
             yield item
 
 
-def _belongs(item: pytest.Item, config: pytest.Config) -> bool:
-    """Whether this run has the test."""
-    suites = _suites(item)
-    if suite := config.getoption("--suite"):
-        return ("sandbox" if suite in ("quick", "variations") else suite) in suites
-    wanted = {"sandbox": {"sandbox"}, "kubernetes": {"kubernetes", "versions"}}
-    return bool(
-        suites & wanted.get(config.getoption("--cluster"), set(_SUITES) - {"soak", "kernel"})
-    )
+def _of_suite(items: list[pytest.Item], suite: str) -> list[pytest.Item]:
+    if suite == "all":
+        return items
+    if suite == "quick":
+        return list(_without_variations(_of_suite(items, "sandbox")))
+    if suite == "variations":
+        quick = set(_of_suite(items, "quick"))
+        return [item for item in _of_suite(items, "sandbox") if item not in quick]
+    return [item for item in items if suite in _suites(item)]
+
+
+def _of_command_line(items: list[pytest.Item], config: pytest.Config) -> list[pytest.Item]:
+    is_plain_run = config.getoption("is_plain_run", False)
+    if is_plain_run:
+        chosen = set(_of_suite(items, "quick"))
+    elif config.getoption("--cluster") == "sandbox":
+        chosen = set(_of_suite(items, "sandbox"))
+    else:
+        chosen = {*_of_suite(items, "kubernetes"), *_of_suite(items, "versions")}
+    # If nothing else would run, the tests of a folder say why, too.
+    names_all = bool(config.option.keyword or config.option.markexpr or not chosen)
+    for item in items:
+        if item in chosen or not (names_all or item.session.isinitpath(item.path)):
+            continue
+        chosen.add(item)
+        if not (is_plain_run and _needs_python_alone(item)):
+            how = next(text for suite, text in _HOW_TO_RUN.items() if suite in _suites(item))
+            item.add_marker(pytest.mark.skip(reason=how))
+    return [item for item in items if item in chosen]
+
+
+def _needs_python_alone(item: pytest.Item) -> bool:
+    if "sandbox" in _suites(item):
+        return True
+    marks = {mark.name for mark in item.iter_markers()}
+    return "kubernetes" in _suites(item) and "go" not in marks and not _needs_cluster(item)
+
+
+def _needs_cluster(item: pytest.Item) -> bool:
+    marks = {mark.name for mark in item.iter_markers()}
+    fixtures = set(getattr(item, "fixturenames", ()))
+    return bool(marks & {"control_plane", "node", "versions"} or fixtures & _CLUSTERS)
 
 
 def _suites(item: pytest.Item) -> set[str]:
@@ -144,7 +194,7 @@ def _suites(item: pytest.Item) -> set[str]:
         return {"kernel"}
     fixtures = set(getattr(item, "fixturenames", ()))
     suites = marks & {"sandbox", "soak"}
-    if marks & {"control_plane", "node", "versions"} or fixtures & _CLUSTERS:
+    if _needs_cluster(item):
         minors = set(map(int, _VERSION.findall(item.name.partition("[")[2])))
         older = minors - {versions.find(versions.DEFAULT).minor}
         repeated = "sandbox" in marks and "reference" not in marks
@@ -156,7 +206,7 @@ def _suites(item: pytest.Item) -> set[str]:
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
     for item in items:
-        if item.config.getoption("--suite") not in {None, "soak"}:
+        if item.config.getoption("--suite") not in {None, "soak", "all"}:
             item.config.stash[_WHOLE].not_run[item.nodeid] = "deselected"
 
 
@@ -193,7 +243,7 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["not_run"] = run.not_run
         return
-    if session.config.getoption("--suite") in {None, "soak"} or not full_machine():
+    if session.config.getoption("--suite") in {None, "soak", "all"} or not full_machine():
         return
     run.problems += [f"{name} did not run: {why}" for name, why in sorted(run.not_run.items())]
     if run.problems and exitstatus == pytest.ExitCode.OK:
@@ -203,7 +253,7 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     config = terminalreporter.config
     run = config.stash[_WHOLE]
-    if run.not_run:
+    if run.not_run and config.getoption("--suite"):  # otherwise pytest's own summary is enough
         terminalreporter.section(f"not run: {len(run.not_run)}")
         for name, why in sorted(run.not_run.items()):
             terminalreporter.line(f"{name}: {why}")

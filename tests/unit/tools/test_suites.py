@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
@@ -20,22 +21,32 @@ def test_long(): pass
 @pytest.mark.variation(keep=1)
 @pytest.mark.parametrize("case", "ab")
 def test_table(case): pass
+
+@pytest.mark.slow
+def test_slow(): pass
+
+@pytest.mark.node
+def test_on_a_node(): raise SystemError
 """
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.variation(keep=2)
 @pytest.mark.parametrize(
-    ("suite", "expected"),
+    ("arguments", "expected", "is_skipped"),
     [
-        ("quick", "plain table[a]"),
-        ("variations", "long table[b]"),
-        ("sandbox", "plain long table[a] table[b]"),
+        ("", "plain table[a]", False),
+        ("test_a.py", "plain long table[a] table[b] slow", True),
+        ("test_a.py::test_on_a_node", "", True),
+        ("-k long", "long", False),
+        ("--suite=quick", "plain table[a]", False),
+        ("--suite=variations", "long table[b]", False),
+        ("--suite=sandbox", "plain long table[a] table[b]", False),
     ],
 )
-def test_the_tests_of_a_suite(suite, expected, tmp_path):
+def test_the_tests_of_a_run(arguments, expected, is_skipped, tmp_path):
     (tmp_path / "test_a.py").write_text(TESTS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = variation\n")
-    options = ["-p", "dra_testing.rules", f"--suite={suite}", "--collect-only", "-q"]
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = variation\n  slow\n  node\n")
+    options = ["-p", "dra_testing.rules", "-qrA", *arguments.split()]
     variables = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     printed = subprocess.check_output(
         [sys.executable, "-m", "pytest", *options],
@@ -43,7 +54,14 @@ def test_the_tests_of_a_suite(suite, expected, tmp_path):
         env=os.environ | variables,
         text=True,
     )
-    assert re.findall(r"::test_(\S+)", printed) == expected.split()
+    assert re.findall(r"PASSED .*::test_(\S+)", printed) == expected.split()
+    assert ("add --cluster=kubernetes" in printed) is is_skipped
+
+
+def test_pip_and_uv_install_the_same_tools():
+    settings = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
+    extra = settings["project"]["optional-dependencies"]["dev"]
+    assert settings["dependency-groups"]["dev"] == [*extra, "pip"]
 
 
 @pytest.mark.variation
