@@ -30,7 +30,7 @@ could hang.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from dra_core.claims.configuration import configuration
 from dra_core.claims.container_edits import ContainerEdits, DeviceNode, Hook, Mount
@@ -64,6 +64,7 @@ from dra_driver.interfaces import (
     BindingConditionUpdate,
     Context,
     Driver,
+    DriverClass,
     HealthSource,
     Option,
     PoolSource,
@@ -139,17 +140,20 @@ if not TYPE_CHECKING:  # type checkers would accept any name
 
 def main(
     arguments: Sequence[str] | None = None,
-    profiles: Mapping[str, Profile] | None = None,
+    profiles: Mapping[str, Profile | DriverClass] | None = None,
     *,
     name: str = "dra-driver",
     version: str = "",
 ) -> int:
     """Run ``dra-driver`` until it stops; returns the exit status.
 
-    ``profiles`` are the vendor's drivers, by the name that users give to ``--profile``. ``name``
+    ``profiles`` are the vendor's drivers, by the name that users give to ``--profile``. A
+    ``DriverClass`` is a driver's class with the constants of a :class:`Profile`. ``name``
     and ``version`` are those of the vendor's program, for ``--help``, ``--version`` and the log.
     What the driver logs with :mod:`logging` or structlog appears in the log of the framework.
     """
     from dra_driver import app  # noqa: PLC0415 - importing this module must not import gRPC
 
-    return app.main(arguments, profiles, name=name, version=version)
+    return app.main(
+        arguments, cast("Mapping[str, Profile] | None", profiles), name=name, version=version
+    )

@@ -236,3 +236,19 @@ class Profile(Protocol):
 
     def __call__(self, context: Context) -> PoolSource:
         """Create the driver. On a node it must be a :class:`Driver`, which can prepare claims."""
+
+
+class _DescribedDriver(PoolSource, Protocol):
+    @property
+    def OPTIONS(self) -> Sequence[Option]: ...  # noqa: N802
+
+    @property
+    def SUMMARY(self) -> str: ...  # noqa: N802
+
+    @property
+    def DRIVER_NAME(self) -> str: ...  # noqa: N802
+
+
+#: A class that is a :class:`Profile`, told by its instances. On the class itself, pyright would
+#: accept only constants that are annotated as ``ClassVar``.
+DriverClass = Callable[[Context], _DescribedDriver]

@@ -10,8 +10,8 @@ from typing import Final
 import click
 
 from dra_cli import terminal
-from dra_cli.outputs import new_folder, own_source
-from dra_core import names
+from dra_cli.outputs import new_folder, own_origin, own_source
+from dra_core import __version__, names
 from dra_core.errors import InvalidValue
 
 _TEMPLATES: Final = Path(__file__).parents[1] / "outputs" / "driver_project"
@@ -57,6 +57,8 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
         "PACKAGE": f"{name.replace('-', '_')}_driver",
         "CLASS": f"{name.title().replace('-', '')}Driver",
         "VARIABLE": name.upper().replace("-", "_"),
+        "VERSION": __version__,
+        "ORIGIN": own_origin.origin(),
     }
     files = _project(words)
     if own_source.is_available():  # otherwise the project's Makefile fetches it
@@ -67,8 +69,9 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
             f"Wrote the driver {driver} to {folder}. Next:",
             "",
             f"    cd {shlex.quote(str(folder))}",
-            "    make kind    # run it in a kind cluster; again after each edit",
+            "    make kind",
             "",
+            "That runs it in a kind cluster; repeat it after each edit.",
             "Its tests need no cluster, but an environment with dragoman, such as:",
             "",
             "    python3 -m venv .venv && . .venv/bin/activate",

@@ -3,16 +3,21 @@
 ``test_documented_commands.py`` runs the tests of a new project.
 """
 
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+import tomllib
+from unittest.mock import Mock
 
 import pytest
 import yaml
 
 from dra_cli.app import main as dra
+from dra_cli.outputs import own_origin
+from dra_core import __version__
 from dra_docs import ROOT
 from dra_testing import pods
 from testcluster import helm
@@ -100,6 +105,61 @@ def test_the_project_has_its_names_everywhere(project, monkeypatch):
     assert dra(["lint", "--strict", str(project / "example.yaml"), profile]) == 0
 
 
+def installed_from(monkeypatch, record):
+    package = Mock(read_text=lambda _: record and json.dumps(record))
+    monkeypatch.setattr("importlib.metadata.distribution", lambda _: package)
+
+
+@pytest.mark.parametrize(
+    ("url", "origin"),
+    [
+        ("https://me:s3cr@t@example.com:8443/a.git", "https://example.com:8443/a.git"),
+        ("https://token@example.com/a.git?private_token=x#y", "https://example.com/a.git"),
+        ("ssh://git:secret@example.com/a.git", "ssh://git@example.com/a.git"),
+        ("git@example.com:team/a.git", "ssh://git@example.com/team/a.git"),
+        ("https://example.com/it's \"$x", "https://example.com/it%27s%20%22%24x"),
+    ],
+)
+def test_the_origin_has_no_credential(url, origin, tmp_path, monkeypatch):
+    (tmp_path / ".git").mkdir()
+    monkeypatch.setattr(own_origin, "_git", Mock(side_effect=[url, "abc"]))
+    installed_from(monkeypatch, {"url": tmp_path.as_uri(), "dir_info": {}})
+    assert own_origin.origin() == f"git+{origin}@abc"
+    if "://" in url:
+        installed_from(monkeypatch, {"url": url, "vcs_info": {"vcs": "git", "commit_id": "abc"}})
+        assert own_origin.origin() == f"git+{origin}@abc"
+        installed_from(monkeypatch, {"url": url, "archive_info": {}})
+        assert own_origin.origin() == origin
+
+
+def test_a_package_from_an_index_has_no_origin(monkeypatch):
+    installed_from(monkeypatch, None)
+    assert own_origin.origin() == ""
+
+
+def test_make_tells_of_another_version_and_a_clone_what_to_install(project, tmp_path):
+    def make(installed):
+        program = tmp_path / "dra"
+        program.write_text(f"#!/bin/sh\necho dra, version {installed}" if installed else "exit 127")
+        program.chmod(0o755)
+        variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+        command = ["make", "-C", project, "dragoman"]
+        done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+        assert (done.returncode == 0) is (project / "dragoman").is_dir()
+        return done.stderr
+
+    file = project / "pyproject.toml"
+    recorded = tomllib.loads(file.read_text())["tool"]["dragoman"]
+    assert recorded == {"version": __version__, "origin": own_origin.origin()}
+    assert make(__version__) == make(None) == ""
+    assert f"has version {__version__}, but 9.0.0 is installed" in make("9.0.0")
+    file.write_text(file.read_text().replace(f'"{__version__}"', '"0.0.1"'), newline="\r\n")
+    assert "but pyproject.toml has 0.0.1." in make(__version__)
+    shutil.rmtree(project / "dragoman")
+    assert "needs dragoman 0.0.1," in make(None)
+    assert f"pip install '{recorded['origin']}'" in make(None)
+
+
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
@@ -130,7 +190,7 @@ def test_the_project_and_the_driver_of_the_readme_pass_mypy(project):
     )
     file = project / "pyproject.toml"
     file.write_text(file.read_text().replace("[tool.mypy]\n", f"[tool.mypy]\n{settings}"))
-    done = run(project, "mypy", "--allow-untyped-defs", "my_chip_driver", "tests", "readme.py")
+    done = run(project, "mypy", "--allow-untyped-defs", ".")
     assert done.returncode == 0, done.stdout
 
 

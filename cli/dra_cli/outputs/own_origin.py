@@ -1,0 +1,60 @@
+"""From where this dragoman was installed, as a text that ``pip install`` takes.
+
+Installers record that in ``direct_url.json`` (PEP 610). A driver's project keeps it in git, so all
+parts of a URL that can hold a credential are left out.
+"""
+
+from __future__ import annotations
+
+import importlib.metadata
+import json
+import re
+import subprocess
+from pathlib import Path
+from urllib.parse import quote, urlsplit, urlunsplit
+from urllib.request import url2pathname
+
+
+def origin() -> str:
+    """Returns "" if it is not known, as for a package from an index."""
+    try:
+        text = importlib.metadata.distribution("dragoman").read_text("direct_url.json")
+        record = json.loads(text or "{}")
+        url = record["url"]
+        if vcs := record.get("vcs_info"):
+            return f"{vcs['vcs']}+{_public(url)}@{vcs['commit_id']}"
+        if "dir_info" in record:
+            return _of_clone(Path(url2pathname(urlsplit(url).path))) or _public(url)
+        return _public(url)
+    except (importlib.metadata.PackageNotFoundError, KeyError, ValueError):
+        return ""
+
+
+def _of_clone(folder: Path) -> str:
+    """A colleague can reach the remote of a clone, but not its folder."""
+    if not (folder / ".git").exists():
+        return ""
+    try:
+        remote = _git(folder, "config", "--get", "remote.origin.url")
+        commit = _git(folder, "rev-parse", "HEAD")
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    if short := re.fullmatch(r"([^/:]+):(?!//)/?(.*)", remote):  # git@host:path
+        remote = f"ssh://{short[1]}/{short[2]}"
+    if "://" not in remote:
+        return ""
+    return f"git+{_public(remote)}@{commit}"
+
+
+def _git(folder: Path, *arguments: str) -> str:
+    command = ["git", "-C", str(folder), *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=10)
+    return done.stdout.strip()
+
+
+def _public(url: str) -> str:
+    parts = urlsplit(url)
+    host = parts.netloc.rpartition("@")[2]
+    if parts.scheme == "ssh" and parts.username == "git":  # another name may be a token
+        host = f"git@{host}"
+    return quote(urlunsplit((parts.scheme, host, parts.path, "", "")), safe="/:@%+[]")
