@@ -48,7 +48,11 @@ def test_an_idle_node_comes_before_those_that_a_device_plugin_has_filled():
     assert found["reasons"][0]["facts"] == {"nodes": 1, "names": ["b"]}
 
 
+VENDOR = {"feature.node.kubernetes.io/pci-10de.present": "true"}
+GROUP = {"kops.k8s.io/instancegroup": "training"}
 MEANT = {
+    "pci vendor": [*full(VENDOR), bare("b", VENDOR), bare("c"), pod("p")],
+    "node group": [*full(GROUP), bare("b", GROUP), bare("c"), pod("p")],
     "instance type": [*full({TYPE: "p5"}), bare("b", {TYPE: "p5"}), bare("c"), pod("p")],
     "selector": [
         *full({"pool": "gpu"}),
@@ -83,7 +87,9 @@ def doctor_blames(tmp_path, *objects):
     return [item["object"] for item in report["findings"] if item["code"] == "devices-missing"]
 
 
-@pytest.mark.parametrize("sign", ["instance type", "selector", "hardware", "own label"])
+@pytest.mark.parametrize(
+    "sign", ["instance type", "selector", "hardware", "own label", "pci vendor", "node group"]
+)
 def test_doctor_names_that_node_while_a_pod_waits(tmp_path, sign):
     *cluster, waiting = MEANT[sign]
     assert doctor_blames(tmp_path, *cluster, waiting) == ["Node b"]
@@ -110,6 +116,10 @@ NO_EVIDENCE = {
     "rke2": ({TYPE: "rke2"}, []),
     "role": (ROLE, [bare("c"), pod("p", pod_spec(nodeSelector=ROLE))]),
     "zone": ({"topology.kubernetes.io/zone": "z", "kubernetes.io/arch": "amd64"}, [bare("c")]),
+    "role as a value": ({"node-type": "worker"}, [bare("c")]),
+    "role of microk8s": ({"node.kubernetes.io/microk8s-worker": "microk8s-worker"}, [bare("c")]),
+    "role of minikube": ({"minikube.k8s.io/primary": "false"}, [bare("c")]),
+    "processor": ({"feature.node.kubernetes.io/cpu-cpuid.AVX2": "true"}, [bare("c")]),
     "whole cluster": ({"cluster": "prod"}, []),
     "half of the peers": ({TYPE: "n1"}, [bare("c", {TYPE: "n1"})]),
     "other machine": ({"spot": "no"}, [bare("b", {"spot": "no", TYPE: "m5"}), bare("c")]),

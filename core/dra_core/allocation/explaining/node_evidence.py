@@ -22,8 +22,11 @@ _DISTRIBUTIONS: Final = ("k3s", "rke2")
 _GENERAL: Final = re.compile(
     r"kubernetes\.io/(os|arch)$|^topology\.|^failure-domain\.|(^|[./_-])roles?($|[./_-])"
 )
+#: Values that name a role, under any key.
+_ROLES: Final = ("worker", "agent", "master", "control-plane")
 #: Keys of which Kubernetes and its add-ons give a node dozens, such as the flags of its processor.
-_OF_KUBERNETES: Final = re.compile(r"(^|\.)(kubernetes|k8s|x-k8s)\.io/")
+#: Not those for its cards and its node group.
+_OF_KUBERNETES: Final = re.compile(r"(^|\.)(kubernetes|k8s|x-k8s)\.io/(?!pci-|usb-|instancegroup)")
 #: Words in the names of devices and resources that any Linux machine has.
 _ON_ANY_NODE: Final = frozenset({"fuse", "tun", "kvm", "vhost", "cpu", "memory"})
 #: Words in the name of a class that say nothing of its hardware.
@@ -67,7 +70,7 @@ class Evidence:
         return any(self._is_evidence(key, value, node) for key, value in labels_of(node).items())
 
     def _is_evidence(self, key: str, value: str, node: JSON) -> bool:
-        if _GENERAL.search(key) or value in _DISTRIBUTIONS:
+        if _GENERAL.search(key) or value in _DISTRIBUTIONS or value in _ROLES:
             return False
         if key in self._selected and self._shuns_publishers:
             return True  # the pod's author expects the device there
