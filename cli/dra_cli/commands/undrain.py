@@ -148,12 +148,15 @@ def _finish(
     if dry_run:
         for name, devices in leaving.items():
             holdings.held[name] = holdings.held[name] - devices
-        freed = set().union(*leaving.values()) - holdings.held_by(holdings.maintenances)
-        terminal.line(f"would return {_listed(freed) or 'no device'}")
     elif wait_untainted(client, leaving):
         holdings = _read(client)
     else:
         return 1
+    freed = set().union(*leaving.values()) - holdings.held_by(holdings.maintenances)
+    if dry_run:
+        terminal.line(f"would return {_listed(freed) or 'no device'}")
+    elif freed and not all(item.device or item.is_card for item in selectors):
+        terminal.line(f"returned {_listed(freed)}")  # the user has not named them
     others = _holders(wanted, selectors, holdings) & holdings.maintenances.keys()
     for name in sorted(others):
         holder = holdings.maintenances[name]

@@ -78,8 +78,12 @@ class Holdings:
             parts = {item for item in stored if node in ("", item.node or item.pool)}
             if not (known.all or parts):
                 raise known.unknown_flags()
-            if any(whole in m.selectors and not m.dry_run for m in self.maintenances.values()):
-                return {whole}, []  # a device that was also drained by itself stays out
+            # Beside the drain of a node or driver, a device that was drained by itself stays out.
+            wide = self._wide_items()
+            if whole in wide:
+                return {whole}, []
+            if wide & parts or self.devices.selected(wide) & known.all:
+                return {whole, *(wide & parts)}, []
             parts.update(item for item in every if self._is_other_name(item, known.all))
             return {whole, *parts}, []
         # A card that was drained may not be published now.
@@ -96,6 +100,12 @@ class Holdings:
         devices = known.selected(found)
         found.update(item for item in every if self._is_other_name(item, devices))
         return found, in_service
+
+    def _wide_items(self) -> set[Selector]:
+        """Returns the items that drain a whole node, pool or driver."""
+        drains = (item for item in self.maintenances.values() if not item.dry_run)
+        items = (item for drain in drains for item in drain.selectors)
+        return {item for item in items if not (item.device or item.is_card or item.expression)}
 
     def _mistaken_maintenance(self, text: str) -> InvalidValue | None:
         name = re.sub(r"(?i)^devicemaintenances?(\.[^/]+)?/", "", text)

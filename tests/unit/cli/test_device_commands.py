@@ -202,6 +202,37 @@ def test_the_end_of_a_drain_of_a_node_leaves_its_broken_device_out(cluster):
 
 
 @pytest.mark.parametrize(
+    ("item", "flags", "left"),
+    [
+        ({"node": "node-2", "driver": GPU}, "--node=node-2", ["broken"]),
+        ({"node": "node-2", "driver": GPU}, f"--driver={GPU}", ["broken"]),
+        ({"pool": "node-2"}, "--node=node-2", ["broken"]),
+        ({"node": "node-2"}, f"--node=node-2 --driver={GPU}", ["broken", "wide"]),
+        ({"driver": GPU}, "--node=node-2", ["broken", "wide"]),
+    ],
+)
+def test_a_broken_device_also_stays_out_if_the_drain_had_other_flags(cluster, item, flags, left):
+    cluster.maintain("wide", item)
+    cluster.maintain("broken", TWO)
+    assert cluster.dra(f"undrain {flags}").status == 1
+    assert cluster.maintenances() == left
+
+
+def test_a_node_names_the_devices_that_it_has_returned(cluster):
+    cluster.maintain("other-node", {"node": "node-1"})
+    cluster.maintain("broken", TWO)
+    assert cluster.dra("undrain --node=node-2 --dry-run").rows[-1] == "would return node-2/gpu-2"
+    assert cluster.dra("undrain --node=node-2").rows[-1] == "returned node-2/gpu-2"
+
+
+def test_all_devices_end_what_a_tool_manages_with_a_warning(cluster):
+    cluster.maintain("fans", ZERO, TWO, manager="helm", **MARKS)
+    done = cluster.dra("undrain gpu-0 gpu-2")
+    assert (done.status, cluster.maintenances()) == (0, [])
+    assert "Helm (release r) will create DeviceMaintenance fans again" in done.err
+
+
+@pytest.mark.parametrize(
     ("item", "words"),
     [
         ({"pool": "node-3", "pciAddress": "0000:3b:00.0"}, "0000:3b:00.0 --node node-3"),

@@ -697,6 +697,21 @@ def test_a_drain_that_waits_names_a_returned_device(admin):
     assert f"returned {used} to service; the drain of the other devices goes on" in printed
 
 
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_a_pod_with_a_returned_and_a_remaining_device_is_still_evicted(admin):
+    admin.use_own_driver()
+    admin.slice("node-1", "a", "b", "c")
+    claim = from_template(admin.template("two", admin.request("first"), admin.request("second")))
+    admin.pod("both", claim, terminationGracePeriodSeconds=0)
+    returned, remaining = admin.devices("both").values()
+    admin.bare_pod("spared")
+    admin.dra("cordon", "a", "b", "c", "--name=fans")
+    admin.dra("undrain", returned, admin.devices("spared")["gpu"])
+    assert "Done: 1 device drained" in admin.dra("drain", remaining, "--name=fans", "--timeout=2m")
+    assert [pod["metadata"]["name"] for pod in admin.pods()] == ["spared"]
+
+
 def test_a_maintenance_of_helm_shrinks_with_its_chart(admin, tmp_path):
     def install(*names):
         spec = {"devices": [{"device": name} for name in names]}
