@@ -303,6 +303,7 @@ class _KubeletPlugin:
             registry.repair()
             waiting.check()
             storage.check()
+            controller.update_taints()
 
         checks = _Checks(node, service, registry, controller, registration, claims, storage)
         self._lifetime.serve_probes(stack, self._metrics, alive=checks.alive, ready=checks.ready)

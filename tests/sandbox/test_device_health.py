@@ -23,7 +23,10 @@ from dra_driver.profiles.gpu import GpuProfile
 
 class Moody(GpuProfile):
     def pools(self):
-        if pathlib.Path(__file__).with_name("mood").read_text() == "no scan":
+        mood = pathlib.Path(__file__).with_name("mood")
+        while mood.read_text() == "endless scan":
+            time.sleep(0.05)
+        if mood.read_text() == "no scan":
             raise RuntimeError
         return super().pools()
 
@@ -170,12 +173,13 @@ def test_any_text_is_passed_on_and_the_taint_follows_the_fault(node):
 
 
 @pytest.mark.variation
-def test_taints_follow_the_health_while_discovery_fails(node):
+@pytest.mark.parametrize("mood", ["no scan", "endless scan"])
+def test_taints_follow_the_health_while_discovery_fails_or_hangs(node, mood):
     node.start(recovery=0.1)
     wait_for("the devices", node.taints)
-    node.mood.write_text("no scan")
+    node.mood.write_text(mood)
     (node.faults / "gpu-0").touch()
     wait_for("the taint", lambda: node.taints() == {"gpu-0": [TAINT], "gpu-1": []})
     (node.faults / "gpu-0").unlink()
     wait_for("it is lifted", lambda: node.taints() == {"gpu-0": [], "gpu-1": []})
-    assert "discovery failed" in node.sandbox.log("driver")
+    assert ("discovery failed" in node.sandbox.log("driver")) == (mood == "no scan")

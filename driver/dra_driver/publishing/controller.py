@@ -122,6 +122,8 @@ class SliceController:
         self._publishing: threading.Thread | None = None
         #: Makes :class:`.Discovery` call ``pools()`` soon. Any thread may call this.
         self.refresh = self._discovery.refresh
+        #: Call it every few seconds, so that taints do not wait for a ``pools()`` that hangs.
+        self.update_taints = self._discovery.update_taints
         #: Ends the wait of ``awaits_registration``. Any thread may call this.
         self.registered = self._publisher.registered
 

@@ -11,7 +11,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import structlog
@@ -30,6 +30,8 @@ _log = structlog.get_logger(__name__)
 
 #: If a call of ``pools()`` takes more seconds than this, the readiness probe reports it.
 SLOW: Final = 30.0
+#: Seconds for which a change of health waits for a running call of ``pools()``.
+_TAINTS_WAIT: Final = 1.0
 #: Seconds from ``pools_changed()`` to the call of ``pools()``, so that several changes need only
 #: one call; minimum number of seconds between two calls.
 DELAY, MIN_INTERVAL = 0.02, 0.2
@@ -75,6 +77,8 @@ class Discovery:
         self._stopping = threading.Event()
         self._began: float | None = None
         self._with_taints = with_taints
+        #: Keeps :meth:`update_taints` from handing over older pools after newer ones.
+        self._lock = threading.Lock()
         self._reported = DiscoveryResult()
         self._before: dict[str, Pool] = {}
         self._changed_at: dict[str, float] = {}
@@ -103,9 +107,7 @@ class Discovery:
         failures = 0
         while not self._stopping.is_set():
             self._changed.clear()
-            self._began = self._clock()
             found = self.discover()
-            self._began = None
             ended = self._clock()
             failures = failures + 1 if found.error else 0
             self._handle(found)
@@ -114,14 +116,30 @@ class Discovery:
                 self._stopping.wait(max(DELAY, ended + MIN_INTERVAL - self._clock()))
 
     def discover(self) -> DiscoveryResult:
+        self._began = self._clock()
         found = self._ask_driver()
+        with self._lock:
+            self._began = None
+        self._reported = replace(self._reported, error=found.error) if found.error else found
+        tainted = self._with_present_taints()
         if not found.error:
-            self._reported = found
+            self._on_pools(tainted.pools)
+        return tainted
+
+    def update_taints(self) -> None:
+        """While ``pools()`` hangs, hand over the last pools if their taints change. Thread-safe."""
+        with self._lock:
+            if self._began is None or self._clock() < self._began + _TAINTS_WAIT:
+                return
+            before = self._changed_at
+            tainted = self._with_present_taints()
+            if self._changed_at != before:
+                self._handle(tainted)
+
+    def _with_present_taints(self) -> DiscoveryResult:
         pools = tuple(map(self._with_taints, self._reported.pools))
         self._note_changes({str(pool.name): pool for pool in pools})
-        if not found.error:
-            self._on_pools(pools)
-        return DiscoveryResult(pools, found.error, self._reported.pool_errors)
+        return replace(self._reported, pools=pools)
 
     def _note_changes(self, pools: dict[str, Pool]) -> None:
         changed_at = {}
