@@ -280,8 +280,12 @@ class _KubeletPlugin:
         storage.check()
         controller.start()
 
+        def registered() -> None:
+            claims.preparer.registered()
+            controller.registered()
+
         registration = services.Registration(
-            s.driver_name, own.service, health.VERSIONS if monitor else (), controller.registered
+            s.driver_name, own.service, health.VERSIONS if monitor else (), registered
         )
         registry = UnixServer(
             own.registration, [registration.register], loop=loop, grace=_REGISTRATION_GRACE

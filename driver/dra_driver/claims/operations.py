@@ -161,6 +161,7 @@ class ClaimOperations:
     def close(self, grace: float) -> bool:
         """Reject new operations. Returns whether running ones ended within ``grace`` seconds."""
         self._closed = True
+        self._queue.cancel_waiting()
         self.workers.close()
         return not wait(list(self._running), grace).not_done
 
@@ -348,6 +349,13 @@ class _Queue:
         with self._lock:
             if self._newest.get(uid, operation) is operation:
                 self._late[uid] = operation
+
+    def cancel_waiting(self) -> None:
+        """Answer the calls whose operation has not begun. No thread may become free for them."""
+        with self._lock:
+            operations = list(self._newest.values())
+        for operation in operations:
+            operation.future.cancel()
 
     def has(self, uid: ClaimUID) -> bool:
         with self._lock:

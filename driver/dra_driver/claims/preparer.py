@@ -62,6 +62,10 @@ class PreparedDevice:
 Prepared = tuple[PreparedDevice, ...]
 
 
+def _skips_calls(devices: Prepared) -> bool:
+    return any(device.result.skip_node_operations for device in devices)
+
+
 class Preparer:
     """Prepares and unprepares several claims at the same time. Thread-safe.
 
@@ -101,18 +105,34 @@ class Preparer:
         self._statuses = statuses
         #: The claims that may have data in their status.
         self._with_status: set[ClaimUID] = set()
+        #: The prepared claims that the kubelet has asked for since it last registered the driver.
+        self._answered: set[ClaimUID] = set()
 
     async def prepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[Prepared]]:
-        """Prepare the claims, and wait at most ``timeout`` seconds for the results."""
-        return await self._operations.run("prepare", self._prepare, claims, timeout, is_active)
+        """Prepare the claims, and wait at most ``timeout`` seconds for the results.
+
+        A call may join a running operation. Where no unprepare lies between two pods, that one can
+        be for the previous allocation, so the claim is read once more.
+        """
+        deadline = time.monotonic() + timeout
+        busy = [claim for claim in claims if self._operations.is_busy(claim.uid)]
+        results = await self._operations.run("prepare", self._prepare, claims, timeout, is_active)
+        doubtful = [claim for claim in busy if _skips_calls(results[claim.uid].value or ())]
+        left = deadline - time.monotonic()
+        current = await self._operations.run("prepare", self._prepare, doubtful, left, is_active)
+        return {**results, **current}
 
     async def unprepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[None]]:
         """Unprepare the claims. A claim that is not prepared counts as a success."""
         return await self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
+
+    def registered(self) -> None:
+        """The kubelet may have restarted, and then no longer knows which claims are prepared."""
+        self._answered = set()
 
     def mark_outdated(self) -> None:
         """Mark all claims to be prepared again, because their container edits have changed."""
@@ -128,6 +148,7 @@ class Preparer:
 
     def _prepare(self, reference: ClaimReference, check: Check) -> Prepared:
         names.check_uid("claim UID", reference.uid)
+        answered = self._answered  # a call can outlast its kubelet
         with self._locks.hold(reference.uid, check):
             claim = self._read(reference)
             if claim.results is None:
@@ -138,7 +159,9 @@ class Preparer:
                     "the pod to have it scheduled again"
                 )
             self._check_wanted(claim)
-            return self._set_up_after_ended_claims(claim)
+            prepared = self._set_up_after_ended_claims(claim)
+            answered.add(reference.uid)
+            return prepared
 
     def _check_wanted(self, claim: Claim) -> None:
         """A call that the kubelet has given up goes on for a pod that still waits."""
@@ -287,9 +310,17 @@ class Preparer:
     def _must_undo(self, claim: Claim, old: ClaimRecord | None, allocated_at: str) -> bool:
         if old is None:
             return self.has_other_devices(claim)
-        if old.allocated_at and allocated_at and old.allocated_at != allocated_at:
+        is_new = old.allocated_at and allocated_at and old.allocated_at != allocated_at
+        if is_new and not self._may_have_running_pod(claim):
             return True
         return not (old.cdi and self.has_allocation(old, claim))
+
+    def _may_have_running_pod(self, claim: Claim) -> bool:
+        """A kubelet calls for a claim's first pod, and after its restart for one that joins."""
+        if claim.reference.uid in self._answered:
+            return False
+        consumers = claim.status.reserved_for if claim.status else ()
+        return len(consumers) > 1 or any(one.resource == "podgroups" for one in consumers)
 
     def _keep(self, old: ClaimRecord, allocated_at: str, *, unconfirmed: bool) -> Prepared:
         """Answer from the record, and add to it what has become known since."""
@@ -354,6 +385,7 @@ class Preparer:
         self._prepared.mark_unprepared(reference.uid)
         self._driver.unprepare(reference, lambda: self._prepared.results_of(reference.uid), check)
         self._prepared.remove(reference.uid)
+        self._answered.discard(reference.uid)
         if reference.uid in self._with_status:
             self._with_status.discard(reference.uid)
             if reference.name:  # otherwise the claim is deleted

@@ -222,10 +222,15 @@ class Claims:
         if second is not None:
             time = datetime(2026, 1, 1, tzinfo=UTC) + timedelta(seconds=second)
             status["allocation"]["allocationTimestamp"] = f"{time:%Y-%m-%dT%H:%M:%SZ}"
-        if pod:  # a controller would drop the reservation of a Pod that does not exist
-            kind = {"apiGroup": "example.com", "resource": "workloads"}
-            status["reservedFor"] = [{**kind, "name": pod, "uid": str(uuid.uuid4())}]
+        if pod:
+            status["reservedFor"] = [_consumer(pod)]
         self.deallocate(claim)
+        self._set_status(claim, status)
+
+    def reserve(self, claim: tuple[str, str, str], pod: str) -> None:
+        """Reserve an allocated claim for one more pod."""
+        status = self.server.api("GET", f"{_PATH}/{claim[1]}")["status"]
+        status.setdefault("reservedFor", []).append(_consumer(pod))
         self._set_status(claim, status)
 
     def deallocate(self, claim: tuple[str, str, str]) -> None:
@@ -264,6 +269,12 @@ class Claims:
 
 
 _PATH = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
+
+
+def _consumer(pod: str) -> dict[str, str]:
+    """Not of the kind Pod: a controller would drop the reservation of one that does not exist."""
+    kind = {"apiGroup": "example.com", "resource": "workloads"}
+    return {**kind, "name": pod, "uid": str(uuid.uuid4())}
 
 
 def _requests(results: Sequence[Result]) -> list[dict[str, Any]]:

@@ -184,6 +184,20 @@ def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next
     assert node.harness.calls()[3:] == [f"unprepare {ended[2]}"]
 
 
+@pytest.mark.variation
+def test_a_driver_that_stops_rejects_at_once_what_it_has_not_begun(node):
+    driver = node.start()
+    gate, slow = node.harness.gate("a"), node.claim("slow-a")
+    kubelet = node.harness.kubelet()
+    with kubelet.preparing(slow), concurrent.futures.ThreadPoolExecutor(1) as pool:
+        wait_for("the vendor is called", node.harness.calls)
+        queued = pool.submit(kubelet.unprepare, slow, node.claim("plain-0"))
+        wait_for("the call has arrived", lambda: node.harness.calls()[1])
+        driver.process.terminate()
+        assert "the driver is stopping" in queued.result()[slow[2]].error
+        open_gate(gate)
+
+
 def test_only_two_different_timestamps_make_an_allocation_of_the_same_devices_new(node):
     def calls_at(second):
         before = len(node.harness.calls())
@@ -201,6 +215,46 @@ def test_only_two_different_timestamps_make_an_allocation_of_the_same_devices_ne
     rewrite(node.harness.record(claim[2]), lambda data: data.pop("allocatedAt"))
     assert calls_at(4) == []
     assert calls_at(5) == ["unprepare", "prepare"]
+
+
+@pytest.mark.variation(keep=1)
+@pytest.mark.parametrize("restarted", ["kubelet", "both"])
+def test_a_pod_that_joins_after_a_restart_of_the_kubelet_resets_no_running_pod(node, restarted):
+    def calls_for(second, *pods):
+        before = len(node.harness.calls())
+        node.claims.allocate(claim, [skipping("plain-0")], second=second)
+        for pod in pods:
+            node.claims.reserve(claim, pod)
+        assert node.prepare(claim) == node.prepare(claim) == ""
+        return [call.split()[0] for call in node.harness.calls()[before:]]
+
+    driver = node.start()
+    claim = node.claims.make(None)
+    assert calls_for(1, "deleted-by-force") == ["prepare"]
+    if restarted == "both":
+        driver.stop()
+        node.start()
+    node.harness.kubelet().notify(True)
+    assert calls_for(2, "started-without-a-call", "joining") == []
+    assert calls_for(3, "new", "also-new") == ["unprepare", "prepare"]
+    node.harness.kubelet().notify(True)
+    assert calls_for(4, "alone") == ["unprepare", "prepare"]
+
+
+@pytest.mark.variation
+def test_the_next_pod_does_not_get_the_answer_of_a_call_for_the_previous_allocation(node):
+    node.start()
+    gate, claim = node.harness.gate("a"), node.claim(skipping("slow-a"))
+    kubelet = node.harness.kubelet()
+    with kubelet.preparing(claim):
+        wait_for("the vendor is called", node.harness.calls)
+    node.claims.allocate(claim, [skipping("plain-0")])
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        call = pool.submit(kubelet.prepare, claim, node.claim("plain-1"))
+        wait_for("the call has arrived", lambda: node.harness.calls()[1])
+        open_gate(gate)
+        assert [device.device_name for device in call.result()[claim[2]].devices] == ["plain-0"]
+    assert node.devices_in_cdi_file(claim) == ["plain-0"]
 
 
 @pytest.mark.variation
