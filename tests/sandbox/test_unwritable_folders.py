@@ -1,12 +1,24 @@
 """A driver that cannot write the files of claims."""
 
+import sys
+
 import pytest
 
 from dra_testing.command_line import dra
+from dra_testing.driver_harness import VENDOR_PROGRAM
 from dra_testing.pods import ONE_DEVICE
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation
+
+ON_A_FULL_DISK = """
+import sys
+from dra_driver import api
+from dra_testing.troubled_driver import refuse_new_files
+
+sys.addaudithook(refuse_new_files)
+raise SystemExit(api.main())
+"""
 
 
 @pytest.mark.parametrize("broken", ["claims", "cdi"])
@@ -60,3 +72,24 @@ def test_it_is_not_ready_offers_nothing_new_and_recovers(dra_sandbox, start_driv
     dra_sandbox.wait_for_pod("next")
     assert effects() == {"gpu-0": [], "gpu-1": []}
     dra_sandbox.wait_for_pod("user")
+
+
+def test_a_driver_that_starts_on_a_full_disk_never_offers_a_device(dra_sandbox, start_driver):
+    node, full = dra_sandbox.node("node-1"), dra_sandbox.folder / "full"
+    full.touch()
+    driver = start_driver(
+        *("--node-name=node-1", f"--kubeconfig={dra_sandbox.kubeconfig}"),
+        *(f"--kubelet-root={node.plugins.parent}", f"--cdi-dir={node.cdi}"),
+        *("--http-address=127.0.0.1:0", "--log-level=debug"),
+        program=(sys.executable, "-c", ON_A_FULL_DISK),
+        environment=VENDOR_PROGRAM["environment"] | {"FULL_DISK": str(full)},
+    )
+
+    def devices():
+        slices = dra_sandbox.objects("ResourceSlice")
+        return [device for item in slices for device in item["spec"].get("devices", ())]
+
+    wait_for("the first publication", lambda: "yet" not in driver.conditions()["Published"][1])
+    assert devices() == []
+    full.unlink()
+    wait_for("the devices are offered", devices)

@@ -31,6 +31,7 @@ _IMPORTS = {
     "dra_driver": "dra_driver.app",
     "dra_operator": "dra_operator.app",
     "dra_testing.pools_driver": "dra_driver.app",
+    "dra_testing.troubled_driver": "dra_driver.app",
     "dra_testing.unreliable_driver": "dra_driver.app",
     "dra_testing.vendor_driver": "dra_driver.app",
 }

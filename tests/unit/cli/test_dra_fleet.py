@@ -10,6 +10,7 @@ import yaml
 
 from dra_cli import terminal
 from dra_core.control.maintenance import TAINT_KEY
+from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.quantity import Quantity
 from dra_testing.card_world import Card
 from dra_testing.command_line import CASES, VENDORS, claim_of, dra, resource, resource_slice, write
@@ -222,6 +223,28 @@ def test_doctor_names_the_node_with_fewer_cards_than_its_equals(tmp_path):
     assert "Node lost" in finding.values()
     assert "publishes 7 cards of model H100" in str(finding)
     assert "but 2 other nodes of type p5 have 8" in str(finding)
+
+
+def test_cards_that_a_driver_withholds_are_not_missing(tmp_path):
+    equals = *gpu_node("a", 8), *gpu_node("b", 8)
+    in_use, node = gpu_node("full", 1)
+    assert "cards-missing" in doctor(tmp_path, *equals, in_use, node)
+    in_use["spec"]["devices"][0]["taints"] = [{"key": UNREGISTERED_KEY, "effect": "NoSchedule"}]
+    assert "cards-missing" not in doctor(tmp_path, *equals, in_use, node)
+
+
+def test_a_driver_that_reports_a_full_disk_is_not_silent(tmp_path):
+    event = {
+        "kind": "Event",
+        "metadata": {"name": "full"},
+        "involvedObject": {"apiVersion": "v1", "kind": "Node", "name": "b"},
+        "reportingComponent": "gpu.nvidia.com",
+        "reason": "StorageFailed",
+        "message": "cannot write a file",
+    }
+    elsewhere = resource_slice("a", {"name": "d"}, driver="gpu.nvidia.com")
+    (found,) = doctor(tmp_path, elsewhere, driver_pod("b"), event).values()
+    assert "free some space on b" in str(found)
 
 
 def test_devices_shows_harmless_taints_and_the_phase_of_a_repair(tmp_path):

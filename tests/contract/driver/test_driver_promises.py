@@ -1,0 +1,200 @@
+"""The driver keeps its promises in random sequences of pods, faults, outages and restarts.
+
+``DRAGOMAN_SEED`` repeats the events of a run, but not their timing. A failure shows the history.
+"""
+
+import contextlib
+import os
+import random
+
+import pytest
+
+from dra_testing import soak
+from dra_testing.driver_harness import VENDOR
+from dra_testing.prepared_claims import Node
+from dra_testing.troubled_node import Mode, TroubledNode
+from testcluster.polling import wait_for
+
+pytestmark = [pytest.mark.sandbox, pytest.mark.soak]
+
+STEPS = 50
+SKIPS = [(), ("NodeUnprepareResources",), (), ("NodeUnprepareResources",), ("*",)]
+#: Methods of the node, and kinds of trouble that begin or end; each with its weight.
+EVENTS = {
+    "pod_comes": 10,
+    "pod_ends": 2,
+    "pod_is_replaced": 5,
+    "pod_joins": 2,
+    "pod_is_deleted_by_force": 2,
+    "kubelet_forgets_a_pod": 1,
+    "driver_starts": 1,
+    "driver_stops": 1,
+    "driver_is_killed": 1,
+    "node_reboots": 1,
+}
+DEVICE_TROUBLES = {"failed": 7, "vanished": 2}
+NODE_TROUBLES = {
+    "full": 3,
+    "no-server": 1,
+    "no-kubelet": 1,
+    "slow": 1,
+    "flaky": 1,
+    "broken": 0.5,
+    "scanning": 0.5,
+}
+WEIGHTS = EVENTS | DEVICE_TROUBLES | NODE_TROUBLES
+
+
+@pytest.fixture
+def node(short_path, control_plane, start_driver):
+    labels = {"resource.kubernetes.io/admin-access": "true"}
+    control_plane.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": labels}})
+    return Node(short_path, control_plane, start_driver)
+
+
+@pytest.mark.parametrize("number", range(soak.cases(4, 5)))
+def test_the_driver_keeps_its_promises(node, number):
+    seed = os.environ["DRAGOMAN_SEED"]
+    # Twenty numbers in a row have every combination.
+    mode = Mode(serialized=number % 4 in (1, 2), shared=number % 2 == 0, skip=SKIPS[number % 5])
+    with contextlib.closing(TroubledNode(node, mode, random.Random(f"{seed} {number}"))) as world:
+        try:
+            run(world, random.Random(f"events {seed} {number}"))
+        except Exception as error:
+            error.add_note("\n".join([f"DRAGOMAN_SEED={seed} {mode}", *node.harness.calls()]))
+            raise
+
+
+def run(world, rng):
+    world.driver_starts()
+    wait_for("the devices are published", world.slices)
+    for _ in range(STEPS):
+        draw_event(world, rng)
+        world.sync(wait=rng.random() < 0.6)
+        if rng.random() < 0.6:
+            check_taints(world)
+        check_history(world)
+    end_trouble(world)
+    check_orphans(world)
+    settle(world, "every waiting pod starts")
+    check_taints(world)
+    for workload in world.workloads:
+        world.end(workload)
+    settle(world, "every pod ends")
+    check_nothing_is_left(world)
+
+
+def draw_event(world, rng):
+    for trouble in sorted(world.troubles):
+        if rng.random() < 0.12:
+            world.mend(trouble)
+    (event,) = rng.choices([*WEIGHTS], [*WEIGHTS.values()])
+    if not world.drivers and rng.random() < 0.5:
+        event = "driver_starts"
+    if event in EVENTS:
+        world.note("event", event)
+        getattr(world, event)()
+        return
+    trouble = f"{event}-{rng.choice(world.devices)}" if event in DEVICE_TROUBLES else event
+    if trouble in world.troubles:
+        world.mend(trouble)
+    else:
+        world.begin(trouble)
+
+
+def end_trouble(world):
+    for trouble in sorted(world.troubles):
+        world.mend(trouble)
+    if not world.drivers:
+        world.driver_starts()
+    if len(world.drivers) == 2:
+        world.driver_stops()
+    for workload in world.workloads:
+        if not workload.is_allocated:
+            world.end(workload)
+
+
+def settle(world, what):
+    def is_settled():
+        world.sync(wait=True)
+        return not any(workload.needs for workload in world.workloads)
+
+    wait_for(what, is_settled)
+    check_history(world)
+
+
+def check_history(world):
+    """Returns the claims that the vendor's driver has prepared, with their exclusive devices."""
+    held, running = {}, set()
+    for line in world.node.harness.calls():
+        match line.split():
+            case ["prepare", claim, *devices]:
+                others = {d for other, own in held.items() if other != claim for d in own}
+                assert others.isdisjoint(devices), f"a device has two holders: {line}"
+                held[claim] = {*held.get(claim, ()), *devices}
+            case ["unprepare", claim]:
+                assert claim not in running, f"a running pod loses its devices: {line}"
+            case ["unprepared", claim]:
+                held.pop(claim, None)
+            case ["started", claim, allocation, edits]:
+                assert claim in held, f"a pod starts on devices that are not prepared: {line}"
+                assert edits == allocation, f"a pod gets what an ended allocation left: {line}"
+                running.add(claim)
+            case ["ended", claim]:
+                running.discard(claim)
+            case ["rebooted", _]:
+                held, running = {}, set()
+    return held
+
+
+def published_taints(world):
+    devices = [device for item in world.slices() for device in item["spec"].get("devices", ())]
+    return {device["name"]: {t["key"] for t in device.get("taints", ())} for device in devices}
+
+
+def check_taints(world):
+    def match():
+        published = published_taints(world)
+        for device in in_use:
+            if device not in published and "no-kubelet" in world.troubles:
+                continue  # deleted slices come back once the driver is registered
+            taints = published[device]
+            has_vanished = f"vanished-{device}" in world.troubles
+            assert (f"{VENDOR}/removed" in taints) == has_vanished, device
+            if not has_vanished:
+                has_failed = f"failed-{device}" in world.troubles
+                assert (f"{VENDOR}/unhealthy" in taints) == has_failed, device
+        return True
+
+    for driver in world.drivers.values():
+        assert driver.process.poll() is None, driver.records()[-3:]
+    running = [w for w in world.workloads if w.is_running and w.is_allocated]
+    in_use = {r.device for workload in running for r in workload.results if not r.admin}
+    # Without a scan, the driver cannot know which devices there are.
+    if world.drivers and world.troubles.isdisjoint({"no-server", "broken", "scanning"}):
+        wait_for("the taints of devices in use match their health", match)
+
+
+def check_orphans(world):
+    """A claim that the kubelet has forgotten is reported, unless a reboot has released it."""
+    ((instance, driver),) = world.drivers.items()
+
+    def is_reported_or_gone(claim):
+        reported = {record["claim"] for record in driver.events("claim orphaned")}
+        is_gone = not world.node.harness.record(claim[2]).exists()
+        return is_gone or any(claim[2] in name for name in reported)
+
+    def check_and_release(workload):
+        wait_for("the orphan is reported", lambda: is_reported_or_gone(workload.claim))
+        world.end(workload)
+        wait_for("it is released", lambda: not world.call("unprepare", workload.claim, instance))
+
+    for workload in world.forgotten:
+        check_and_release(workload)
+
+
+def check_nothing_is_left(world):
+    wait_for("no file of a claim is left", lambda: world.node.files() == set())
+    assert check_history(world) == {}
+    untainted = {device: set() for device in world.devices}
+    wait_for("all devices are offered", lambda: published_taints(world) == untainted)
