@@ -155,9 +155,11 @@ def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
     steps = sessions.steps(REPOSITORY / "README.md")
     commands = [step.command for step in steps if step.section == "A claim in kind"]
     commands.remove("make kind-up")  # the fixture has run it
-    printed = cluster.run("bash", "-ec", "\n".join(commands))
-    assert re.search(r"my-gpu +allocated,reserved", printed), printed
-    assert re.search(r"^GPU_DEVICE_(\d)=gpu-\1$", printed, re.MULTILINE), printed
+    script = "\n".join(commands).replace("dragoman-worker", f"{cluster.name}-worker")
+    printed = cluster.run("bash", "-ec", script)
+    assert "GPU_DEVICE_0=gpu-0" in printed.splitlines(), printed
+    assert re.search(r"-worker +\d+ +gpu-0,gpu-1,", printed), printed
+    assert re.search(r"Pod/my-pod .*example.com/broken", printed), printed
 
 
 def test_the_commands_of_the_example_ports_can_be_pasted_together(cluster: Kind) -> None:

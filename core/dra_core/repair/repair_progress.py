@@ -77,6 +77,7 @@ class Cause:
     began_at: datetime | None = _time("failedAt")
     from_pods: bool = _flag("fromPods")
     is_latched: bool = _flag("latched")
+    #: Nothing speaks against the card itself, so its ``repeatedFaults`` leave this fault out.
     is_of_node: bool = _flag("ofNode")
 
 
@@ -86,6 +87,7 @@ class Attempt:
 
     number: int = field(default=1, metadata=_stored("attempt", int))
     run: int = _count("run")
+    #: After a boot, 4 means that none is left.
     retests: int = _count("retests")
     repaired_at: datetime | None = _time("repairedAt")
     new_fault_at: datetime | None = _time("newFaultAt")
@@ -117,10 +119,22 @@ class Restart:
 
 @dataclass(frozen=True, slots=True)
 class Reboot:
+    """Other objects store a boot, too.
+
+    An item of ``status.latched`` has that of its newest fault, so a new repair tests first after a
+    boot. A DeviceRepair has the boot that must end: in ``spec.fault.bootID`` for ``repeatedFaults``
+    of the node, and while it is needed in the label ``boot-id``, for a restore without status.
+    """
+
+    #: The node's boot, as last seen. A request for a reboot holds for this boot alone.
     boot_id: str = _text("bootID")
+    #: The fault has had its one reboot, so the request is not repeated.
     has_happened: bool = _flag("rebooted")
+    #: Holds whatever the ``reason`` is. Other repairs of the node then leave the driver running.
     is_needed: bool = _flag("needsReboot")
+    #: The boot in which its pod began. A pod under which the node went down is no attempt.
     pod_boot_id: str = _text("podBootID")
+    #: How often that happened. The repair stops after two.
     crashes: int = _count("crashes")
 
 
@@ -133,6 +147,7 @@ class Retry:
     """Trouble of the cluster, after which the repair goes on by itself."""
 
     due_at: datetime | None = _time("retryAt")
+    #: The retry must stop the driver, which waits for another card's reboot.
     awaits_reboot: bool = _flag("retryAfterReboot")
     count: int = _count("retries")
     trouble_since: datetime | None = _time("troubleSince")

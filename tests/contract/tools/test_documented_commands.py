@@ -30,11 +30,9 @@ MARKS = {"README.md": pytest.mark.variation, "docs/use/lint.md": (), "docs/use/c
 #: Their commands push an image and change a real cluster.
 NOT_RUN = {
     "A claim in kind",
-    "Install in a cluster",
     "Install it with Helm",
     "Remove it",
     "Run it in kind",
-    "Your own driver in kind",
 }
 #: Other pages extend the driver of the README.
 SAVE_MY_DRIVER = next(s for s in sessions.steps(ROOT / "README.md") if s.section == "A driver")
