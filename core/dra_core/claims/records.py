@@ -66,6 +66,16 @@ def skips_unprepare(claim: Claim, driver: DriverName) -> bool:
     return True
 
 
+def has_allocation(record: ClaimRecord, claim: Claim, driver: DriverName) -> bool:
+    """Whether the claim's devices, configuration and node are still those of the record."""
+    return _allocation(record.claim, driver) == _allocation(claim, driver)
+
+
+def _allocation(claim: Claim, driver: DriverName) -> tuple[object, ...]:
+    found = claim.allocation
+    return claim.results_of(driver), found and (found.devices.config, found.node_selector)
+
+
 def allocated_at(claim: Claim, driver: DriverName) -> str:
     """Tells allocations of the same devices apart where no unprepare lies between them; else ""."""
     timestamp = claim.allocation.allocation_timestamp if claim.allocation else None

@@ -1,12 +1,17 @@
 """Prepares and unprepares claims when the kubelet asks for it.
 
-To prepare a claim, :class:`Preparer` reads the claim, reserves its devices, writes a record, calls
-the driver, writes the CDI file, and completes the record. If a step fails, the previous ones are
-undone. To unprepare a claim, it renames the record, calls the driver, and deletes the files. If the
-driver fails, the record stays: the devices still count as in use.
+The driver can crash at any moment, and the kubelet repeats some calls and never repeats others. So
+a record on disk, and not the call, tells what is prepared. **A claim has a record for as long as
+the vendor's driver may have changed its devices**, and no other claim gets them meanwhile:
 
-For an already prepared claim, the kubelet gets the same response as before. The driver is called
-again only after a reboot, or after it reports that container edits have changed.
+* To prepare: reserve the devices, write the record, call the vendor, write the CDI file, complete
+  the record. If that fails for a new claim, it is undone. A claim that was prepared before keeps
+  its devices, since its pod may run.
+* To unprepare: rename the record, call the vendor, delete the files. If the vendor fails, the
+  record stays, and the call is repeated.
+
+:func:`next_step` compares a claim with its record and names the case, and :meth:`Preparer.set_up`
+carries that out. Calls of the kubelet and the driver's own recovery both go through them.
 """
 
 from __future__ import annotations
@@ -15,7 +20,8 @@ import threading
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from enum import Enum, auto
+from typing import Final, cast
 
 import structlog
 
@@ -60,6 +66,76 @@ class PreparedDevice:
 
 
 Prepared = tuple[PreparedDevice, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    """What the node knows of a claim that is to be prepared."""
+
+    driver: DriverName
+    claim: Claim
+    record: ClaimRecord | None
+    boot_id: str
+    #: As :func:`records.allocated_at` gives it.
+    allocated_at: str
+    #: For its new record, see :class:`.ClaimRecord`.
+    unconfirmed: bool
+    #: Without a record, its CDI file names devices that its allocation lacks.
+    has_other_devices: bool
+    #: The vendor's ``prepare`` may return something else now.
+    is_outdated: bool
+    #: The kubelet has asked for the claim since it last registered the driver.
+    was_answered: bool
+
+
+class Step(Enum):
+    #: What the node has is incomplete, or for another allocation.
+    UNDO_FIRST = auto()
+    ANSWER_FROM_RECORD = auto()
+    #: All devices of the claim are of other drivers.
+    ANSWER_WITHOUT_DEVICES = auto()
+    PREPARE_AFTER_REBOOT = auto()
+    PREPARE = auto()
+
+
+def next_step(facts: Facts) -> Step:
+    if _is_stale(facts):
+        return Step.UNDO_FIRST
+    if _is_current(facts):
+        return Step.ANSWER_FROM_RECORD
+    if not facts.claim.results_of(facts.driver):
+        return Step.ANSWER_WITHOUT_DEVICES
+    if facts.record and facts.record.boot_id != facts.boot_id:
+        return Step.PREPARE_AFTER_REBOOT
+    return Step.PREPARE
+
+
+def _is_stale(facts: Facts) -> bool:
+    record = facts.record
+    if record is None:
+        return facts.has_other_devices
+    if not record.cdi:  # a prepare or an unprepare did not end
+        return True
+    if not records.has_allocation(record, facts.claim, facts.driver):
+        return True
+    if not (record.allocated_at and facts.allocated_at):
+        return False
+    return record.allocated_at != facts.allocated_at and not _may_have_running_pod(facts)
+
+
+def _may_have_running_pod(facts: Facts) -> bool:
+    """A kubelet calls for a claim's first pod, and after its restart for one that joins."""
+    if facts.was_answered:
+        return False
+    consumers = facts.claim.status.reserved_for if facts.claim.status else ()
+    return len(consumers) > 1 or any(one.resource == "podgroups" for one in consumers)
+
+
+def _is_current(facts: Facts) -> bool:
+    record = facts.record
+    if record is None or record.boot_id != facts.boot_id:
+        return False
+    return not facts.is_outdated and not cdi.is_blocked(record.cdi)
 
 
 def _skips_calls(devices: Prepared) -> bool:
@@ -165,9 +241,9 @@ class Preparer:
 
     def _check_wanted(self, claim: Claim) -> None:
         """A call that the kubelet has given up goes on for a pod that still waits."""
-        self._operations.check_wanted(lambda: self._is_still_reserved(claim))
+        self._operations.check_wanted(lambda: self._read_whether_reserved(claim))
 
-    def _is_still_reserved(self, claim: Claim) -> bool:
+    def _read_whether_reserved(self, claim: Claim) -> bool:
         try:
             current = self._claims.read(claim.reference)
         except (ApiError, ClaimGone, InvalidObject):
@@ -193,7 +269,7 @@ class Preparer:
 
     def _release_if_ended(self, holder: ClaimUID) -> None:
         record = self._prepared.read(holder)
-        if record and self.skips_unprepare(record) and self._has_ended(record):
+        if record and self.skips_unprepare(record) and self._read_whether_ended(record):
             reference = record.claim.reference
             self._operations.run_first("unprepare orphan", self._undo_if_ended, reference)
         self._prepared.wait_until_settled(holder)
@@ -201,20 +277,21 @@ class Preparer:
     def skips_unprepare(self, record: ClaimRecord) -> bool:
         return records.skips_unprepare(record.claim, self._name)
 
-    def _has_ended(self, record: ClaimRecord) -> bool:
+    def _read_whether_ended(self, record: ClaimRecord) -> bool:
         try:
-            return not self.has_allocation(record, self._read(record.claim.reference))
+            claim = self._read(record.claim.reference)
         except ClaimGone:
             return True
         except (ApiError, InvalidObject) as error:
             holder = str(record.claim.reference)
             _log.warning("failed to read claim", holder=holder, error=str(error))
             return False
+        return not records.has_allocation(record, claim, self._name)
 
     def _undo_if_ended(self, reference: ClaimReference, check: Check) -> None:
         with self._locks.hold(reference.uid, check):
             record = self._prepared.read(reference.uid)
-            if record and self._has_ended(record):
+            if record and self._read_whether_ended(record):
                 self.undo(reference)
 
     def _read(self, reference: ClaimReference) -> Claim:
@@ -256,28 +333,52 @@ class Preparer:
         ``allocated_at`` is for calls of the kubelet alone. While it knows an earlier pod of the
         claim, it starts the next one without a call, and that pod runs on what the record has.
         """
-        reference, results = claim.reference, claim.results_of(self._name)
-        old = self._prepared.read(reference.uid)
+        reference = claim.reference
+        record = self._prepared.read(reference.uid)
         if allocated_at is None:
-            allocated_at = old.allocated_at if old else ""
-        if self._must_undo(claim, old, allocated_at):
-            self.undo(reference)
-            old = None
-        if old is not None and old.boot_id != self.boot_id:
-            self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
-        elif old and not (again or reference.uid in self._outdated or cdi.is_blocked(old.cdi)):
-            return self._keep(old, allocated_at, unconfirmed=unconfirmed)
-        if not results:
-            if self._prepared.is_known(reference.uid):
+            allocated_at = record.allocated_at if record else ""
+        facts = Facts(
+            driver=self._name,
+            claim=claim,
+            record=record,
+            boot_id=self.boot_id,
+            allocated_at=allocated_at,
+            unconfirmed=unconfirmed,
+            has_other_devices=record is None and self.has_other_devices(claim),
+            is_outdated=again or reference.uid in self._outdated,
+            was_answered=reference.uid in self._answered,
+        )
+        return self._carry_out(facts)
+
+    def _carry_out(self, facts: Facts) -> Prepared:
+        reference = facts.claim.reference
+        match next_step(facts):
+            case Step.UNDO_FIRST:
                 self.undo(reference)
-            return ()
+                return self._carry_out(replace(facts, record=None, has_other_devices=False))
+            case Step.ANSWER_FROM_RECORD:
+                return self._answer_from_record(facts)
+            case Step.ANSWER_WITHOUT_DEVICES:
+                if self._prepared.is_known(reference.uid):
+                    self.undo(reference)
+                return ()
+            case Step.PREPARE_AFTER_REBOOT:
+                self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
+                return self._prepare_devices(facts)
+            case Step.PREPARE:
+                return self._prepare_devices(facts)
+
+    def _prepare_devices(self, facts: Facts) -> Prepared:
+        reference = facts.claim.reference
+        old = facts.record
         # A driver's prepare() may rely on what its pools() has found.
         self._operations.wait_for(self._hardware.scanned, "the driver's first call of pools()")
-        devices = [result.device_id for result in results]
-        hardware = self._hardware.describe(devices, old.hardware if old else {})
-        record = records.new(claim, self.boot_id, old)
+        devices = [result.device_id for result in facts.claim.results_of(self._name)]
         record = replace(
-            record, hardware=hardware, unconfirmed=unconfirmed, allocated_at=allocated_at
+            records.new(facts.claim, self.boot_id, old),
+            hardware=self._hardware.describe(devices, old.hardware if old else {}),
+            unconfirmed=facts.unconfirmed,
+            allocated_at=facts.allocated_at,
         )
         is_new = self._prepared.reserve(record, discovered=self._hardware.discovered)
         with self._remembering:
@@ -307,40 +408,22 @@ class Preparer:
         elif old.boot_id == self.boot_id:  # otherwise it has no CDI file
             self._prepared.complete(replace(old, cdi=cdi.blocked(old.cdi)))
 
-    def _must_undo(self, claim: Claim, old: ClaimRecord | None, allocated_at: str) -> bool:
-        if old is None:
-            return self.has_other_devices(claim)
-        is_new = old.allocated_at and allocated_at and old.allocated_at != allocated_at
-        if is_new and not self._may_have_running_pod(claim):
-            return True
-        return not (old.cdi and self.has_allocation(old, claim))
-
-    def _may_have_running_pod(self, claim: Claim) -> bool:
-        """A kubelet calls for a claim's first pod, and after its restart for one that joins."""
-        if claim.reference.uid in self._answered:
-            return False
-        consumers = claim.status.reserved_for if claim.status else ()
-        return len(consumers) > 1 or any(one.resource == "podgroups" for one in consumers)
-
-    def _keep(self, old: ClaimRecord, allocated_at: str, *, unconfirmed: bool) -> Prepared:
-        """Answer from the record, and add to it what has become known since."""
+    def _answer_from_record(self, facts: Facts) -> Prepared:
+        """Also adds to the record what has become known since."""
+        old = cast("ClaimRecord", facts.record)
         devices = [result.device_id for result in old.claim.results_of(self._name)]
         known = {device: found for device in devices if (found := self._hardware.find(device))}
-        record = replace(old, hardware={**known, **old.hardware}, unconfirmed=unconfirmed)
-        record = replace(record, allocated_at=allocated_at)
+        record = replace(
+            old,
+            hardware={**known, **old.hardware},
+            unconfirmed=facts.unconfirmed,
+            allocated_at=facts.allocated_at,
+        )
         if record != old:
             self._prepared.update(record)
         self._prepared.restore_cdi_file(record)
         self._update_status(record)
         return self._answer(record)
-
-    def has_allocation(self, record: ClaimRecord, claim: Claim) -> bool:
-        """Returns whether the claim's devices, configuration and node still match ``record``."""
-        return self._allocation(record.claim) == self._allocation(claim)
-
-    def _allocation(self, claim: Claim) -> tuple[object, ...]:
-        found = claim.allocation
-        return claim.results_of(self._name), found and (found.devices.config, found.node_selector)
 
     def has_other_devices(self, claim: Claim) -> bool:
         """Returns whether a device is prepared for the claim that its allocation does not have."""

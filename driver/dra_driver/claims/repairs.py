@@ -175,7 +175,7 @@ class Repairs:
             return True
         if record is None:
             return not self._may_be_prepared(claim)
-        return not self.preparer.has_allocation(record, claim)
+        return not records.has_allocation(record, claim, self._name)
 
     def unprepare_orphan(self, reference: ClaimReference) -> None:
         """Unprepare a claim without a request from the kubelet, if it is idle and orphaned."""
