@@ -80,7 +80,6 @@ def test_a_driver_that_starts_on_a_full_disk_never_offers_a_device(dra_sandbox, 
     driver = start_driver(
         *("--node-name=node-1", f"--kubeconfig={dra_sandbox.kubeconfig}"),
         *(f"--kubelet-root={node.plugins.parent}", f"--cdi-dir={node.cdi}"),
-        *("--http-address=127.0.0.1:0", "--log-level=debug"),
         program=(sys.executable, "-c", ON_A_FULL_DISK),
         environment=VENDOR_PROGRAM["environment"] | {"FULL_DISK": str(full)},
     )
@@ -89,7 +88,7 @@ def test_a_driver_that_starts_on_a_full_disk_never_offers_a_device(dra_sandbox, 
         slices = dra_sandbox.objects("ResourceSlice")
         return [device for item in slices for device in item["spec"].get("devices", ())]
 
-    wait_for("the first publication", lambda: "yet" not in driver.conditions()["Published"][1])
+    driver.wait_for("slices synchronized", timeout=60.0)
     assert devices() == []
     full.unlink()
     wait_for("the devices are offered", devices)

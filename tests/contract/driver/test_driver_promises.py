@@ -194,7 +194,12 @@ def check_orphans(world):
 
 
 def check_nothing_is_left(world):
-    wait_for("no file of a claim is left", lambda: world.node.files() == set())
-    assert check_history(world) == {}
+    def is_clean():
+        # The temporary file of an instance that was killed stays until the next one starts.
+        assert [name for name in world.node.files() if not name.endswith(".tmp")] == []
+        assert check_history(world) == {}
+        return True
+
+    wait_for("nothing of a claim is left", is_clean)
     untainted = {device: set() for device in world.devices}
     wait_for("all devices are offered", lambda: published_taints(world) == untainted)

@@ -24,7 +24,6 @@ _TIMERS = {
     "dra_driver.claims.recovery.INTERVAL": 0.3,
     "dra_driver.claims.recovery._LONGEST_PAUSE": 0.6,
     "dra_driver.process.lifetime._REPAIR_INTERVAL": 0.05,
-    "dra_driver.publishing.rate_limits.RETRY_MAX": 0.5,
     "dra_driver.publishing.usage.CHECK_INTERVAL": 0.3,
 }
 
@@ -79,5 +78,6 @@ def refuse_new_files(event, arguments):
 if __name__ == "__main__":
     for timer, seconds in _TIMERS.items():
         mock.patch(timer, seconds).start()
+    mock.patch("dra_service.process.backoff.Backoff.delay", return_value=0.3).start()
     sys.addaudithook(refuse_new_files)
     raise SystemExit(api.main(profiles={"vendor": TroubledDriver, "serialized": SerializedDriver}))

@@ -127,13 +127,19 @@ class TroubledNode:
         present = [device for device in self.devices if f"vanished-{device}" not in self.troubles]
         return [d for d in present if taken.count(d) < (_SHARES if d == "shared" else 1)]
 
-    def _allocate(self, claim, results):
+    def _are_published(self, results):
         published = {d["name"] for s in self.slices() for d in s["spec"].get("devices", ())}
-        if not published.issuperset(result.device for result in results):
+        return published.issuperset(result.device for result in results)
+
+    def _allocate(self, claim, results):
+        if not self._are_published(results):
             return
         number = next(self._numbers)
         name = self.node.harness.node
         self.node.claims.allocate(claim, results, node=name, pod="p", second=number)
+        if not self._are_published(results):  # a busy machine can outlast the shortened timers
+            self.node.claims.deallocate(claim)
+            return
         self.workloads.append(Workload(claim, results, number, is_named=self.rng.random() < 0.7))
         self.note("allocated", claim[2], number, *(result.device for result in results))
 
