@@ -33,7 +33,8 @@ class Disks:
 
     def prepare(self, claim, results):
         self.point.mkdir(exist_ok=True)
-        subprocess.run(["mount", "--bind", DISK, self.point], check=True)
+        if not (self.point / "data").exists():
+            subprocess.run(["mount", "--bind", DISK, self.point], check=True)
         return [api.ContainerEdits(env={"DISK": "1"})]
 
     def unprepare(self, claim, results):
@@ -88,6 +89,12 @@ def sandbox(disk):
 
 
 def test_claims_of_running_pods_are_unprepared(sandbox):
+    sandbox.stop()
+    assert not sandbox.folder.exists()
+
+
+def test_a_driver_that_has_only_just_restarted_unprepares_them(sandbox):
+    sandbox.restart_driver("node-1")
     sandbox.stop()
     assert not sandbox.folder.exists()
 

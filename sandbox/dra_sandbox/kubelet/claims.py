@@ -58,6 +58,7 @@ class Claims:
 
     async def unprepare_all(self) -> None:
         """Ask each driver once for each of its claims. A failure does not keep the others."""
+        await self._plugins.scan()  # a driver may only just have restarted
         calls = [
             self._plugins.unprepare(driver, known.claim)
             for known in self._prepared.values()

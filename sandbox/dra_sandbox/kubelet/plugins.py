@@ -76,16 +76,22 @@ class Plugins:
         self._unsupported: dict[Path, tuple[int, int]] = {}
         #: Whether each driver was usable at the last scan.
         self._usable: dict[str, bool] = {}
+        self._scanning = asyncio.Lock()
 
     async def run(self) -> None:
         try:
             while True:
-                await self._scan()
+                await self.scan()
                 await asyncio.sleep(_SCAN_INTERVAL)
         finally:
             for plugin in self._plugins.values():
                 plugin.watching.cancel()
                 await plugin.channel.close()
+
+    async def scan(self) -> None:
+        """Register the drivers that have started since the last scan."""
+        async with self._scanning:
+            await self._scan()
 
     async def _scan(self) -> None:
         found = sockets(self._registry)
