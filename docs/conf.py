@@ -15,7 +15,14 @@ ENTRY = re.compile(r"^[|*] \[([^]]+)\]\(([^)#]+)\.md\)", re.MULTILINE)
 
 project = html_title = "dragoman"
 root_doc = "README"
-include_patterns = ["*.md", "docs/**", "manifests/**", "tests/cluster/*.md", "tests/oracle/*.md"]
+include_patterns = [
+    "*.md",
+    "docs/**",
+    "examples/*/README.md",
+    "manifests/**",
+    "tests/cluster/*.md",
+    "tests/oracle/*.md",
+]
 exclude_patterns = [".*", "build", "dist"]
 extensions = ["myst_parser", "sphinx_copybutton"]
 myst_heading_anchors = 4

@@ -1,4 +1,4 @@
-"""Generates the stubs in ``dra_protos`` from the ``.proto`` files beside them.
+"""Generates the stubs in ``dra_protos`` and ``examples`` from the ``.proto`` files beside them.
 
 Run ``make protos`` after a change to a ``.proto`` file and commit the result, or with
 ``CHECK=1`` to compare without writing (exit code 1 and a diff when something differs, 2 when the
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).resolve().parent
 PACKAGE = "dra_protos"
+EXAMPLE = ROOT.parent / "examples" / "cpus" / "cpus_driver"
+SCRIPTS = Path(sysconfig.get_path("scripts"))
 SUFFIXES = ("_pb2.py", "_pb2.pyi", "_pb2_grpc.py", "_pb2_grpc.pyi")
 PINNED = {"grpcio-tools": "1.80.0", "mypy-protobuf": "5.1.0"}
 
@@ -52,30 +54,36 @@ def check_tools(pinned: Mapping[str, str]) -> None:
         raise ToolError(f"{'; '.join(wrong)}. Install with: pip install {install}")
 
 
+def protoc(root: Path, *arguments: str) -> None:
+    command = [sys.executable, "-m", "grpc_tools.protoc", f"--proto_path={root}", *arguments]
+    result = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise ToolError(f"protoc failed with exit code {result.returncode}:\n{result.stderr}")
+
+
+def generate_example(target: Path) -> None:
+    """Write the messages of NRI to ``target/cpus_driver``, as the head of nri.proto describes."""
+    protoc(
+        EXAMPLE.parent,
+        f"--plugin={SCRIPTS / 'protoc-gen-mypy'}",
+        f"--python_out={target}",
+        f"--mypy_out=quiet:{target}",
+        f"{EXAMPLE.name}/nri.proto",
+    )
+
+
 def generate(target: Path) -> None:
     """Write all stubs to ``target/dra_protos``."""
     sources = sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / PACKAGE).glob("*.proto"))
-    plugin = Path(sysconfig.get_path("scripts")) / "protoc-gen-mypy_grpc"
-    result = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "grpc_tools.protoc",
-            f"--proto_path={ROOT}",
-            f"--plugin=protoc-gen-mypy_grpc={plugin}",
-            f"--python_out={target}",
-            f"--pyi_out={target}",
-            f"--grpc_python_out={target}",
-            f"--mypy_grpc_out=quiet:{target}",
-            *sources,
-        ],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
+    protoc(
+        ROOT,
+        f"--plugin={SCRIPTS / 'protoc-gen-mypy_grpc'}",
+        f"--python_out={target}",
+        f"--pyi_out={target}",
+        f"--grpc_python_out={target}",
+        f"--mypy_grpc_out=quiet:{target}",
+        *sources,
     )
-    if result.returncode != 0:
-        raise ToolError(f"protoc failed with exit code {result.returncode}:\n{result.stderr}")
     for source in map(Path, sources):
         if "\nservice " not in (ROOT / source).read_text(encoding="utf-8"):
             for stub in (target / PACKAGE).glob(f"{source.stem}_pb2_grpc.*"):
@@ -123,14 +131,17 @@ def main(arguments: list[str] | None = None) -> int:
         check_tools(PINNED)
         with tempfile.TemporaryDirectory() as scratch:
             generate(Path(scratch))
-            generated = stubs(Path(scratch) / PACKAGE)
+            generate_example(Path(scratch))
+            folders = (ROOT / PACKAGE, EXAMPLE)
+            generated = {folder: stubs(Path(scratch) / folder.name) for folder in folders}
     except ToolError as error:
         sys.stderr.write(f"generate.py: {error}\n")
         return 2
     if not options.check:
-        write(ROOT / PACKAGE, generated)
+        for folder, files in generated.items():
+            write(folder, files)
         return 0
-    diff = differences(stubs(ROOT / PACKAGE), generated)
+    diff = "".join(differences(stubs(folder), files) for folder, files in generated.items())
     sys.stdout.write(diff)
     return 1 if diff else 0
 

@@ -6,6 +6,7 @@ without this hook, so that a change of a manifest does not make a new image.
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
@@ -15,5 +16,9 @@ class ShippedFiles(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if version == "editable":
             return
-        for name in self.config["files"]:
-            build_data["force_include"][name] = f"dra_cli/outputs/shipped/{name}"
+        root = Path(self.root)
+        for pattern in self.config["files"]:
+            # Without a match, hatchling reports the missing file.
+            for path in sorted(root.glob(pattern)) or [root / pattern]:
+                name = path.relative_to(root).as_posix()
+                build_data["force_include"][name] = f"dra_cli/outputs/shipped/{name}"

@@ -88,7 +88,7 @@ class InvalidName(InvalidValue):
 
 
 class InvalidQuantity(InvalidValue):
-    pass
+    """A text is not a quantity such as ``80Gi``, or an amount has too many digits."""
 
 
 class InvalidVersion(InvalidValue):
@@ -96,7 +96,7 @@ class InvalidVersion(InvalidValue):
 
 
 class InvalidObject(InvalidValue):
-    pass
+    """An object, or a part of it such as the parameters of a claim, is not valid."""
 
 
 class InvalidField(InvalidObject):
@@ -112,7 +112,7 @@ class ClaimError(DraError):
 
 
 class ClaimGone(ClaimError):
-    pass
+    """A claim was deleted, or another one has its name now."""
 
 
 class ClaimNotAllocated(ClaimError):
@@ -141,6 +141,8 @@ class DeviceAbsent(PreparationFailed):
 
 
 class StorageError(DraError):
+    """A file or folder cannot be read or written."""
+
     retryable = True
 
 
@@ -149,6 +151,8 @@ class ThreadLimitReached(DraError):
 
 
 class ApiError(DraError):
+    """The API server has refused a request, or has not answered it."""
+
     #: The HTTP status of the server's answer, and the path of the request, if there was an answer.
     status = 0
     path = ""

@@ -36,7 +36,18 @@ from dra_core.claims.configuration import configuration
 from dra_core.claims.container_edits import ContainerEdits, DeviceNode, Hook, Mount
 from dra_core.claims.device_details import PreparedDevice
 from dra_core.claims.parameter_shapes import Parameter
-from dra_core.errors import DeviceAbsent, DraError, InvalidValue, PreparationFailed, UnknownDevice
+from dra_core.errors import (
+    ApiError,
+    ClaimGone,
+    DeviceAbsent,
+    DraError,
+    InvalidObject,
+    InvalidQuantity,
+    InvalidValue,
+    PreparationFailed,
+    StorageError,
+    UnknownDevice,
+)
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference, NetworkData
 from dra_core.model.devices import (
     AllocatableMapping,
@@ -78,10 +89,12 @@ __all__ = [
     "AllocatableMapping",
     "AllocatableOverhead",
     "AllocationResult",
+    "ApiError",
     "AttributeValue",
     "BindingConditionUpdate",
     "Capacity",
     "Claim",
+    "ClaimGone",
     "ClaimReference",
     "ClaimUID",
     "ContainerEdits",
@@ -101,6 +114,8 @@ __all__ = [
     "Health",
     "HealthSource",
     "Hook",
+    "InvalidObject",
+    "InvalidQuantity",
     "InvalidValue",
     "Mount",
     "NetworkData",
@@ -122,6 +137,7 @@ __all__ = [
     "Quantity",
     "RequestPolicy",
     "RequestRange",
+    "StorageError",
     "Sysfs",
     "UnknownDevice",
     "Version",

@@ -18,8 +18,8 @@ def manifests(directory: Path) -> None:
     """Write the chart, examples and Dockerfile to a folder.
 
     DIRECTORY must be new or empty; the default is dragoman. It also gets the overlays, the recipes
-    for repair, the files for kind, the source from which the image is built, and the manual. Its
-    commands work there as in a checkout.
+    for repair, the files for kind, three example drivers, the source from which the image is built,
+    and the manual. Its commands work there as in a checkout.
     """
     new_folder.write(directory, own_source.files(), option="DIRECTORY")
     terminal.lines(

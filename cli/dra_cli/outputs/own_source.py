@@ -69,8 +69,10 @@ def _locations() -> dict[str, Path]:
     project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))
     wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
     found: dict[str, Path] = {}
-    for name in wheel["hooks"]["custom"]["files"]:
-        found |= _below(root / name, name)
+    for pattern in wheel["hooks"]["custom"]["files"]:
+        # Without a match, reading reports the missing file.
+        for path in sorted(root.glob(pattern)) or [root / pattern]:
+            found |= _below(path, path.relative_to(root).as_posix())
     for name in wheel["packages"]:
         package = _SITE_PACKAGES / Path(name).name if is_wheel else root / name
         found |= _below(package, name)

@@ -143,7 +143,8 @@ class Claim:
     metadata: Metadata
     #: What the claim requests.
     spec: ClaimSpec
-    #: Its allocation, and the pods for which it is reserved.
+    #: Its allocation, and in ``reserved_for`` the ``resource``, ``name`` and ``uid`` of its pods. A
+    #: further pod causes no ``prepare``, and a repeated one can name pods that are gone.
     status: ClaimStatus | None = None
     unknown: Mapping[str, Any] = empty_map()
 

@@ -34,7 +34,10 @@ def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
     standard error; of over 200 characters, ``[...]`` replaces the middle.
 
     It waits until the output is closed, also by child processes. So start a daemon with its own:
-    ``["sh", "-c", "acmed >/dev/null 2>&1 &"]``.
+    ``["sh", "-c", "acmed >/dev/null 2>&1 &"]``. A daemon ends with the driver's container, as at
+    each upgrade, while pods keep running. If ``prepare`` starts it, call
+    ``context.edits_changed()`` in the constructor, and let ``prepare`` start it unless it runs.
+    ``examples/scratch`` does that.
     """
     if isinstance(argv, str):
         raise PreparationFailed("a command must be a tuple of its words, not one string")

@@ -8,7 +8,8 @@ two kinds of mapping: see ``_numa_device`` and ``_cpu_devices``.
 The topology is read from sysfs, or simulated: ``topology=2x8`` means two NUMA nodes with eight CPUs
 each.
 
-Containers get a variable with their number of CPUs, but no CPU is pinned.
+Containers get a variable with their number of CPUs, but no CPU is pinned. The driver in
+``examples/cpus`` pins them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Profile ``net``: simulated network cards whose bandwidth many claims share.
 
 Each share gets an interface with addresses, which appears in the status of its claim. Containers
-get variables that describe it, but no real interface.
+get variables that describe it, but no real interface. The driver in ``examples/network`` gives one.
 """
 
 from __future__ import annotations

@@ -78,6 +78,11 @@ def test_a_full_disk_leaves_no_half_folder(tmp_path, monkeypatch, capsys):
 def test_a_wheel_writes_the_same_as_the_checkout_and_the_folder_can_be_installed(tmp_path):
     assert not dra(["manifests", str(tmp_path / "first")])
     expected = content(tmp_path / "first")
+    for name in ("cpus_driver/nri_pb2.py", ".gitignore", "Makefile", "tests/test_cpus.py"):
+        assert f"examples/cpus/{name}" in expected
+    for left_by_a_run in (".venv", "dragoman"):
+        (tmp_path / "first/examples/cpus" / left_by_a_run).mkdir()
+        (tmp_path / "first/examples/cpus" / left_by_a_run / "README.md").touch()
     installed = installed_package.install(str(tmp_path / "first"), tmp_path / "venv")
     subprocess.run([installed, "manifests", tmp_path / "second"], check=True, capture_output=True)
     assert content(tmp_path / "second") == expected

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 import dra_core
+from dra_core import errors
 from dra_docs import ROOT, links, reference
+from dra_driver import api
 
 FOLDERS = "benchmarks cli core docs driver manifests operator sandbox service tests tools .github"
 SUFFIXES = {".md", ".py", ".yaml", ".html", ".json", ".sh", ".mk", ".toml", ""}
@@ -19,8 +21,16 @@ def test_the_reference_is_current():
     assert not outdated, "docs/reference differs from the code; run: make reference"
 
 
+def test_the_api_for_drivers_exports_each_error_that_its_reference_names():
+    words = set(re.findall(r"\w+", (reference.FOLDER / "driver-api.md").read_text()))
+    named = {word for word in words if isinstance(getattr(errors, word, None), type)}
+    assert "ClaimGone" in named
+    assert named - set(api.__all__) == set()
+
+
 def test_links_and_mentions_of_pages_lead_somewhere():
     files = [*ROOT.iterdir(), *(f for name in FOLDERS.split() for f in (ROOT / name).rglob("*"))]
+    files += ROOT.glob("examples/*/README.md")
     # Test data is what other versions wrote.
     ours = [f for f in files if f.suffix in SUFFIXES and f.is_file() and "data" not in f.parts[-4:]]
     assert ROOT / "README.md" in ours

@@ -1,0 +1,109 @@
+"""The driver: each CPU is a device. `prepare` marks its containers, and pinning.py pins them."""
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+
+from dra_driver import api
+
+from . import nri, pinning
+
+#: The scheduler subtracts each claimed CPU from what other pods can request of the node.
+ONE_CPU = api.NodeAllocatable(api.AllocatableMapping(device_multiplier=api.Quantity(1)))
+
+
+def at_least_one(text: str) -> None:
+    if int(text) < 1:
+        raise ValueError("expected 1 or more, since containers without a claim need a CPU")
+
+
+class CpusDriver:
+    DRIVER_NAME = "cpus.example.com"
+    SUMMARY = "exclusive CPUs"
+    OPTIONS = (
+        api.Option("reserved", "1", "how many of the first CPUs no claim gets", check=at_least_one),
+        api.Option("nri-socket", "/var/run/nri/nri.sock", "the socket of the container runtime"),
+        api.Option("cpu-manager-state", "/var/lib/kubelet/cpu_manager_state", "the kubelet's file"),
+        api.Option("sysfs", "/sys", "where sysfs is mounted"),
+    )
+
+    def __init__(self, context: api.Context) -> None:
+        self.context = context
+        options = context.options()
+        #: A link to /dev that exists only while the plugin is connected; see `edits`.
+        self.connected = context.plugin_dir / "nri-plugin-is-connected"
+        self.set_connected(False)
+        check_cpu_manager(Path(options["cpu-manager-state"]))
+
+        self.sysfs = api.Sysfs(Path(options["sysfs"]))
+        self.numa_node = {cpu: node.number for node in self.sysfs.numa_nodes() for cpu in node.cpus}
+        cpus = sorted(self.numa_node)
+        if not cpus:
+            raise api.InvalidValue(f"{options['sysfs']} lists no CPUs; mount sysfs there")
+        self.offered = {f"cpu-{cpu}": cpu for cpu in cpus[int(options["reserved"]) :]}
+
+        client = nri.Client(Path(options["nri-socket"]), context.driver_name, context.stopping)
+        plugin = pinning.Pinning(cpus, context.is_prepared, client.resync)
+        context.start_thread("nri", lambda: client.serve(plugin, self.set_connected))
+        context.start_thread("nri-resync", lambda: client.serve_resyncs(plugin))
+
+    def set_connected(self, connected: bool) -> None:
+        if not connected:
+            self.connected.unlink(missing_ok=True)
+        elif not self.connected.is_symlink():
+            self.connected.symlink_to("/dev")
+            self.context.pools_changed()
+
+    def pools(self) -> Sequence[api.Pool]:
+        if not self.connected.is_symlink():  # a node without NRI must attract no pods
+            raise api.PreparationFailed(
+                f"not connected to {self.context.options()['nri-socket']} yet; if this lasts, "
+                "enable NRI in the container runtime"
+            )
+        devices = tuple(
+            api.Device(
+                name,
+                attributes={"number": cpu, **self.sysfs.numa_attribute(self.numa_node[cpu])},
+                node_allocatable={"cpu": ONE_CPU},
+            )
+            for name, cpu in self.offered.items()
+        )
+        return [api.Pool(self.context.node_name, devices)]
+
+    def prepare(
+        self, claim: api.Claim, results: Sequence[api.AllocationResult]
+    ) -> Sequence[api.ContainerEdits]:
+        return [self.edits(claim, result) for result in results]
+
+    def edits(self, claim: api.Claim, result: api.AllocationResult) -> api.ContainerEdits:
+        if result.admin_access:  # it must not run on the owner's CPU
+            return api.ContainerEdits()
+        if result.device not in self.offered:
+            raise api.UnknownDevice(
+                f"{result.device} is reserved or offline; delete the pod to get another CPU"
+            )
+        hook = pinning.hook(claim.reference.uid, self.offered[result.device])
+        # The runtime goes on without a plugin that is down. The hook then fails the container's
+        # start, which ends a pod with restartPolicy Never. A missing device file fails earlier, at
+        # its creation, and the kubelet retries that for every pod.
+        null = api.DeviceNode("/dev/null", "c", 1, 3, host_path=str(self.connected / "null"))
+        return api.ContainerEdits(hooks=(hook,), device_nodes=(null,))
+
+    def unprepare(self, claim: api.ClaimReference) -> None:
+        """The others got the CPUs back when the claim's last container stopped."""
+
+
+def check_cpu_manager(state: Path) -> None:
+    """The kubelet's static policy would overwrite the CPUs of every container within seconds."""
+    try:
+        policy = json.loads(state.read_bytes())["policyName"]
+    except (OSError, ValueError, KeyError) as error:
+        raise api.InvalidValue(
+            f"cannot read the kubelet's CPU manager policy from {state}: {error}; mount the "
+            "kubelet's file cpu_manager_state there"
+        ) from error
+    if policy != "none":
+        raise api.InvalidValue(
+            f"the kubelet's CPU manager has the policy {policy!r}, and would undo the pinning; set "
+            "cpuManagerPolicy to none, or keep the driver off this node with driver.nodeSelector"
+        )

@@ -1,0 +1,103 @@
+"""The runtime's side of NRI. The sandbox runs no containers, so the tests report them here."""
+
+import contextlib
+import queue
+import socket
+import threading
+from pathlib import Path
+
+from google.protobuf.message import Message
+
+from cpus_driver import nri
+from cpus_driver import nri_pb2 as pb
+
+TIMEOUT = 60
+
+
+class Connection:
+    def __init__(self, link: socket.socket) -> None:
+        link.settimeout(TIMEOUT)
+        self._link = link
+        self._reader = link.makefile("rb")
+
+    def call(self, method: str, message: Message) -> bytes:
+        body = pb.Request(method=method, payload=message.SerializeToString()).SerializeToString()
+        for frame in (nri.MESSAGE_HEADER.pack(len(body), 1, nri.REQUEST, 0), body):
+            self._link.sendall(nri.FRAME_HEADER.pack(nri.PLUGIN_CHANNEL, len(frame)) + frame)
+        return pb.Response.FromString(self.receive()).payload
+
+    def receive(self) -> bytes:
+        data = self._frame()
+        length, _, _, _ = nri.MESSAGE_HEADER.unpack_from(data)
+        while len(data) < nri.MESSAGE_HEADER.size + length:
+            data += self._frame()
+        return data[nri.MESSAGE_HEADER.size :]
+
+    def _frame(self) -> bytes:
+        header = self._reader.read(nri.FRAME_HEADER.size)
+        if not header:
+            raise ConnectionError("the plugin has hung up")
+        _, length = nri.FRAME_HEADER.unpack(header)
+        assert length <= 4096, "containerd would hang up"
+        return self._reader.read(length)
+
+    def close(self) -> None:
+        self._reader.close()
+        self._link.close()
+
+
+class Runtime:
+    def __init__(self, path: Path) -> None:
+        self.containers: dict[str, pb.Container] = {}
+        #: The CPUs of each container.
+        self.cpus: dict[str, str] = {}
+        self._connections: list[Connection] = []
+        self._synchronized: queue.Queue[Connection] = queue.Queue()
+        self._listener = socket.create_server(str(path), family=socket.AF_UNIX)
+        self._thread = threading.Thread(target=self._accept)
+        self._thread.start()
+
+    def wait_for_plugin(self) -> None:
+        self.plugin = self._synchronized.get(timeout=TIMEOUT)
+
+    def create(self, container: pb.Container) -> pb.ContainerAdjustment:
+        answer = self.plugin.call("CreateContainer", pb.CreateContainerRequest(container=container))
+        response = pb.CreateContainerResponse.FromString(answer)
+        self._apply(*response.update)
+        self.containers[container.id] = container
+        self.cpus[container.id] = response.adjust.linux.resources.cpu.cpus
+        return response.adjust
+
+    def stop(self, name: str) -> None:
+        request = pb.StopContainerRequest(container=self.containers.pop(name))
+        del self.cpus[name]
+        answer = self.plugin.call("StopContainer", request)
+        self._apply(*pb.StopContainerResponse.FromString(answer).update)
+
+    def close(self) -> None:
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._thread.join()
+        self._listener.close()
+        for connection in self._connections:
+            connection.close()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):  # after `close`
+            while True:
+                connection = Connection(self._listener.accept()[0])
+                self._connections.append(connection)
+                with contextlib.suppress(ConnectionError):  # a test has killed the driver
+                    self._synchronize(connection)
+
+    def _synchronize(self, connection: Connection) -> None:
+        assert pb.Request.FromString(connection.receive()).method == "RegisterPlugin"
+        connection.call("Configure", pb.Empty())
+        for container in self.containers.values():
+            connection.call("Synchronize", pb.SynchronizeRequest(containers=[container], more=True))
+        answer = connection.call("Synchronize", pb.SynchronizeRequest())
+        self._apply(*pb.SynchronizeResponse.FromString(answer).update)
+        self._synchronized.put(connection)
+
+    def _apply(self, *updates: pb.ContainerUpdate) -> None:
+        for update in updates:
+            self.cpus[update.container_id] = update.linux.resources.cpu.cpus

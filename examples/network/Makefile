@@ -1,0 +1,32 @@
+# Settings: KIND_CLUSTER=dragoman  KIND_IMAGE=kindest/node:v1.37.0  CONTAINER_TOOL=podman
+
+.PHONY: kind kind-down dragoman
+
+# Runs the driver and example.yaml in a kind cluster. Run it again after each edit.
+kind: dragoman
+	@bash dragoman/manifests/kind/own-driver.sh network network_driver
+
+# Deletes the cluster.
+kind-down: dragoman
+	@bash dragoman/manifests/kind/kind.sh down
+
+RECORDED = $(shell sed -n '/^\[tool\.dragoman\]/,/^\[/s/^$(1) *= *"\([^"]*\)".*/\1/p' pyproject.toml)
+dragoman: export WANTED := $(call RECORDED,version)
+dragoman: export ORIGIN := $(or $(call RECORDED,origin),WHEEL-OR-GIT-URL)
+
+# Writes the chart and the source of the installed dragoman, if that folder is missing.
+# The image is built from the folder, while tests use the installed one. So it warns if they differ.
+dragoman:
+	@installed=$$(dra --version 2>/dev/null | sed 's/.* //'); \
+	if [ ! -d dragoman ] && [ -z "$$installed" ]; then \
+	  echo "This project needs dragoman $$WANTED, but dra is not in PATH. In a virtual environment, run: pip install '$$ORIGIN'" >&2; \
+	  exit 2; \
+	fi; \
+	[ -d dragoman ] || dra manifests dragoman >/dev/null || exit; \
+	found=$$(sed -n 's/^__version__ = "\(.*\)"/\1/p' dragoman/core/dra_core/__init__.py); \
+	if [ "$$found" != "$${installed:-$$found}" ]; then \
+	  echo "warning: the folder dragoman has version $$found, but $$installed is installed. Delete the folder, or run: pip install ./dragoman" >&2; \
+	fi; \
+	if [ "$$found" != "$${WANTED:-$$found}" ]; then \
+	  echo "warning: the folder dragoman has version $$found, but pyproject.toml has $$WANTED. Change [tool.dragoman] there, or delete the folder and run: pip install '$$ORIGIN'" >&2; \
+	fi

@@ -1,0 +1,84 @@
+"""The driver: each device is an address in a network that connects pods of one node.
+
+A pod has no network namespace yet when `prepare` runs. So a hook makes the interface: attach.sh.
+"""
+
+from collections.abc import Sequence
+from ipaddress import IPv4Network
+from pathlib import Path
+
+from dra_driver import api
+
+from . import parent
+
+#: The host has no file of this image, so its shell gets the script as an argument.
+ATTACH = Path(__file__).with_name("attach.sh").read_text()
+
+
+def parse_subnet(text: str) -> IPv4Network:
+    subnet = IPv4Network(text)
+    if not 24 <= subnet.prefixlen <= 30:
+        raise ValueError("expected a prefix length from 24 to 30, as in 198.51.100.0/28")
+    return subnet
+
+
+class NetworkDriver:
+    DRIVER_NAME = "network.example.com"
+    SUMMARY = "network interfaces with an address"
+    OPTIONS = (api.Option("subnet", "198.51.100.0/28", "the pods' addresses", check=parse_subnet),)
+    # Or the last claim could remove the parent link just after a new one has found it.
+    SERIALIZE_CALLS = True
+
+    def __init__(self, context: api.Context) -> None:
+        self.context = context
+        self.subnet = parse_subnet(context.options()["subnet"])
+        # The scheduler gives a device to one claim, so it also manages the addresses.
+        self.ports = {f"port-{n}": n for n in range(1, self.subnet.num_addresses - 1)}
+        #: Has a file for each claim that needs the parent link.
+        self.users = context.plugin_dir / "users"
+        # A restarted node of kind has lost its links, but keeps the boot ID by which dragoman
+        # notices a reboot. So have each claim prepared again.
+        context.edits_changed()
+
+    def pools(self) -> Sequence[api.Pool]:
+        devices = tuple(
+            api.Device(name, attributes={"address": str(self.subnet[number])})
+            for name, number in self.ports.items()
+        )
+        return [api.Pool(self.context.node_name, devices)]
+
+    def prepare(
+        self, claim: api.Claim, results: Sequence[api.AllocationResult]
+    ) -> Sequence[api.PreparedDevice]:
+        api.write_file(self.users / f"{claim.reference.uid}.claim", b"")
+        parent.ensure()
+        return [self.interface(result) for result in results]
+
+    def interface(self, result: api.AllocationResult) -> api.PreparedDevice:
+        if result.admin_access:  # it must not take the owner's address
+            return api.PreparedDevice(api.ContainerEdits())
+        if result.device not in self.ports:
+            raise api.UnknownDevice(
+                f"subnet {self.subnet} has no {result.device}; delete the pod to get another one"
+            )
+        number = self.ports[result.device]
+        name = f"dra{number}"
+        address = f"{self.subnet[number]}/{self.subnet.prefixlen}"
+        # An address keeps its MAC from pod to pod, so the ARP caches of the others stay right.
+        mac = f"02:00:{self.subnet[number].packed.hex(':')}"
+        env = {
+            "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+            "PARENT": parent.NAME,
+            "NAME": name,
+            "ADDRESS": address,
+            "MAC": mac,
+        }
+        hook = api.Hook("createRuntime", "/bin/sh", ("sh", "-c", ATTACH), env, timeout=30)
+        return api.PreparedDevice(
+            api.ContainerEdits(hooks=(hook,)), network=api.NetworkData(name, (address,), mac)
+        )
+
+    def unprepare(self, claim: api.ClaimReference) -> None:
+        (self.users / f"{claim.uid}.claim").unlink(missing_ok=True)
+        if not any(self.context.is_prepared(user.stem) for user in self.users.glob("*.claim")):
+            parent.remove()

@@ -1,0 +1,43 @@
+"""The link of the node on which the pods' interfaces sit.
+
+It stands for a network card: a pair of veth links that leads nowhere. Unlike the ports of a bridge,
+macvlans reach each other without passing the node's rules for filtering and masquerading.
+"""
+
+import json
+
+from dra_driver import api
+
+NAME = "dra-parent"
+_PEER = "dra-peer"
+#: A name does not show who has made a link. This does, and the link has it from its first moment.
+_MAC = "06:64:72:61:00:01"
+
+
+def ensure() -> None:
+    mac = _current_mac()
+    if mac is None:
+        _ip("link", "add", NAME, "address", _MAC, "type", "veth", "peer", "name", _PEER)
+    elif mac != _MAC:
+        raise api.PreparationFailed(
+            f"the node has a link {NAME} that this driver has not made; rename or delete it"
+        )
+    for name in (NAME, _PEER):
+        # The node itself should not answer on this network.
+        _ip("link", "set", name, "arp", "off", "up")
+
+
+def remove() -> None:
+    if _current_mac() == _MAC:
+        _ip("link", "delete", NAME)
+
+
+def _current_mac() -> str | None:
+    for link in json.loads(_ip("-json", "link", "show")):
+        if link["ifname"] == NAME:
+            return str(link.get("address", ""))
+    return None
+
+
+def _ip(*arguments: str) -> bytes:
+    return api.run_command(["ip", *arguments], timeout=10)

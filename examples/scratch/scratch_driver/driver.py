@@ -1,0 +1,65 @@
+"""The driver: each device is a file system in memory, with a daemon that reports on it."""
+
+import shutil
+from collections.abc import Sequence
+
+from dra_driver import api
+
+from .pad import Pad
+
+
+def at_least_one(text: str) -> None:
+    if int(text) < 1:  # a tmpfs of size 0 would have no limit
+        raise ValueError("expected 1 or more")
+
+
+class ScratchDriver:
+    DRIVER_NAME = "scratch.example.com"
+    SUMMARY = "scratch space in memory, with a daemon"
+    OPTIONS = (
+        api.Option("count", "4", "number of devices", check=at_least_one),
+        api.Option("mebibytes", "16", "size of each", check=at_least_one),
+    )
+
+    def __init__(self, context: api.Context) -> None:
+        self.context = context
+        self.names = [f"pad-{index}" for index in range(int(context.options()["count"]))]
+        self.mebibytes = int(context.options()["mebibytes"])
+        # This folder has the same path on the host, where the runtime looks for a mount's source.
+        self.folder = context.plugin_dir / "pads"
+        # The daemons have ended with the driver's last container, and the kubelet does not call
+        # again for running pods. This has `prepare` called for each prepared claim.
+        context.edits_changed()
+
+    def pools(self) -> Sequence[api.Pool]:
+        capacity = {"size": api.Capacity.of(f"{self.mebibytes}Mi")}
+        devices = tuple(api.Device(name, capacity=capacity) for name in self.names)
+        return [api.Pool(self.context.node_name, devices)]
+
+    def prepare(
+        self, claim: api.Claim, results: Sequence[api.AllocationResult]
+    ) -> Sequence[api.ContainerEdits]:
+        return [self.set_up(claim, result) for result in results]
+
+    def set_up(self, claim: api.Claim, result: api.AllocationResult) -> api.ContainerEdits:
+        if result.admin_access:  # it gets neither space nor the owner's data
+            return api.ContainerEdits()
+        if result.device not in self.names:
+            raise api.UnknownDevice(f"{result.device} is gone; delete the pod to get another one")
+        pad = Pad(self.folder / claim.reference.uid / result.device)
+        pad.mount(self.mebibytes)
+        pad.start_daemon()
+        target = f"/scratch/{result.device}"
+        data = api.Mount(str(pad.data), f"{target}/data", ("rw", "nosuid", "nodev"))
+        # The folder: with a mount of a pipe or socket itself, a container would miss a new one.
+        daemon = api.Mount(str(pad.pipe.parent), f"{target}/daemon")
+        return api.ContainerEdits(mounts=(data, daemon))
+
+    def unprepare(self, claim: api.ClaimReference) -> None:
+        folder = self.folder / claim.uid
+        if not folder.exists():
+            return
+        for pad in map(Pad, folder.iterdir()):
+            pad.stop_daemon()
+            pad.unmount()
+        shutil.rmtree(folder)

@@ -1,0 +1,86 @@
+"""The projects in ``examples``. ``test_kind_examples.py`` runs them on real nodes."""
+
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from dra_cli.app import main as dra
+from dra_cli.outputs import own_source
+from dra_docs import ROOT
+from dra_testing import rules
+from testcluster import build
+
+EXAMPLES = ROOT / "examples"
+each_example = pytest.mark.parametrize("name", ["cpus", "network", "scratch"])
+#: The files of a new project that its author rewrites.
+REWRITTEN = {"README.md", "driver.py", "example.yaml", "test_driver.py", "values.yaml"}
+#: The line that installs a system package.
+ADDED = re.compile(r"^RUN command -v .*\n", re.MULTILINE)
+#: An example belongs to the dragoman that ships it, and follows this repository's rules for ruff.
+LEFT_OUT = re.compile(r"(?:#.*\n)*\[tool\.(?:dragoman|ruff)\]\n(?:.+\n)+\n")
+
+
+def run_tests(name, selection):
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
+    command = [sys.executable, "-m", "pytest", "-q", "-rs", "-pno:cacheprovider", "-k", selection]
+    done = subprocess.run(
+        command, cwd=EXAMPLES / name, env=environment, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "warnings summary" not in done.stdout, done.stdout
+    if rules.full_machine():
+        assert "needs root" not in done.stdout
+
+
+@each_example
+@pytest.mark.variation(keep=1)
+def test_a_pod_gets_its_device(name):
+    run_tests(name, "test_a_pod_gets")
+
+
+@each_example
+@pytest.mark.variation
+def test_its_other_tests_and_the_conformance_checks_pass(name):
+    run_tests(name, "not test_a_pod_gets")
+
+
+@each_example
+def test_its_boilerplate_is_that_of_a_new_project(name, tmp_path, monkeypatch):
+    monkeypatch.setattr(own_source, "is_available", lambda: False)  # no folder dragoman
+    assert not dra(["new-driver", name, f"--directory={tmp_path}"])
+    files = [path for path in tmp_path.rglob("*") if path.is_file() and path.name not in REWRITTEN]
+    assert tmp_path / "Makefile" in files
+    for file in files:
+        ours = EXAMPLES / name / file.relative_to(tmp_path)
+        expected = LEFT_OUT.sub("", file.read_text())
+        assert ADDED.sub("", ours.read_text()) == expected, f"update {ours} from {file}"
+
+
+@each_example
+def test_it_imports_only_the_api(name):
+    source = "".join(file.read_text() for file in (EXAMPLES / name).glob("*_driver/*.py"))
+    assert set(re.findall(r"(?:from|import) dra_.*", source)) == {"from dra_driver import api"}
+
+
+@each_example
+def test_its_pods_pass_lint(name):
+    assert dra(["lint", "--strict", str(EXAMPLES / name / "example.yaml")]) == 0
+
+
+def declarations(file):
+    """The fields and enum values of a .proto file, each with the name of its message or enum."""
+    text = re.sub(r"//.*|google\.rpc\.|.*\{\}", "", file.read_text())
+    blocks = re.findall(r"(?ms)^(?:message|enum) (\w+) \{(.*?)^\}", text)
+    return {(name, *line.split()) for name, body in blocks for line in body.split(";")}
+
+
+@pytest.mark.go
+def test_the_fields_of_nri_are_those_of_containerd():
+    nri = build.module_folder("tools", "github.com/containerd/nri") / "pkg/api/api.proto"
+    ttrpc = build.module_folder("tools", "github.com/containerd/ttrpc") / "request.proto"
+    ours = declarations(EXAMPLES / "cpus/cpus_driver/nri.proto")
+    unknown = ours - declarations(nri) - declarations(ttrpc)
+    assert {name for name, *_ in unknown} == {"Status"}, "only that one is Google's"
