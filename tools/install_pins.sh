@@ -43,8 +43,9 @@ install_wheels() {
   if [ -z "$missing" ] || grep -qiE '^WARNING: .*(retry|connect|ssl|401)' <<<"$output"; then
     fail "$output"
   fi
-  fail "pip finds no wheel of $missing for $("$environment/bin/python" -V) on $(uname -sm);" \
-    "give make another Python, such as PYTHON=python3.13"
+  local advice="give make another Python, such as PYTHON=python3.13"
+  if [ "$(uname -s)" = Darwin ]; then advice="use macOS 15 or newer, or $advice"; fi
+  fail "pip finds no wheel of $missing for $("$environment/bin/python" -V) on $(uname -sm); $advice"
 }
 
 has_pip() {

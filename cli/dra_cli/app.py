@@ -61,10 +61,7 @@ _TASKS = {
 }
 _COMMANDS = {name: entry for commands in _TASKS.values() for name, entry in commands.items()}
 #: Commands that run drivers, or lock their files.
-_NOT_ON = {
-    "darwin": ("conformance", "demo", "sandbox"),
-    "win32": ("conformance", "demo", "sandbox", "state"),
-}
+_NOT_ON = {"win32": ("conformance", "demo", "sandbox", "state")}
 #: The flags without a value that can stand before a command.
 _SWITCHES = (
     "-A", "--all-namespaces", "-R", "--recursive", "-w", "--watch", "--no-headers",

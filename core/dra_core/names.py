@@ -6,6 +6,7 @@ Sources: field rules of resource.k8s.io, the CDI specification, unix(7).
 from __future__ import annotations
 
 import re
+import sys
 from typing import TYPE_CHECKING, Final, NewType, TypeAlias
 
 from dra_core import formats
@@ -27,8 +28,8 @@ else:
     ClaimUID = NewType("ClaimUID", str)
 PodUID = NewType("PodUID", str)
 
-#: Bytes of ``sockaddr_un.sun_path`` on Linux, without the terminating NUL.
-SOCKET_PATH_MAX: Final = 107
+#: Bytes of ``sockaddr_un.sun_path``, without the terminating NUL.
+SOCKET_PATH_MAX: Final = 103 if sys.platform == "darwin" else 107
 
 _CDI_VENDOR: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _CDI_CLASS: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_-]*[A-Za-z0-9])?")

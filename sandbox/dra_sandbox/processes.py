@@ -113,13 +113,18 @@ def stop(folder: Path, names: Sequence[str], timeout: float = STOP_TIMEOUT) -> N
 
     for number in (signal.SIGTERM, signal.SIGKILL):
         for pid in remaining():
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(pid, number)  # the program may be a script that has started another
+            signal_group(pid, number)  # the program may be a script that has started another
         limit = IdleTimeout(timeout, remaining)
         while not limit.has_expired():
             if not remaining():
                 return
             time.sleep(_POLL)
+
+
+def signal_group(pid: int, number: signal.Signals) -> None:
+    """The group may have ended. macOS reports a group of zombies as a lack of permission."""
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(pid, number)
 
 
 def _lock(file: IO[str], name: str) -> None:

@@ -11,6 +11,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import importlib.util
 import inspect
 import json
@@ -49,6 +50,9 @@ _READY_TIMEOUT: Final = 20.0
 _POLL: Final = 0.02
 #: Seconds that drivers get to unprepare their claims when the sandbox stops.
 UNPREPARE_TIMEOUT: Final = 15.0
+#: A socket's path has about 100 bytes, and nodes and drivers need most of them.
+_TMPDIR_MAX: Final = 16
+_SHORT_TMPDIR: Final = Path("/tmp")  # noqa: S108 - the owner of the folder in it is checked
 #: Packages that the sandbox and its programs import, and that an installation may lack.
 _PACKAGES: Final = ("aiohttp", "grpc", "kopf")
 
@@ -254,8 +258,7 @@ class Sandbox(Cluster):
         for name, driver in self._drivers.items():
             if driver.node == node and driver.process:
                 if kill:
-                    with contextlib.suppress(ProcessLookupError):
-                        os.killpg(driver.process.pid, signal.SIGKILL)
+                    processes.signal_group(driver.process.pid, signal.SIGKILL)
                 processes.stop(self.folder, [name], _DRIVER_GRACE)
                 driver.process.wait()
                 driver.process = None
@@ -415,9 +418,15 @@ def _programs(folder: Path) -> dict[str, int]:
 
 
 def folder_of(name: str) -> Path:
-    """Returns the folder of a sandbox. It is the same for all processes of a user."""
+    """Returns the folder of a sandbox. It is the same for all processes of a user and TMPDIR."""
     names.check_dns_label("name of a sandbox", name)
-    return Path(tempfile.gettempdir()) / f"dragoman-{os.getuid()}" / name
+    usual = Path(tempfile.gettempdir()) / f"dragoman-{os.getuid()}"
+    if len(tempfile.gettempdirb()) <= _TMPDIR_MAX or not os.access(_SHORT_TMPDIR, os.W_OK):
+        return usual / name
+    if _MAIN in processes.running(usual / name):  # an earlier release has started it
+        return usual / name
+    digest = hashlib.sha256(bytes(usual)).hexdigest()[:8]
+    return _SHORT_TMPDIR / f"dra-{digest}" / name
 
 
 def _create_private(folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""The commands that need no node use nothing of Linux. macOS and Windows are simulated."""
+"""The commands that need no node use nothing of Linux. Windows is simulated."""
 
 import subprocess
 import sys
@@ -59,7 +59,7 @@ def test_a_command_runs_without_linux(embedded_api, tmp_path, command, printed):
 
 
 @pytest.mark.variation
-@pytest.mark.parametrize(("platform", "command"), [("darwin", "demo"), ("win32", "state")])
+@pytest.mark.parametrize(("platform", "command"), [("win32", "demo"), ("win32", "state")])
 def test_a_command_for_nodes_says_so(platform, command):
     done = dra(platform, command, "x")
     assert (done.returncode, f"dra {command} needs Linux" in done.stderr) == (2, True)

@@ -24,8 +24,10 @@ from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, sync_fold
 
 _RECORD, _UNDO, _DAMAGED = ".json", ".undo", ".damaged"
 _SUFFIXES: Final = (_RECORD, _UNDO, _DAMAGED)
+#: macOS, where the sandbox runs drivers too, lacks it.
+_EUCLEAN: Final = getattr(errno, "EUCLEAN", errno.EIO)
 #: Errors of a file whose content is lost or that is no file, while the rest of the disk works.
-_DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP, errno.ENXIO)
+_DAMAGE: Final = (errno.EIO, _EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP, errno.ENXIO)
 
 
 class RecordFolder:

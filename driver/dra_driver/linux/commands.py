@@ -119,6 +119,6 @@ def _send(descriptor: int, data: memoryview) -> memoryview:
 
 
 def _kill_group(process: subprocess.Popen[bytes]) -> None:
-    with contextlib.suppress(ProcessLookupError):
+    with contextlib.suppress(ProcessLookupError, PermissionError):  # the latter: zombies on macOS
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()

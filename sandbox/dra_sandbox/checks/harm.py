@@ -37,6 +37,7 @@ def unharmed(
         gone += [path for path in _own(item) if files and not path.exists()]
         if gone:
             raise Failed(f"{event} removes {_paths(trial, gone)} of {whose}")
+        trial.need_mount_table(item)
         if gone := list(_mounts(trial, item, item.mounted) - trial.namespace.mount_points()):
             raise Failed(f"{event} unmounts {_paths(trial, gone)} of {whose}")
         if change := prepared.difference(item.all_edits, edits):
@@ -99,6 +100,7 @@ def check_nothing_is_left(
         trial.unprepare(claim.reference, call=call)
         trial.claims.delete(claim)
         check_hardware_is_idle(trial, call)
+        trial.need_mount_table(item)
         mounts, files = trial.namespace.mount_points(), traces.files(trial.folder)
         kept = set(mounts - trial.mounted_at_start)
         if points := {p for p in kept if p in _resolved(item.sources) or _is_named(p, claim)}:

@@ -57,6 +57,8 @@ class Namespace:
         self.obstacle = ""
         if not enabled:
             self.obstacle = "it is turned off"
+        elif not traces.can_see_mounts():
+            self.obstacle = "it needs Linux"
         elif not (shutil.which("unshare") and shutil.which("nsenter")):
             self.obstacle = "unshare or nsenter is missing; install util-linux"
 

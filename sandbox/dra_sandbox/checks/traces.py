@@ -17,7 +17,13 @@ from typing import Any, Final
 _TEXT_MAX: Final = 2**20
 
 
+def can_see_mounts() -> bool:
+    return Path("/proc/self/mountinfo").exists()
+
+
 def mount_points(process: int | str = "self") -> Counter[Path]:
+    if not can_see_mounts():
+        return Counter()
     lines = Path(f"/proc/{process}/mountinfo").read_text(errors="surrogateescape").splitlines()
     escaped = (line.split()[4] for line in lines)
     return Counter(Path(re.sub(r"\\(\d{3})", lambda m: chr(int(m[1], 8)), p)) for p in escaped)

@@ -86,6 +86,8 @@ class Trial:
         self._idle: Counter[str] | None = None
         self._has_prepared = False
         self.mounted_at_start: Counter[Path] = Counter()
+        #: Why the running check can fail, but not pass.
+        self._incomplete = ""
         #: Why further checks would only repeat a failure: all of them, or those with claims.
         self._cannot_start = self._cannot_prepare = ""
         self._apply_node()
@@ -107,6 +109,7 @@ class Trial:
         if self._cannot_start:
             raise NotApplicable(self._cannot_start)
         clean = False
+        self._incomplete = ""
         try:
             if self._process is None:
                 self._start_anew()
@@ -118,6 +121,8 @@ class Trial:
                 clean = self._end_claims()
                 raise
             clean = self._end_claims()
+            if self._incomplete:
+                raise NotApplicable(self._incomplete)
         finally:
             self._erase_marks()
             if not clean:
@@ -168,6 +173,11 @@ class Trial:
     def need_namespace(self, why: str) -> None:
         if obstacle := self.namespace.obstacle:
             raise NotApplicable(f"{why}, and there is no mount namespace: {obstacle}")
+
+    def need_mount_table(self, item: Prepared) -> None:
+        """Without one the check goes on, since it may find another fault, and is then skipped."""
+        if item.container.mounts and not traces.can_see_mounts():
+            self._incomplete = "the mounts of a claim can be checked only on Linux"
 
     def _exit_status(self) -> int | None:
         if self._process is None or self.is_detached:

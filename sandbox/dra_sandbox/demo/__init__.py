@@ -55,7 +55,9 @@ def run(
         cluster = Cluster(sandbox.kubeconfig, output)
         output.write(f"Kubernetes {sandbox.version} API server: {sandbox.url}")
     try:
-        story.Story(SandboxEnvironment(sandbox, output, without), cluster, output).run()
+        environment = SandboxEnvironment(sandbox, output, without)
+        output.problem = environment.problem
+        story.Story(environment, cluster, output).run()
         output.write(f"\nDemo completed in {output.elapsed:.0f} s.")
     finally:
         if keep:
@@ -69,6 +71,8 @@ def run(
         output.write(f"Next, see who has which device:\n  {_dra()} devices")
     else:
         output.write("docs/start/getting-started.md has the first steps to type yourself.")
+        if not Path("docs/start/getting-started.md").exists():
+            output.write(f"To get that manual: {_dra()} manifests dragoman && cd dragoman")
         output.write(f"To write a driver: {_dra()} new-driver acme")
         output.write(f"Next, keep this cluster and look around in it:\n  {_dra()} demo --keep")
 

@@ -6,12 +6,14 @@ import json
 import re
 import shlex
 import signal
-from collections.abc import Collection
+import subprocess
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
 import yaml
 
+from dra_sandbox import processes
 from dra_sandbox.demo.steps import StepPrinter
 from dra_sandbox.demo.story import CPU_OPTIONS, FABRIC, GPU
 from dra_sandbox.sandbox import Sandbox
@@ -29,6 +31,28 @@ class SandboxEnvironment:
         self._without = without
         self._gpu_config = sandbox.folder / "gpu-driver.yaml"
         self._fault: Path | None = None
+        self._programs: dict[str, subprocess.Popen[bytes]] = {}
+
+    def problem(self) -> str:
+        """Describes a program that has ended. The demo needs each until its end."""
+        for name, process in self._programs.items():
+            if process.poll() is not None:
+                output = processes.last_lines(self._sandbox.folder, name)
+                return f"{name} has exited with status {process.returncode}:\n{output}"
+        return ""
+
+    def _run(self, name: str, module: str, *arguments: str) -> None:
+        self._programs[name] = self._sandbox.run(name, module, *arguments)
+
+    def _run_driver(
+        self,
+        node: str,
+        profile: str,
+        options: Mapping[str, str] | None = None,
+        config: Path | None = None,
+    ) -> None:
+        process = self._sandbox.run_driver(node, profile, options, config)
+        self._programs[f"{profile}-driver-{node}"] = process
 
     def start_programs(self) -> set[str]:
         flags = ["--mode=evict", "--repair-namespace=default", "--no-leader-election"]
@@ -40,23 +64,23 @@ class SandboxEnvironment:
             command = f"dra-driver --profile gpu --config {self._gpu_config}"
             self._output.write(f"$ {command}   # on each node; likewise cpu and fabric")
             for node in self._sandbox.nodes:
-                self._sandbox.run_driver(node, "gpu", config=self._gpu_config)
-                self._sandbox.run_driver(node, "cpu", CPU_OPTIONS)
+                self._run_driver(node, "gpu", config=self._gpu_config)
+                self._run_driver(node, "cpu", CPU_OPTIONS)
         if "operator" not in self._without:
             self._output.write(f"$ dra-operator {flags[0]} …")
-            self._sandbox.run("operator", "dra_operator", *flags)
+            self._run("operator", "dra_operator", *flags)
         return set(self._sandbox.nodes)
 
     def _start_fabric(self) -> str:
-        self._sandbox.run("fabric", "dra_sandbox.fabric", "--listen=127.0.0.1:0", "--latency=1")
+        self._run("fabric", "dra_sandbox.fabric", "--listen=127.0.0.1:0", "--latency=1")
         listening = self._output.wait(
             "the fabric manager",
             lambda: re.search(r"listening on (\S+)", self._sandbox.log("fabric")),
         )
         url = f"http://{listening[1]}"
         for node in self._sandbox.nodes:
-            self._sandbox.run_driver(node, "fabric", {"url": url})
-        self._sandbox.run(
+            self._run_driver(node, "fabric", {"url": url})
+        self._run(
             "fabric-publisher",
             "dra_driver",
             "--profile=fabric",

@@ -39,6 +39,8 @@ class StepPrinter:
         self._start = time.monotonic()
         #: Returns the processes that the steps wait for.
         self.pids: Callable[[], Iterable[int]] = tuple
+        #: Returns why no wait can succeed any more, or "".
+        self.problem: Callable[[], str] = str
 
     @contextmanager
     def step(self, title: str, why: str = "") -> Iterator[None]:
@@ -77,6 +79,8 @@ class StepPrinter:
         start = reported = time.monotonic()
         while not (found := probe()):
             now = time.monotonic()
+            if problem := self.problem():
+                raise StepFailed(f"waited for {what}, but {problem}")
             if timeout.has_expired():
                 raise StepFailed(f"timed out after {now - start:.0f} s waiting for {what}")
             if now - reported > _REPORT_INTERVAL:

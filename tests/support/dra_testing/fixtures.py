@@ -27,7 +27,7 @@ def pytest_configure() -> None:
 @pytest.fixture
 def short_path() -> Iterator[Path]:
     """A folder with a short path: unix socket paths are limited to 107 bytes."""
-    with tempfile.TemporaryDirectory(prefix="drv") as folder:
+    with tempfile.TemporaryDirectory(prefix="drv", dir="/tmp") as folder:
         yield Path(folder)
 
 
