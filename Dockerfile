@@ -13,7 +13,7 @@
 ARG BASE_IMAGE=docker.io/library/python:3.13-slim-bookworm
 
 FROM ${BASE_IMAGE} AS build
-ARG PIP_INDEX_URL
+ARG PIP_INDEX_URL=${PIP_INDEX_URL:-}
 ENV PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore \
     PIP_ONLY_BINARY=:all: PIP_FIND_LINKS=/requirements/wheels
 COPY requirements/ /requirements/

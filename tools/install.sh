@@ -46,6 +46,8 @@ upgrade=("$helm" upgrade --install dragoman manifests/chart --kube-context "$con
 
 say "image $image for $platforms"
 if [[ $platforms != *,* ]]; then
+  # Without --load, a builder of buildx may keep the image to itself. Docker's legacy builder refuses the flag.
+  if [[ $("$tool" build --help 2>&1) == *" --load "* ]]; then build+=(--load); fi
   "$tool" build "${build[@]}" --tag "$image" .
   "$tool" push "$image"
 elif [[ $tool == *docker ]]; then

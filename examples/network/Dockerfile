@@ -5,7 +5,7 @@ ARG BASE_IMAGE=docker.io/library/python:3.13-slim-bookworm
 
 # dragoman with its pinned packages, and the dependencies in pyproject.toml.
 FROM ${BASE_IMAGE} AS dependencies
-ARG PIP_INDEX_URL
+ARG PIP_INDEX_URL=${PIP_INDEX_URL:-}
 ENV PIP_PYTHON=/opt/dependencies/bin/python3 PIP_FIND_LINKS=/requirements/wheels \
     PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 COPY dragoman/requirements/ /requirements/

@@ -1,14 +1,16 @@
 # What kind.sh and own-driver.sh share. It runs with the bash 3.2 of macOS, too.
 #
 # Settings, from the environment: KIND_CLUSTER (dragoman), KIND_IMAGE (a node image; the one in
-# cluster.yaml), CONTAINER_TOOL (docker, or else podman).
+# cluster.yaml), CONTAINER_TOOL (KIND_EXPERIMENTAL_PROVIDER, or else docker, or else podman).
 #
 # The script that reads this file sets `manifests`, the path of that folder, and `without_docker`,
 # the command to suggest on a machine that cannot run kind.
 
 cluster=${KIND_CLUSTER:-dragoman}
-tool=${CONTAINER_TOOL:-docker}
-if [ -z "${CONTAINER_TOOL:-}" ] && ! command -v docker >/dev/null && command -v podman >/dev/null; then
+setting=CONTAINER_TOOL
+[ -n "${CONTAINER_TOOL:-}" ] || setting=KIND_EXPERIMENTAL_PROVIDER
+tool=${!setting:-docker}
+if [ -z "${!setting:-}" ] && ! command -v docker >/dev/null && command -v podman >/dev/null; then
   tool=podman
 fi
 # Seconds for which pods may start.
@@ -17,10 +19,18 @@ patience=180
 say() { printf '\n== %s\n' "$*"; }
 fail() { echo "${0##*/}: $*" >&2; exit 2; }
 
+# kind must use the engine that builds the image.
 case "${tool##*/}" in
-  docker) ;;
-  podman) export KIND_EXPERIMENTAL_PROVIDER=podman ;;
-  *) fail "CONTAINER_TOOL=$tool cannot run the nodes of kind; use docker or podman" ;;
+  docker)
+    # kind prefers Docker, and notices if that is only a name for podman.
+    unset KIND_EXPERIMENTAL_PROVIDER
+    other_tool=podman
+    ;;
+  podman)
+    export KIND_EXPERIMENTAL_PROVIDER=podman
+    other_tool=docker
+    ;;
+  *) fail "$setting=$tool is not supported; use docker or podman" ;;
 esac
 
 # -- the machine -----------------------------------------------------------------------------------
@@ -31,8 +41,10 @@ need() {
     command -v "$program" >/dev/null || lacking+=("$program")
   done
   [ ${#lacking[@]} -eq 0 ] || fail "${lacking[*]} not found in PATH; without Docker run: $without_docker"
-  "$tool" info >/dev/null 2>&1 ||
-    fail "the container engine is not running ($tool info failed); without Docker run: $without_docker"
+  if "$tool" info >/dev/null 2>&1; then return; fi
+  local fix="without Docker run: $without_docker"
+  if "$other_tool" info >/dev/null 2>&1; then fix="start it, or set CONTAINER_TOOL=$other_tool"; fi
+  fail "the container engine is not running ($tool info failed); $fix"
 }
 
 check() {
@@ -45,7 +57,9 @@ check() {
   pattern='"name=rootless"|"rootless": *true'
   if [[ $("$tool" info --format '{{json .}}') =~ $pattern ]]; then
     fail "$tool is rootless, so containers cannot get the device files of simulated GPUs. Use an engine that runs as root" \
-      "(podman: run make with sudo, or podman machine set --rootful); without one run: $without_docker"
+      "(podman: run make with sudo, or podman machine set --rootful); without one run: $without_docker
+With sudo, only root gets the cluster's context. To point your own shell at it, run afterwards:
+  export KUBECONFIG=\$(mktemp) && sudo env KIND_EXPERIMENTAL_PROVIDER=podman kind get kubeconfig --name $cluster >\"\$KUBECONFIG\""
   fi
 }
 
@@ -88,7 +102,10 @@ helm_in() { helm --kube-context "kind-$cluster" -n "$@"; }
 # its tag. So Helm replaces pods only for another content, and `helm rollback` finds the earlier one.
 build_image() {
   say "image $1"
-  "$tool" build --tag "$@" .
+  # Without --load, a builder of buildx may keep the image to itself. Docker's legacy builder refuses the flag.
+  local load=
+  if [[ $("$tool" build --help 2>&1) == *" --load "* ]]; then load=--load; fi
+  "$tool" build $load --tag "$@" .
   # Not of its ID, which some builders change each time.
   built=$1-$("$tool" image inspect --format '{{json .RootFS}}{{json .Config}}' "$1" | checksum)
 }

@@ -182,6 +182,14 @@ run_example() {
 
 down() {
   need "$tool" kind
+  local nodes
+  nodes=$(kind get nodes --name "$cluster")
+  # kind would still delete the context, which may be that of a cluster in the other engine.
+  if [ -z "$nodes" ]; then
+    echo "$tool has no cluster $cluster, so nothing is deleted. If it runs in $other_tool:" \
+      "make kind-down KIND_CLUSTER=$cluster CONTAINER_TOOL=$other_tool"
+    return
+  fi
   kind delete cluster --name "$cluster"
 }
 

@@ -24,8 +24,8 @@ copy_code() {
   tar -ch --exclude __pycache__ -f - "$package" | tar -xf - -C "$scratch/code"
   code=/var/lib/dragoman-code/$name/$(cd "$scratch/code" && find . -type f -exec cksum {} + | LC_ALL=C sort | checksum)
   say "copy $package to the nodes"
-  # The tar of macOS would add files with extended attributes.
-  COPYFILE_DISABLE=1 tar -cf "$scratch/code.tar" -C "$scratch/code" "$package"
+  # The tar of macOS would add extended attributes, as files and as headers of which the nodes' tar warns.
+  COPYFILE_DISABLE=1 tar --no-xattrs -cf "$scratch/code.tar" -C "$scratch/code" "$package"
   nodes=$(kind get nodes --name "$cluster")
   for node in $nodes; do
     "$tool" exec --interactive "$node" sh -ec '

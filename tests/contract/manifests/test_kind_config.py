@@ -24,6 +24,7 @@ ROOT = Path(__file__).resolve().parents[3]
 CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
 GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
 EXISTS = "[[ $2 != clusters ]] || echo dragoman"
+PROVIDER = "KIND_EXPERIMENTAL_PROVIDER"
 DRIVERS = ("cores", "cpu", "demo", "fabric", "net", "overhead")
 
 
@@ -259,7 +260,7 @@ def test_an_old_kind_is_refused_before_the_build(programs, version, status):
         assert programs.calls() == ["docker info", "kind version"]
 
 
-@pytest.mark.parametrize("variables", [{}, {"CONTAINER_TOOL": "podman"}])
+@pytest.mark.parametrize("variables", [{}, {"CONTAINER_TOOL": "podman"}, {PROVIDER: "podman"}])
 def test_podman_takes_the_place_of_docker(programs, tmp_path, variables):
     if not variables:
         (tmp_path / "bin" / "docker").unlink()
@@ -270,6 +271,71 @@ def test_podman_takes_the_place_of_docker(programs, tmp_path, variables):
     assert not [call for call in programs.calls() if call.startswith("docker")]
     assert programs.run("down", **variables).returncode == 0
     assert "use docker or podman" in programs.run("up", CONTAINER_TOOL="buildah").stderr
+
+
+def test_kind_uses_no_other_engine_than_the_build(programs):
+    programs.add("kind", f'[ -z "${PROVIDER}" ] || exit 1')
+    assert programs.run("down", CONTAINER_TOOL="docker", **{PROVIDER: "podman"}).returncode == 0
+    assert programs.calls("kind delete cluster")
+    done = programs.run("up", **{PROVIDER: "nerdctl"})
+    assert (done.returncode, programs.calls()) == (2, [])
+    assert f"{PROVIDER}=nerdctl is not supported" in done.stderr
+
+
+@pytest.mark.parametrize(("tool", "other"), [("docker", "podman"), ("podman", "docker")])
+def test_a_cluster_of_the_other_engine_keeps_its_context(programs, tool, other):
+    programs.add("podman")
+    programs.add("kind", f'[ "${{{PROVIDER}:-docker}}" = {other} ] || exit 0')
+    done = programs.run("down", CONTAINER_TOOL=tool)
+    assert (done.returncode, programs.calls("kind delete")) == (0, [])
+    assert f"{tool} has no cluster dragoman" in done.stdout
+    advised = dict(re.findall(r"(\w+)=(\w+)", done.stdout))
+    programs.run("down", **advised)
+    assert programs.calls("kind delete cluster --name dragoman")
+
+
+@pytest.mark.parametrize(("status", "fix"), [(0, "CONTAINER_TOOL=podman"), (1, "make demo")])
+def test_without_the_engine_of_docker_a_working_podman_is_suggested(programs, status, fix):
+    programs.add("docker", "exit 1")
+    programs.add("podman", f"exit {status}")
+    done = programs.run("up")
+    assert done.returncode == 2
+    assert done.stderr.endswith(f" {fix}\n")
+
+
+def test_the_advice_to_use_sudo_also_leads_the_shell_to_the_cluster(programs, tmp_path):
+    programs.add("podman", """echo '{"rootless": true}'""")
+    programs.add("sudo", 'PATH=$PATH:/usr/bin "$@"')
+    advice = programs.run("up", CONTAINER_TOOL="podman", KIND_CLUSTER="a").stderr.splitlines()[-1]
+    (programs.tree / "manifests/kind/advice.sh").write_text(f'{advice}\ncat "$KUBECONFIG"')
+    done = programs.run(script="advice.sh", TMPDIR=str(tmp_path))
+    assert done.stdout == "the kubeconfig of a\n"
+
+
+def test_the_image_of_a_remote_builder_reaches_the_nodes(programs):
+    remote_builder = """
+    case "$*" in
+      "build --help") echo '      --load    Shorthand for "--output=type=docker"' ;;
+      build*--load*) echo new >"$STATE/content" ;;
+    esac
+    CONTENT=$(cat "$STATE/content")
+    """
+    (programs.state / "content").write_text("old")
+    programs.add("docker", remote_builder)
+    assert programs.run("up").returncode == 0
+    assert "dragoman:dev manifest sha256:new" in (programs.state / "worker").read_text()
+
+
+def test_each_build_argument_has_a_default():
+    """podman warns if it has none. With BuildKit, an empty one hides the base image's value."""
+    template = ROOT / "cli/dra_cli/outputs/driver_project/Dockerfile.in"
+    for file in (ROOT / "Dockerfile", template, *ROOT.glob("examples/*/Dockerfile")):
+        assert not re.findall(r"(?m)^ARG \w+=?$", file.read_text()), file
+
+
+def test_the_commands_of_the_page_have_no_comments():
+    """An interactive zsh passes them on as arguments."""
+    assert not re.findall(r"(?m)^    .* #.*", CONFIG.with_name("README.md").read_text())
 
 
 def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> None:

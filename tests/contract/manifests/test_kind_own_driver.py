@@ -53,6 +53,14 @@ def test_it_installs_the_driver_and_an_edit_needs_no_image(programs):
     assert programs.calls(" delete ") == []
 
 
+def test_the_archive_for_the_nodes_has_no_extended_attributes(programs):
+    """The tar of macOS adds them unasked."""
+    (programs.state / "bin" / "tar").unlink()
+    programs.add("tar", 'PATH=/usr/bin:/bin; exec tar "$@"')
+    assert make_kind(programs).returncode == 0
+    assert programs.calls("--no-xattrs", "-cf SCRATCH/code.tar")
+
+
 @pytest.mark.variation
 def test_compiled_modules_are_no_edit(programs):
     make_kind(programs)

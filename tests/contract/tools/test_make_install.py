@@ -17,7 +17,7 @@ IMAGE = "registry.example.com:5000/team/dragoman"
 def install(tmp_path):
     """Returns the status, the messages, and the calls other than kubectl's with TAG for the tag."""
 
-    def run(*settings, nodes=("amd64", "amd64"), failing="nothing"):
+    def run(*settings, nodes=("amd64", "amd64"), failing="nothing", flags="--tag"):
         calls = tmp_path / "calls"
         calls.write_text("")
         listed = "".join(f"echo linux/{node}; " for node in nodes)
@@ -26,7 +26,8 @@ def install(tmp_path):
             if name == "kubectl":
                 code = f'if [ "$1" = config ]; then echo current; else {listed}true; fi'
             fail = f'case "{name} $*" in *"{failing}"*) exit 1;; esac'
-            (tmp_path / name).write_text(f"#!/bin/sh\n{fail}\n{code}\n")
+            usage = f'if [ "$2" = --help ]; then echo "  {flags}  "; exit; fi'
+            (tmp_path / name).write_text(f"#!/bin/sh\n{usage}\n{fail}\n{code}\n")
             (tmp_path / name).chmod(0o755)
         done = subprocess.run(
             ["make", "install", *settings],
@@ -55,6 +56,12 @@ def test_it_builds_for_the_nodes_pushes_and_keeps_the_values_of_the_release(inst
     assert " --kube-context current " in helm
     assert " --reset-then-reuse-values " in helm
     assert helm.endswith(f"image.repository={IMAGE},image.tag=TAG,image.digest= -f my.yaml")
+
+
+@pytest.mark.parametrize(("flags", "loads"), [("--load --tag", True), ("--tag", False)])
+def test_a_builder_of_buildx_hands_the_image_to_the_engine_that_pushes_it(install, flags, loads):
+    _, _, calls = install(REGISTRY, flags=flags)
+    assert ("--load" in calls[1].split()) == loads
 
 
 @pytest.mark.parametrize(
