@@ -87,17 +87,21 @@ class Binder:
             except ApiUnavailable:
                 await asyncio.sleep(_RETRY)
 
-    async def wait_until_ready(self, claim: JSON, pod: JSON) -> None:
-        """Wait until the binding conditions of the claim's devices are met. Raises NotBound."""
-        version, read, reported = version_of(claim), claim_from_json(claim), False
-        while True:
+    async def wait_until_ready(self, claims: list[JSON], pod: JSON) -> None:
+        """Wait until the binding conditions of all claims are met at once. Raises NotBound."""
+        decoded: dict[object, Claim] = {}
+
+        def is_pending(claim: JSON) -> bool:
             current = self._claims.objects.get(key(claim))
             if current is None or key(pod) not in self._pods.objects:
                 raise NotBound("the pod or its claim was deleted before the devices were ready")
-            if version != version_of(current):
-                version, read = version_of(current), claim_from_json(current)
-            if is_ready(read, self._timeout, datetime.now(UTC)):
-                return
+            version = key(current), version_of(current)
+            if version not in decoded:
+                decoded[version] = claim_from_json(current)
+            return not is_ready(decoded[version], self._timeout, datetime.now(UTC))
+
+        reported = False
+        while claim := next(filter(is_pending, claims), None):
             if not reported:
                 reported = True
                 reason = "BindingConditionsPending"

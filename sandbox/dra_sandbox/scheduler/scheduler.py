@@ -193,8 +193,7 @@ class Scheduler:
             for claim in claims:
                 allocation = placement.allocations.get(claim["metadata"]["uid"])
                 await self._binder.reserve(claim, allocation, pod)
-            for claim in claims:
-                await self._binder.wait_until_ready(claim, pod)
+            await self._binder.wait_until_ready(claims, pod)
             if placement.statuses:
                 status = status_for(placement.statuses, self._cluster.devices.minor)
                 patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
