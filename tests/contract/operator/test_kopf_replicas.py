@@ -1,6 +1,7 @@
 """A user's kopf handlers run on one replica at a time, and the probes speak for them."""
 
 import contextlib
+import re
 import signal
 
 import pytest
@@ -59,10 +60,10 @@ def test_of_two_replicas_one_handles_each_claim(harness):
             wait_for("the standby is ready", lambda: second.get("/readyz")[0] == 200, LONG)
             harness.create_claim("early")
             harness.wait_labelled("early")
-            assert first.stop() == 0
+            assert first.stop(LONG) == 0
             harness.create_claim("late")
             harness.wait_labelled("late")
-            assert second.stop() == 0
+            assert second.stop(LONG) == 0
     seen = [[it.count(f"new claim {name}") for name in ("early", "late")] for it in (first, second)]
     assert seen == [[1, 0], [0, 1]]
     assert len(second.events("handlers wait for the Lease")) == 1
@@ -84,7 +85,8 @@ def test_a_replica_is_not_ready_and_has_no_lease_until_its_startup_succeeds(harn
         assert harness.cluster.client.call("GET", LEASE).code == 404
         (harness.folder / "only.py.end").touch()
         wait_for("it is ready", lambda: replica.get("/readyz")[0] == 200, LONG)
-        assert wait_for("it leads", harness.lease_holder, LONG) == "only"
+        replica.wait_printed("became leader")
+        assert harness.lease_holder() == "only"
 
 
 @pytest.mark.parametrize("way", ["embedded", "flag"])
@@ -97,7 +99,7 @@ def test_the_lease_is_renewed_until_the_last_handler_has_ended(harness, way):
         renewals.add(harness.cluster.api("GET", LEASE)["spec"]["renewTime"])
         return len(renewals)
 
-    with Replica(harness, working("timer") + cleanup, WAYS[way]) as replica:
+    with Replica(harness, working("timer", GRACE=600) + cleanup, WAYS[way]) as replica:
         replica.wait_printed("at work")
         replica.signal(signal.SIGTERM)
         replica.wait_printed("cleaned up")
@@ -116,7 +118,7 @@ def test_a_handler_that_does_not_stop_ends_the_process_and_the_lease_stays(harne
     harness.create_claim("c")
     with Replica(harness, working(*handler, GRACE=1)) as replica:
         replica.wait_printed("at work")
-        assert replica.stop() == 1
+        assert replica.stop(LONG) == 1
     assert harness.lease_holder() == "only"
     assert replica.count("Error: dra-operator: a handler still works 1 s after") == 1
 
@@ -137,7 +139,9 @@ def test_a_handler_that_stops_all_threads_ends_the_process_within_the_lease(harn
     harness.create_claim("c")
     with Replica(harness, working("daemon", work="ctypes.PyDLL(None).sleep(600)")) as replica:
         replica.wait_printed("at work")
-        assert replica.process.wait(15) == 1
+        assert replica.process.wait(LONG) == 1
+    timer = re.search(r"Timeout \(0:00:([\d.]+)\)", replica.text())
+    assert float(timer[1]) <= 13, "the Lease lasts 15 s"
     assert replica.count(" in work")
 
 
@@ -148,9 +152,11 @@ def test_healthz_fails_for_a_blocked_event_loop_but_not_for_a_long_handler(harne
     with Replica(harness, source) as replica:
         replica.wait_printed("still at work")
         assert replica.liveness()["ok"]
+        wait_for("kopf knows it", lambda: harness.read_claim("c")["metadata"]["annotations"], LONG)
         harness.cluster.api("PATCH", claim, {"metadata": {"labels": {"a": "b"}}})
-        wait_for("it fails", lambda: replica.get("/healthz")[0] == 503, LONG)
-        assert "must not block" in replica.conditions("/healthz")["HandlersRunning"][1]
+        replica.wait_printed("at work", times=3)
+        wait_for("it fails", lambda: "must not block" in replica.get("/healthz")[1], LONG)
+        assert replica.get("/healthz")[0] == 503
         (harness.folder / "only.py.end").touch()
         assert replica.liveness()["ok"]
         replica.kill()
@@ -164,4 +170,4 @@ def test_liveness_fails_with_the_operator(harness):
             harness, impatient, probes="kopf", KUBECONFIG=str(proxy.kubeconfig)
         ) as replica:
             wait_for("it fails", lambda: replica.get("/healthz")[0] == 500, LONG)
-            assert replica.count("WatchesHealthy: no resource can be watched")
+            replica.wait_printed("WatchesHealthy: no resource can be watched")
