@@ -64,11 +64,16 @@ class ConditionState(enum.Enum):
     FAILED = "failed"
     #: A failure condition that another component sets is True.
     FAILED_EXTERNALLY = "failed externally"
+    #: Failed because of a taint. The scheduler may have bound a pod just before it saw that.
+    REJECTED = "rejected"
+
+
+_NOT_FAILED: Final = (ConditionState.PENDING, ConditionState.READY)
 
 
 class Action(enum.Enum):
     ATTACH = "attach"
-    #: The device is attached and reported as ready: nothing to do.
+    #: A pod may be using the device: nothing to do.
     KEEP = "keep"
     #: Taint the device, report the failure, then detach.
     FAIL = "fail"
@@ -127,8 +132,11 @@ def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> Co
     def is_true(name: str, entry: Mapping[str, Condition]) -> bool:
         return name in entry and entry[name].status == "True"
 
-    if any(is_true(name, entry) for entry in entries for name in target.failure_conditions):
-        return ConditionState.FAILED
+    for entry in entries:
+        for name in target.failure_conditions:
+            if is_true(name, entry):
+                is_rejected = entry[name].reason == TAINTED
+                return ConditionState.REJECTED if is_rejected else ConditionState.FAILED
     if any(is_true(name, entry) for entry in entries for name in target.external_conditions):
         return ConditionState.FAILED_EXTERNALLY
     if all(is_true(name, entry) for entry in entries for name in target.binding_conditions):
@@ -164,13 +172,13 @@ def next_action(
 
     ``target`` is None if the device is no longer allocated. ``failed`` means that the device cannot
     be attached, ``expired`` that the time limit for attaching it has passed.
-    ``would_be_evicted`` means that a pod waits for the device, and a taint would evict it at once.
+    ``would_be_evicted`` means that the claim's pod is not bound yet, and a taint would evict it.
     """
     if target is None:
         return Action.DETACH
-    if would_be_evicted and not failed:
+    if would_be_evicted and state in _NOT_FAILED and not failed:
         return Action.REJECT
-    if state is ConditionState.READY:
+    if state in (ConditionState.READY, ConditionState.REJECTED):
         return Action.KEEP  # a pod may be using it: only deallocation ends the attachment
     if state is ConditionState.FAILED:
         return Action.ROLL_BACK
@@ -202,9 +210,9 @@ class StatusReport:
 
 
 def may_report(report: StatusReport, target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
-    """Ready and failed are final. Only a taint undoes ready, while the pod waits for others."""
+    """Ready and failed are final. Only a taint undoes ready."""
     if report.reason == TAINTED:
-        return is_awaited(target, devices)
+        return condition_state(target, devices) in _NOT_FAILED
     return condition_state(target, devices) is ConditionState.PENDING
 
 

@@ -22,6 +22,7 @@ from dra_core.pools.taints import (
     EffectiveTaint,
     TolerationSemantics,
     is_no_execute,
+    tolerates,
     toleration_seconds,
 )
 
@@ -101,6 +102,18 @@ def causes(
         if is_no_execute(taint)
     ]
     return tuple(sorted(found, key=_order))
+
+
+def avoidable_cause(claim: ClaimInUse, taints: TaintsOf) -> Cause | None:
+    """Returns a NoExecute taint that a new allocation of the claim would not have.
+
+    The scheduler ignores ``tolerationSeconds``, so it would choose a tolerated device again.
+    """
+    for result in claim.results:
+        for taint in filter(is_no_execute, taints(result.device_id)):
+            if not any(tolerates(item, taint.taint) for item in result.tolerations):
+                return Cause(claim.name, result.device_id, taint, tolerated_seconds=0.0)
+    return None
 
 
 def _order(cause: Cause) -> tuple[bool, float, str]:

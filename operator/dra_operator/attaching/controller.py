@@ -131,11 +131,11 @@ class AttachmentController:
                     self._taints.remove(uid)
         self._dependencies.wake()
 
-    def note_taints(self) -> None:
-        """Look again at attached devices whose pods wait for others; they have no step due."""
+    def note_taints(self, claim_uids: Collection[str]) -> None:
+        """Look again at the devices of these claims; an attached one has no step due."""
         with self._lock:
             for record in self._records.records.values():
-                if record.due == NEVER and _state(record) == "pending":
+                if record.due == NEVER and record.owner.uid in claim_uids:
                     record.due = NOW
         self._dependencies.wake()
 

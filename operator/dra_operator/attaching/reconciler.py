@@ -98,8 +98,7 @@ class Reconciler:
     def _run_step(self, record: AttachmentRecord, target: AttachTarget) -> Again:
         late = self._clock.now() >= self._deadline(record, target)
         failed = record.failure is not None
-        is_awaited = binding.is_awaited(target, record.statuses)
-        taint = self._evicting_taint(target.claim.uid) if is_awaited else ""
+        taint = self._evicting_taint(target.claim.uid)
         state = record.condition_state
         action = binding.next_action(target, state, failed, late, would_be_evicted=bool(taint))
         if action is Action.ATTACH:
@@ -187,7 +186,6 @@ class Reconciler:
             return sharing.is_waiting(record, self._records.others(record))
 
     def _reject(self, record: AttachmentRecord, target: AttachTarget, taint: str) -> Again:
-        """The device is detached only once the claim shows the failure: its pod may be quicker."""
         failure = StatusReport(ReportedState.FAILED, binding.TAINTED, taint)
         if record.reported != failure:
             self._report(record, target, failure)
@@ -271,7 +269,10 @@ class Reconciler:
             return StatusReport(ReportedState.FAILED, _NOT_WRITTEN, message)
         own_seconds = self._clock.monotonic() - record.waited_at
         if self._is_waiting(record) or own_seconds < self._limits.deadline / 2:
-            message = f"not attached {within}, because it was attached for another claim"
+            message = (
+                f"not attached {within}, because it was attached for another claim; run all pods "
+                "of a device on one node, also those with admin access"
+            )
             return StatusReport(ReportedState.FAILED, _OTHER_CLAIM, message)
         return StatusReport(ReportedState.FAILED, "AttachTimedOut", f"not attached {within}")
 

@@ -315,7 +315,7 @@ class AttachmentRecords:
 def _attachment_of(record: AttachmentRecord, of_device: list[Attachment]) -> Attachment | None:
     """Returns the claim's own. If it has none, and a pod may run, returns any on its node."""
     candidates = [item for item in of_device if item.owner.uid == record.owner.uid]
-    if record.condition_state in (ConditionState.READY, ConditionState.FAILED_EXTERNALLY):
+    if record.condition_state not in (ConditionState.PENDING, ConditionState.FAILED):
         candidates += of_device
     for item in candidates:
         if record.target is None or item.node == record.target.node:

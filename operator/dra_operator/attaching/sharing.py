@@ -61,7 +61,11 @@ def request(
 
 
 def is_waiting(record: AttachmentRecord, others: Records) -> bool:
-    """Returns whether the device has an attachment that this claim cannot use."""
+    """Returns whether another claim uses an attachment that this claim cannot use.
+
+    One that nobody uses does not count: a device that cannot be detached is not healthy.
+    """
     if record.attachment is not None:
         return False
-    return any(other.attachment or other.has_unknown_attachment for other in others)
+    users = (other for other in others if other.target and not other.has_failed)
+    return any(user.attachment or user.has_unknown_attachment for user in users)

@@ -259,17 +259,20 @@ class ClusterCache:
         ]
 
     def taint_awaiting(self, claim_uid: str) -> eviction.Cause | None:
-        """For a claim without a pod on a node, returns a taint that would evict one at once."""
+        """If the claim's pods all wait to be bound, returns a taint that they could avoid."""
         claim = self._claims.get(claim_uid)
         if claim is None:
             return None
-        _, pods = self._use(claim)
-        if pods:
+        _, bound = self._use(claim)
+        if bound or claim_uid not in self.awaited_claims(self._pods_of_claim(claim)):
             return None
-        for cause in eviction.causes(claim, self.taints_of, self._semantics):
-            if cause.evict_at is not None and cause.evict_at <= self._now():
-                return cause
-        return None
+        return eviction.avoidable_cause(claim, self.taints_of)
+
+    def awaited_claims(self, pod_uids: PodUIDs) -> set[str]:
+        """Returns the UIDs of the claims of those pods that are not bound yet."""
+        pods = (self.pods[uid] for uid in pod_uids if not self.pods[uid].node)
+        claims = (self.find_claim(pod.namespace, item.name) for pod in pods for item in pod.claims)
+        return {claim.uid for claim in claims if claim}
 
     def find_claim(self, namespace: str, name: str) -> ClaimInUse | None:
         uids = self._claims_by_name.get((namespace, name))

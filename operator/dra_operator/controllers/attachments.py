@@ -60,8 +60,8 @@ def setup(manager: Manager) -> None:
             controller.update(change.item)
 
     def taints_changed(change: Change) -> None:
-        if change.pods:
-            controller.note_taints()
+        if claim_uids := manager.store.cluster.awaited_claims(change.pods):
+            controller.note_taints(claim_uids)
 
     manager.store.subscribe(NAME, changed, RULES)
     if attachers:

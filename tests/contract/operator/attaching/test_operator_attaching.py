@@ -6,6 +6,7 @@ pod never gets further than being bound.
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import json
 from collections.abc import Iterator
@@ -22,9 +23,9 @@ from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName
 from dra_operator.attaching.claim_client import ClaimStatusClient
 from dra_service.kube.client import ApiClient
-from dra_testing import attaching_harness
+from dra_testing import attaching_harness, pods
 from dra_testing.attaching_harness import DRIVER, OTHER, READY, AttachingHarness, FabricProcess
-from dra_testing.operator_harness import GROUP, Operator
+from dra_testing.operator_harness import GROUP, Operator, pod_spec
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -66,6 +67,18 @@ def operator(cluster: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iterato
         assert made.stop() == 0
         assert not [r for r in made.records() if r.get("level") == "error"]
         assert not [r for r in made.records() if r.get("raw")]
+
+
+@contextlib.contextmanager
+def broken(cluster, device):
+    taint = {"key": "example.com/broken", "effect": "NoExecute"}
+    spec = {"deviceSelector": {"driver": DRIVER, "device": device}, "taint": taint}
+    rules = f"{GROUP}/devicetaintrules"
+    cluster.api("POST", rules, {"metadata": {"name": "broken"}, "spec": spec})
+    try:
+        yield
+    finally:
+        cluster.api("DELETE", f"{rules}/broken")
 
 
 def is_empty(fabric: FabricProcess) -> bool:
@@ -162,17 +175,64 @@ def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(operator, fabri
     fabric.client.update_settings(stuck=["fab-0"] if reason == "Attaching" else [])
     harness.pod("a")
     wait_for(reason, lambda: reason in harness.conditions("a").get(READY, ()), timeout=30)
-    taint = {"key": "example.com/broken", "effect": "NoExecute"}
-    spec = {"deviceSelector": {"device": "fab-0"}, "taint": taint}
-    rules = f"{GROUP}/devicetaintrules"
-    harness.cluster.api("POST", rules, {"metadata": {"name": "broken"}, "spec": spec})
-    try:
+    with broken(harness.cluster, "fab-0"):
         wait_for("it has the other", lambda: fabric.attached() == {"fab-1": "a"}, timeout=60)
-    finally:
-        harness.cluster.api("DELETE", f"{rules}/broken")
     assert harness.devices("a") == ["fab-1"]
     assert {r["reason"] for r in operator.events("failed to attach device")} == {"NoExecuteTaint"}
     assert not harness.taints()
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.variation
+def test_a_tainted_device_is_replaced_while_the_pod_waits_for_another_claim(
+    operator, fabric, harness
+):
+    api = harness.cluster.api
+    harness.slice(2)
+    harness.slice(1, OTHER)  # which nobody attaches
+    for name, driver in (("a", DRIVER), ("slow", OTHER)):
+        claim = pods.claim(name, pods.request("r", driver))
+        api("POST", f"{GROUP}/namespaces/{harness.name}/resourceclaims", claim)
+    spec = pod_spec("a")
+    spec["resourceClaims"].append({"name": "y", "resourceClaimName": "slow"})
+    pod = {"metadata": {"name": "a"}, "spec": spec}
+    api("POST", f"/api/v1/namespaces/{harness.name}/pods", pod)
+    operator.wait_for("device attached", timeout=60)
+    with broken(harness.cluster, "fab-0"):
+        assert operator.wait_for("failed to attach device")["reason"] == "NoExecuteTaint"
+        wait_for("it has the other", lambda: fabric.attached() == {"fab-1": "a"}, timeout=60)
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.variation
+def test_a_device_is_attached_if_the_scheduler_would_choose_it_again(operator, harness):
+    harness.slice(2)
+    expired = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0}
+    with broken(harness.cluster, "fab-0"):
+        harness.pod("a", tolerations=[expired])
+
+        def failures():
+            return operator.events("failed to attach device")
+
+        wait_for("a result", lambda: harness.node("a") or failures(), timeout=60)
+        assert not failures()
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+@pytest.mark.variation
+def test_a_taint_leaves_the_claim_of_a_bound_pod_alone(operator, fabric, harness):
+    harness.slice(2)
+    harness.pod("a")
+    wait_for("the pod is bound", lambda: harness.node("a"), timeout=60)
+    harness.pod("b")
+    operator.wait_for("attachment started", count=2, timeout=60)
+    with broken(harness.cluster, "fab-0"):
+        wait_for("the next pod is bound", lambda: harness.node("b"), timeout=60)
+        assert harness.conditions("a") == {READY: ("True", "Attached")}
+        assert fabric.attached() == {"fab-0": "a", "fab-1": "b"}
 
 
 def test_a_device_that_is_not_attached_in_time_is_replaced(

@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from dra_operator.api import AttachProgress
 from dra_testing.attaching_simulation import (
     EXTERNAL,
     FAILED,
@@ -119,6 +120,17 @@ def test_the_time_of_waiting_for_another_claim_is_not_blamed_on_the_device(
     assert len(harness.server.rules) == taints
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_device_that_cannot_be_detached_is_tainted_for_the_next_claim(harness, restarts):
+    harness.fabric.detach = lambda *_: AttachProgress(False, "stuck")
+    harness.server.deallocate(allocate(harness, "first"))
+    if restarts:
+        harness.restart()
+    second = allocate(harness, "second", seconds=545)
+    assert harness.server.reason(second, GPU, FAILED) == "AttachTimedOut"
+    assert len(harness.server.rules) == 1
+
+
 def test_a_claim_that_fails_leaves_the_attachment_to_the_other(harness):
     first = allocate(harness, "first")
     harness.fabric.broken.add(GPU)
@@ -144,7 +156,7 @@ def test_a_taint_fails_the_claim_of_a_pod_that_still_waits(harness, moment):
 
     def taint():
         harness.evicting_taints[uid] = "broken is not tolerated"
-        harness.controller.note_taints()
+        harness.controller.note_taints([uid])
 
     if moment == "verifying":
         harness.fabric.while_verifying = taint
@@ -153,18 +165,31 @@ def test_a_taint_fails_the_claim_of_a_pod_that_still_waits(harness, moment):
     harness.run(5)
     assert harness.server.reason(uid, GPU, FAILED) == "NoExecuteTaint"
     assert harness.server.status(uid, GPU, READY) == ""
+    harness.server.deallocate(uid)
+    harness.run(1)
     assert not harness.fabric.items
     assert not harness.server.rules
 
 
-def test_a_device_stays_attached_if_its_pod_is_quicker_than_that_failure(harness):
-    uid = allocate(harness, "c", EXTERNAL)
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("is_guest", [False, True])
+def test_a_device_stays_attached_if_its_pod_is_quicker_than_that_failure(
+    harness, is_guest, restarts
+):
+    owner = allocate(harness, "first")
+    uid = allocate(harness, "second") if is_guest else owner
     harness.evicting_taints[uid] = "broken is not tolerated"
-    harness.controller.note_taints()
-    harness.server.before_apply = lambda: harness.server.set(uid, GPU, EXTERNAL, "True")
-    harness.run(60)
-    assert harness.server.status(uid, GPU, READY) == "True"
-    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    harness.controller.note_taints([uid])
+    harness.run(1)
+    assert harness.server.reason(uid, GPU, FAILED) == "NoExecuteTaint"
+    harness.evicting_taints.clear()
+    if is_guest:
+        harness.server.deallocate(owner)
+    if restarts:
+        harness.restart()
+    harness.run(600)
+    assert harness.fabric.attached(GPU) == [(owner, "node-1")]
+    assert not harness.server.rules
 
 
 @pytest.mark.parametrize("fails", [True, False])
