@@ -114,6 +114,9 @@ class AttachRequest:
     #: The allocation results for the device, of each claim that uses the attachment. There can be
     #: several with admin access, or if the device allows multiple allocations.
     results: tuple[AllocationResult, ...] = ()
+    #: The claims that use the attachment. ``attach`` is called again when one is added, but not
+    #: when one ends. A driver that confirms the device on its node has to do so for each.
+    claims: tuple[ClaimReference, ...] = ()
 
 
 @deprecated.tag_member

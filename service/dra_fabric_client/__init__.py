@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import http.client
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, urlsplit
@@ -36,6 +36,7 @@ class Attachment:
 
     ``state`` is ``attaching``, ``attached`` or ``detaching``. ``link`` is ``up`` or ``down``.
     ``tag`` contains key-value pairs with which the client identifies the attachment's owner.
+    ``guests`` identify its other users in the same way.
     """
 
     id: int
@@ -44,6 +45,7 @@ class Attachment:
     tag: Mapping[str, str]
     state: str
     link: str
+    guests: Sequence[Mapping[str, str]] = ()
 
 
 class Client:
@@ -63,9 +65,16 @@ class Client:
         found = self._call("GET", f"/v1/attachments{query}", timeout)["attachments"]
         return [Attachment(**item) for item in found]
 
-    def attach(self, device: str, node: str, tag: Mapping[str, str], timeout: float) -> Attachment:
-        """Start to attach a device to a node. A repeated request returns the same attachment."""
-        body = {"device": device, "node": node, "tag": dict(tag)}
+    def attach(
+        self,
+        device: str,
+        node: str,
+        tag: Mapping[str, str],
+        timeout: float,
+        guests: Sequence[Mapping[str, str]] = (),
+    ) -> Attachment:
+        """Start to attach a device to a node. A repeated request only replaces the guests."""
+        body = {"device": device, "node": node, "tag": dict(tag), "guests": list(map(dict, guests))}
         return Attachment(**self._call("POST", "/v1/attachments", timeout, body))
 
     def detach(self, number: int, timeout: float) -> None:

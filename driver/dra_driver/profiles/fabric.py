@@ -11,6 +11,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import ClassVar, Final
 
 import structlog
@@ -156,7 +157,7 @@ class FabricProfile:
 
 
 class Agent:
-    """Sets the binding condition NodeReady for each device that is attached to this node."""
+    """Sets the binding condition NodeReady in each claim of a device that is on this node."""
 
     def __init__(
         self,
@@ -167,7 +168,8 @@ class Agent:
         self._attached = attached
         self._confirm = confirm
         self._monotonic = monotonic
-        self._next: dict[int, float] = {}
+        #: By ID of an attachment and UID of a claim.
+        self._next: dict[tuple[int, str | None], float] = {}
 
     def run(self) -> None:
         while True:
@@ -176,20 +178,27 @@ class Agent:
 
     def confirm_all(self) -> None:
         try:
-            items = {item.id: item for item in self._attached() if item.state == "attached"}
+            attached = [item for item in self._attached() if item.state == "attached"]
         except (Unreachable, RequestError) as error:
             _log.debug("failed to list the devices attached to this node", error=str(error))
             return
+        items = {
+            (item.id, tag.get("uid")): replace(item, tag=tag)
+            for item in attached
+            for tag in (item.tag, *item.guests)
+        }
         now = self._monotonic()
-        self._next = {number: at for number, at in self._next.items() if number in items}
-        for number, item in items.items():
-            if now < self._next.get(number, now):
+        self._next = {key: at for key, at in self._next.items() if key in items}
+        for key, item in items.items():
+            if now < self._next.get(key, now):
                 continue
-            self._next[number] = now + _REPEAT
+            self._next[key] = now + _REPEAT
             try:
                 self._confirm(item)
             except api.DraError as error:
+                if item.guests and isinstance(error, api.ClaimGone | api.InvalidValue):
+                    continue  # this claim has ended, and the attachment stays for the others
                 _log.warning(
                     "failed to set binding condition", device=item.device, error=str(error)
                 )
-                self._next[number] = now if error.retryable else now + _REPEAT
+                self._next[key] = now if error.retryable else now + _REPEAT

@@ -60,13 +60,15 @@ class FabricAttacher:
             )
         existing = self._find(device, request.owner, timeout)
         usable = [item for item in existing if item.node == node and item.state != "detaching"]
+        guests = [asdict(claim) for claim in request.claims if claim.uid != request.owner.uid]
+        has_new_guest = any(guest not in item.guests for item in usable for guest in guests)
         try:
             for item in existing:
                 if item not in usable[:1] and item.state != "detaching":
                     self._client.detach(item.id, timeout)
-            if not existing:
+            if not existing or has_new_guest:
                 owner = asdict(request.owner)
-                usable = [self._client.attach(device.device, node, owner, timeout)]
+                usable = [self._client.attach(device.device, node, owner, timeout, guests)]
         except Unreachable as error:
             raise RetryLater(str(error)) from error
         except RequestError as error:

@@ -57,7 +57,8 @@ def request(
     if any(user.node != target.node for user in users):
         return None
     results = tuple(result for user in (*users, target) for result in user.results)
-    return AttachRequest(record.device, target.node, owner, results)
+    claims = tuple(user.claim for user in (*users, target))
+    return AttachRequest(record.device, target.node, owner, results, claims)
 
 
 def is_waiting(record: AttachmentRecord, others: Records) -> bool:

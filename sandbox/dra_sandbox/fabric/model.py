@@ -37,6 +37,7 @@ class Attachment:
     tag: Mapping[str, str]
     ready_at: float
     gone_at: float | None = None
+    guests: list[JSON] = field(default_factory=list)
 
     def state(self, now: float) -> str:
         if self.gone_at is not None:
@@ -110,7 +111,7 @@ class Fabric:
             item.gone_at = now + self.latency
 
     def to_json(self, item: Attachment, now: float) -> JSON:
-        return {
+        data: JSON = {
             "id": item.number,
             "device": item.device,
             "node": item.node,
@@ -118,3 +119,6 @@ class Fabric:
             "state": item.state(now),
             "link": "down" if item.device in self.links_down else "up",
         }
+        if item.guests:  # the client of 0.5.0 refuses this field
+            data["guests"] = item.guests
+        return data

@@ -10,6 +10,7 @@
     PUT    /v1/settings                {latency, devices, slots, linksDown, stuck}: all optional
 
 ``tag`` contains key-value pairs with which the client identifies the owner of an attachment.
+The optional ``guests`` of an attachment are the tags of its other users; each POST replaces them.
 Errors are ``{reason, message}``.
 """
 
@@ -69,11 +70,15 @@ class Service:
                 "Invalid",
                 "the fields 'device' and 'node' must be strings, and 'tag' an object",
             )
+        guests = body.get("guests", [])
+        if not (isinstance(guests, list) and all(isinstance(guest, dict) for guest in guests)):
+            raise RequestError(400, "Invalid", "the field 'guests' must be a list of objects")
         fault = self._simulate_fault("attach", device)
         with self._lock:
             now = time.monotonic()
             twice = fault == "twice"
             item = self._fabric.attach(device, node, tag, now, twice=twice)
+            item.guests = guests
             answer = self._fabric.to_json(item, now)
         if fault == "lose-answer":
             raise _NoResponse
