@@ -209,7 +209,9 @@ class Reconciler:
         self, record: AttachmentRecord, target: AttachTarget, again: Again
     ) -> Again:
         left = (self._deadline(record, target) - self._clock.now()).total_seconds()
-        return min(again, Again.after(left)) if left > 0 else again
+        if left <= 0:  # the scheduler gives up soon, so a long Retry-After would come too late
+            return min(again, Again.after(self._limits.backoff.maximum))
+        return min(again, Again.after(left))
 
     def _record_success(self, record: AttachmentRecord, target: AttachTarget) -> None:
         started_at = record.started_at

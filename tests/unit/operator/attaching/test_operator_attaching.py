@@ -704,3 +704,12 @@ def test_a_verification_that_returns_no_is_repeated(answer) -> None:
     attacher = TimeLimitedAttacher(Mock(verify=lambda *_: answer))
     with pytest.raises(RetryLater, match="returned"):
         attacher.verify(Mock(), 60.0)
+
+
+def test_a_long_retry_after_does_not_delay_a_failure_beyond_the_schedulers_timeout() -> None:
+    harness, uid = with_claim()
+    harness.fabric.latency = 700.0
+    harness.run(539)
+    harness.server.before_apply = Mock(side_effect=[ApiUnavailable("503", 120.0), None])
+    harness.run(60)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
