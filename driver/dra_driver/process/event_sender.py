@@ -15,6 +15,7 @@ from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.events import EventSource, post_event
 from dra_service.process import threads
 from dra_service.process.backoff import JitteredBackoff
+from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
@@ -66,13 +67,14 @@ class EventSender:
             self._post(self._queue.get())
 
     def _post(self, event: JSON) -> None:
-        for failures in range(1, _ATTEMPTS + 1):
+        retry = Retry()
+        while retry.failures < _ATTEMPTS:
             try:
                 post_event(self._api, event)
             except ApiError as error:
                 _log.debug("failed to send event", reason=event["reason"], error=str(error))
                 if not error.retryable:
                     return
-                time.sleep(_BACKOFF.delay(failures))
+                time.sleep(retry.fail(0.0, error, _BACKOFF).seconds)
             else:
                 return

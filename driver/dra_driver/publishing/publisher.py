@@ -303,9 +303,8 @@ class Publisher:
         published = {item["spec"]["pool"]["name"] for item in self._store.items()}
         pools = self._names.without_conflicts([found.pool for found in valid.values()], published)
         is_complete = True
-        if (
-            self._inbox.awaits_registration
-        ):  # a kubelet deletes only the slices of drivers that it knows
+        # A kubelet deletes only the slices of drivers that it knows.
+        if self._inbox.awaits_registration:
             is_complete = all(pool.name in published for pool in pools)
             pools = [pool for pool in pools if pool.name in published]
         pools.sort(key=lambda pool: pool.name != self._pools.pacing.first)

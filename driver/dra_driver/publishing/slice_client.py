@@ -23,6 +23,7 @@ from dra_driver.publishing.rate_limits import BACKOFF, NotPublishing
 from dra_driver.publishing.slice_store import Scope, owners
 from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.watch import ListResult, WatchEvent, list_all, list_and_watch, watch
+from dra_service.process.retries import retry_after
 
 _log = structlog.get_logger(__name__)
 
@@ -204,5 +205,5 @@ class SliceWatch:
         elif not isinstance(error, ApiExpired) and not self._stopping.is_set():
             scope = self._scope.value
             _log.warning("failed to watch slices", scope=scope, error=str(error), failures=failures)
-        if self._stopping.wait(BACKOFF.delay(failures)):
+        if self._stopping.wait(BACKOFF.delay(failures, retry_after(error))):
             raise NotPublishing

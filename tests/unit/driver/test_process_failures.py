@@ -126,3 +126,25 @@ def test_slices_are_listed_again_after_any_error_of_their_watch(monkeypatch, err
 
     watch.run(handle)
     assert lists == [(), ({},)]
+
+
+def test_an_event_waits_as_long_as_the_server_asks(monkeypatch):
+    pauses = []
+    monkeypatch.setattr(event_sender, "time", Mock(sleep=pauses.append))
+    client = RecordingClient()
+    client.refuse(429, headers={"Retry-After": "7"})
+    sender = event_sender.EventSender(client, "d.example.com", "instance")
+    sender.send(NODE, "First", "")
+    sender.start()
+    wait_for("the second try", lambda: len(client.writes) == 2, interval=0.01)
+    assert pauses == [7]
+
+
+def test_a_list_of_slices_waits_as_long_as_the_server_asks(monkeypatch):
+    wait = Mock(return_value=True)  # the driver stops meanwhile
+    monkeypatch.setattr(slice_client, "threading", Mock(Event=lambda: Mock(wait=wait)))
+    client = RecordingClient()
+    client.refuse(429, headers={"Retry-After": "7"})
+    slices = slice_client.SliceClient(client, "d.example.com", "n1")
+    slice_client.SliceWatch(slices, Scope.NODE).run(Mock())
+    wait.assert_called_once_with(7)
