@@ -8,7 +8,14 @@ from collections.abc import Collection
 from typing import Final
 
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, container_states, node_of, phase_of
+from dra_core.wire.pods import (
+    condition_of,
+    container_states,
+    container_statuses,
+    containers_of,
+    node_of,
+    phase_of,
+)
 
 #: ``dra snapshot`` leaves out mounts and images. Here it keeps the result of :func:`named_drivers`.
 MARK: Final = "draDrivers"
@@ -63,9 +70,11 @@ def failure(pod: JSON) -> str:
     """Returns why the pod does not run, or ""."""
     if not node_of(pod):
         return str(condition_of(pod, "PodScheduled").get("message") or "not scheduled")
-    for state in container_states(pod):
+    for container in container_statuses(pod):
+        state = container.get("state") or {}
+        which = f" (container {container.get('name')})" if len(containers_of(pod)) > 1 else ""
         if "waiting" in state:
-            return str(state["waiting"].get("reason") or "a container waits")
+            return str(state["waiting"].get("reason") or "a container waits") + which
         if code := (state.get("terminated") or {}).get("exitCode"):
-            return f"a container has exited with status {code}"
+            return f"a container has exited with status {code}{which}"
     return "" if is_running(pod) else phase_of(pod)

@@ -72,10 +72,14 @@ def containers_of(pod: Mapping[str, Any]) -> list[JSON]:
     return [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
 
 
+def container_statuses(pod: Mapping[str, Any]) -> list[JSON]:
+    status, parts = status_of(pod), ("initContainerStatuses", "containerStatuses")
+    return [item for part in parts for item in status.get(part) or ()]
+
+
 def container_states(pod: Mapping[str, Any]) -> list[JSON]:
     """Returns the ``state`` of each container, in the order of :func:`containers_of`."""
-    status, parts = status_of(pod), ("initContainerStatuses", "containerStatuses")
-    return [item.get("state") or {} for part in parts for item in status.get(part) or ()]
+    return [item.get("state") or {} for item in container_statuses(pod)]
 
 
 def container_failure(pod: Mapping[str, Any]) -> tuple[str, JSON]:
@@ -83,8 +87,7 @@ def container_failure(pod: Mapping[str, Any]) -> tuple[str, JSON]:
 
     Without one, both are empty.
     """
-    status, parts = status_of(pod), ("initContainerStatuses", "containerStatuses")
-    for item in (item for part in parts for item in status.get(part) or ()):
+    for item in container_statuses(pod):
         state, last = item.get("state") or {}, item.get("lastState") or {}
         waiting = state.get("waiting") or {}
         for found in (waiting, state.get("terminated"), waiting and last.get("terminated")):

@@ -773,6 +773,20 @@ ANSWERS = {
         ],
         ["error: DaemonSet ml/app", "not run on n2", "CrashLoopBackOff"],
     ),
+    "a sidecar of a driver that crashes": (
+        "doctor",
+        [
+            *FULL,
+            pod(
+                "d",
+                DRIVER | {"nodeName": "n2", "containers": [{"name": "driver"}, {"name": "main"}]},
+                "DaemonSet",
+                phase="Running",
+                containerStatuses=[{"name": "driver", "state": {"running": {}}}, *CRASHING],
+            ),
+        ],
+        ["pod d: CrashLoopBackOff (container main)"],
+    ),
     "a driver without a pod": (
         "doctor",
         [*FULL, stored(workload(DRIVER, "DaemonSet"))],
