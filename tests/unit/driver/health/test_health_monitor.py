@@ -13,6 +13,7 @@ from dra_driver import api
 from dra_driver.health import monitor
 from dra_driver.health.faults import Faults
 from dra_driver.process.metrics import Metrics
+from testcluster.polling import wait_for
 
 POOLS = [api.Pool("node", [api.Device("gpu-0")])]
 BAD = api.Health("Unhealthy", effect="NoSchedule")
@@ -117,3 +118,16 @@ def test_a_mistake_is_reported_once_and_hides_no_fault(fields, taint, named, tmp
     assert taints == [taint, ":NoSchedule"]
     notes = [call.args[1] for call in report.call_args_list if call.args[0] == "InvalidHealth"]
     assert [named in note and "node/gpu-0" in note for note in notes] == [True] * bool(named)
+
+
+@pytest.mark.parametrize("error", [OSError, SystemExit])
+def test_checks_go_on_after_one_has_failed(error, tmp_path, monkeypatch):
+    monkeypatch.setattr(monitor, "_START", 0)
+    driver = Mock(pools=lambda: POOLS, health=Mock(side_effect=error))
+    with running(driver, tmp_path) as health:
+        assert not first_pool(health).devices[0].taints
+        wait_for("the check", lambda: driver.health.called, interval=0.01)
+        driver.health = lambda: {"gpu-0": BAD}
+        wait_for(
+            "the taint", lambda: first_pool(health).devices[0].taints, timeout=5, interval=0.01
+        )

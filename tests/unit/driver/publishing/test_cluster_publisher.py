@@ -321,3 +321,13 @@ def test_an_instance_that_loses_the_lock_before_it_marks_a_slice_stands_by(
     assert "failures_total 1" not in harness.metrics.text()
     harness.step()
     assert harness.publisher.standby
+
+
+def test_a_lock_whose_file_was_deleted_has_one_holder(tmp_path: Path) -> None:
+    old, new = NodeLock(tmp_path / "lock"), NodeLock(tmp_path / "lock")
+    assert old.is_held()
+    assert not new.is_held()
+    (tmp_path / "lock").unlink()
+    assert new.is_held()
+    assert not old.is_held()
+    new.release()

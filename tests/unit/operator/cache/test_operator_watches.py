@@ -80,10 +80,11 @@ def test_invalid_objects_are_ignored(store: Store, changes: list[Change]) -> Non
     assert changes == []
 
 
-@pytest.mark.parametrize("setting", ["posting", "scanning", "peering", "storages"])
+@pytest.mark.parametrize("setting", ["posting", "scanning", "peering", "storages", "finalizer"])
 def test_kopf_writes_nothing_of_its_own(setting: str) -> None:
     """tests/contract shows the effect on a real server."""
     settings = kopf_settings.settings()
+    default = kopf.OperatorSettings()
     body = kopf.Body({"metadata": {"name": "x"}, "spec": {"a": 1}})
     patch, storage = kopf.Patch(), settings.persistence.diffbase_storage
     storage.store(body=body, patch=patch, essence=storage.build(body=body))
@@ -92,6 +93,7 @@ def test_kopf_writes_nothing_of_its_own(setting: str) -> None:
         "scanning": settings.scanning.disabled,
         "peering": settings.peering.standalone,
         "storages": not patch and storage.fetch(body=body) is None,
+        "finalizer": settings.persistence.finalizer != default.persistence.finalizer,
     }
     assert correct[setting]
 
