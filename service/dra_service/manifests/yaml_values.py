@@ -110,14 +110,20 @@ class _Strict(_Loader):  # type: ignore[misc]
         merges = [value for key, value in node.value if key.tag == f"{_TAG}merge"]
         if merges:
             own = {key.value: (key, v) for key, v in node.value if key.tag != f"{_TAG}merge"}
-            super().flatten_mapping(node)  # checks them, but lets any mapping of a list win
+            node.value = list(own.values())  # for a mapping that merges itself
             merged: dict[str, Any] = {}
             for merge in reversed(merges):
                 for other in merge.value if isinstance(merge, yaml.SequenceNode) else [merge]:
-                    last_pairs = {pair[0].value: pair for pair in other.value}
-                    for name, pair in last_pairs.items():
+                    for name, pair in self._pairs_to_merge(other).items():
                         merged.setdefault(name, pair)
             node.value = list((merged | own).values())
+
+    def _pairs_to_merge(self, node: Any) -> dict[str, Any]:
+        """PyYAML's own merging differs from kubectl's, and between its versions."""
+        if not isinstance(node, yaml.MappingNode):
+            raise _NodeError(node, f"expected a mapping for merging, but found {node.id}")
+        self.flatten_mapping(node)
+        return {pair[0].value: pair for pair in node.value}
 
     def construct_yaml_float(self, node: Any) -> float | str:
         """Parses a YAML float like kubectl: ``1e3`` becomes an integer, ``1e999`` a string."""
