@@ -48,8 +48,8 @@ driver:
   extraEnv: []
   extraVolumes: []
   extraVolumeMounts: []
-  # Containers that run before the driver, as in a pod. One without `image` gets the driver's image. They can mount
-  # extraVolumes, and the driver's folder as the volume `plugin`.
+  # Containers that run before the driver, as in a pod. One without `image` gets the driver's image, but not its
+  # securityContext. They can mount extraVolumes, and the driver's folder as the volume `plugin`.
   initContainers: []
   # The same for containers that run beside the driver.
   extraContainers: []
