@@ -3,6 +3,7 @@
 The tests run in order. The pods of each ``example.yaml`` stay on the worker until the last one.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -32,6 +33,22 @@ spec:
       command: [sleep, 1d]
       env: [{name: CLAIMED_CPU, value: "1"}, {name: CLAIM_UID, value: "%s"}]
       resources: {requests: {cpu: 10m}, limits: {cpu: 500m}}
+"""
+#: Its claim is prepared long before its container is created.
+JOB = """
+apiVersion: v1
+kind: Pod
+metadata: {name: job}
+spec:
+  restartPolicy: Never
+  resourceClaims: [{name: cpu, resourceClaimTemplateName: cpu}]
+  initContainers:
+    - {name: first, image: "busybox:1.37", command: [sh, -c, "until [ -e /go ]; do sleep 1; done"]}
+  containers:
+    - name: main
+      image: busybox:1.37
+      command: [grep, Cpus_allowed_list, /proc/self/status]
+      resources: {claims: [{name: cpu}]}
 """
 
 
@@ -82,6 +99,25 @@ def kill_container(cluster, pod):
 
 def wait_for_driver(cluster, name):
     cluster.kubectl("-n", name, "rollout", "status", "daemonsets", "--timeout=180s")
+
+
+@contextlib.contextmanager
+def without_driver(cluster, name):
+    daemonset = cluster.kubectl("-n", name, "get", "daemonsets", "-o=name").strip()
+
+    def select(value):
+        patch = {"spec": {"template": {"spec": {"nodeSelector": {"no-such-label": value}}}}}
+        cluster.kubectl("-n", name, "patch", daemonset, f"--patch={json.dumps(patch)}")
+
+    select("true")
+    try:
+        wait_for(
+            "it is gone", lambda: not cluster.kubectl("-n", name, "get", "pods", "-oname"), 120
+        )
+        yield
+    finally:
+        select(None)
+        wait_for_driver(cluster, name)
 
 
 def the_cpu_is_exclusive(cluster):
@@ -153,3 +189,45 @@ def test_the_effects_survive_a_restart_of_the_drivers(cluster):
         wait_for_driver(cluster, name)
     wait_for_effects(cluster)
     assert [status(cluster, pod)["containerID"] for pod in PODS] == before
+
+
+@pytest.mark.versions
+def test_the_effects_survive_a_restart_of_the_node(cluster):
+    cluster.run("docker", "restart", f"{cluster.name}-worker")
+    wait_for_effects(cluster)
+
+
+@pytest.mark.versions
+def test_no_claimant_starts_after_a_crash_of_the_plugin(cluster):
+    with without_driver(cluster, "cpus"):
+        # A driver that is killed leaves this link.
+        on_node(
+            cluster, "ln -sT /dev /var/lib/kubelet/plugins/cpus.example.com/nri-plugin-is-connected"
+        )
+        kill_container(cluster, "cpus-user")
+        wait_for("it fails", lambda: "has not pinned" in str(status(cluster, "cpus-user")), 180)
+    wait_for_effects(cluster)
+
+
+@pytest.mark.versions
+def test_a_pod_that_never_restarts_waits_for_the_plugin(cluster):
+    cluster.kubectl("delete", "pod/cpus-user")
+    cluster.kubectl("apply", "-f-", input=JOB)
+    started = "--for=jsonpath={.status.initContainerStatuses[0].started}=true"
+    cluster.kubectl("wait", "pod/job", started, "--timeout=180s")
+    with without_driver(cluster, "cpus"):
+        cluster.kubectl("exec", "job", "-c", "first", "--", "touch", "/go", check=False)
+        wait_for("it waits", lambda: "nri-plugin-is-connected" in str(status(cluster, "job")), 120)
+    cluster.kubectl("wait", "pod/job", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=180s")
+    assert cluster.kubectl("logs", "job") == "Cpus_allowed_list:\t1\n"
+
+
+@pytest.mark.parametrize("after", ["use", pytest.param("restarts", marks=pytest.mark.versions)])
+def test_nothing_is_left_once_the_pods_are_gone(cluster, after):
+    cluster.kubectl("delete", "pods", "--field-selector=metadata.name!=neighbour")
+    assert cpus_of(cluster, "neighbour") == ALL_CPUS
+    assert "dra-" not in on_node(cluster, "ip link")
+    assert "/pads/" not in on_node(cluster, "cat /proc/mounts")
+    assert "usaged.py" not in on_node(cluster, "ps -efww")
+    folders = "/var/run/cdi /var/lib/kubelet/plugins/*/pads /var/lib/kubelet/plugins/*/users"
+    assert on_node(cluster, f"find {folders} -mindepth 1") == ""
