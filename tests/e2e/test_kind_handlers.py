@@ -51,6 +51,7 @@ def operators(cluster):
 
 def check_eviction(cluster, users, name):
     user = pod(name, {"gpu": {"resourceClaimName": name}}, {"a": ["gpu"]})
+    user["spec"]["containers"][0]["image"] = "busybox:1.37"
     users.apply(claim(name, request("gpu")), user)
     users.running(name, timeout=180.0)
     taint = {"key": "example.com/bad", "effect": "NoExecute"}
