@@ -23,7 +23,9 @@ from .progress import Progress
 from .record import Options, Record
 
 RUNC = paths.SOURCES.parent / "kind" / "runc"
-_PACKAGES = ("docker.io", "containerd", "tini")
+#: Debian 13. Its programs also run on Debian 12, whose own Docker has no buildx.
+_SUITE = "trixie"
+_PACKAGES = ("docker.io", "docker-cli", "docker-buildx", "containerd", "tini")
 
 
 class Engine:
@@ -38,6 +40,7 @@ class Engine:
         self.inside = network.inside(name)
         self.environment = {
             "DOCKER_HOST": f"unix://{run}/docker.sock",
+            "DOCKER_CONFIG": str(run / "client"),
             "PATH": f"{programs}/usr/bin:{programs}/usr/sbin:{packages.search_path()}",
         }
 
@@ -67,6 +70,7 @@ def running(name: str, progress: Progress) -> Iterator[Engine]:
         cgroups.create(name)
         _mount_memory(cluster.run / "docker")
         engine = Engine(name, cluster.run, programs)
+        _configure_client(engine, programs)
         content.commands = {"dockerd": _command(content, engine)}
         content.save()
         cluster.spawn("dockerd")
@@ -84,6 +88,14 @@ def _mount_memory(folder: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "docker", folder], check=True)
 
 
+def _configure_client(engine: Engine, programs: Path) -> None:
+    """Without the plugin buildx, ``docker build`` would fall back to the legacy builder."""
+    folder = Path(engine.environment["DOCKER_CONFIG"])
+    folder.mkdir()
+    settings = {"cliPluginsExtraDirs": [str(programs / "usr/libexec/docker/cli-plugins")]}
+    (folder / "config.json").write_text(json.dumps(settings) + "\n")
+
+
 def _command(content: Record, engine: Engine) -> list[str]:
     run = content.layout.run
     settings = {
@@ -91,7 +103,7 @@ def _command(content: Record, engine: Engine) -> list[str]:
         "data-root": str(run / "docker"),
         "exec-root": str(run),
         "pidfile": str(run / "docker.pid"),
-        "deprecated-key-path": str(run / "docker-key.json"),
+        "features": {"containerd-snapshotter": True},
         "cgroup-parent": cgroups.root_name(content.options.name),
         "runtimes": {"fewer-capabilities": {"path": str(RUNC)}},
         "default-runtime": "fewer-capabilities",
@@ -104,12 +116,12 @@ def _command(content: Record, engine: Engine) -> list[str]:
 
 def ensure_programs(progress: Progress) -> Path:
     """The folder with the unpacked packages, which are downloaded if they are missing."""
-    folder = paths.cache() / "bin" / "docker"
+    folder = paths.cache() / "bin" / f"docker-{_SUITE}"
     with locks.held("docker", seconds=600):
         if not folder.exists():
             unfinished = folder.with_name(".docker")
             shutil.rmtree(unfinished, ignore_errors=True)
             unfinished.mkdir(parents=True)
-            packages.unpack(_PACKAGES, unfinished, progress)
+            packages.unpack(_PACKAGES, unfinished, progress, _SUITE)
             unfinished.rename(folder)
     return folder

@@ -18,6 +18,8 @@ from .errors import ClusterError, Unavailable
 from .progress import Progress
 
 SBIN = "/usr/local/sbin:/usr/sbin:/sbin"
+_MIRROR = "http://deb.debian.org/debian"
+_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 
 # A program or file of each package, which exists if the package is installed.
 FOR_CONTROL_PLANE = {"openssl": "openssl"}
@@ -85,17 +87,37 @@ def ensure(wanted: dict[str, str], progress: Progress) -> None:
         raise Unavailable(f"apt-get installed {', '.join(still)}, yet they are not found")
 
 
-def unpack(names: Sequence[str], folder: Path, progress: Progress) -> None:
-    """Download the packages ``names`` and unpack them into ``folder`` without installing them."""
+def unpack(names: Sequence[str], folder: Path, progress: Progress, suite: str = "") -> None:
+    """Download the packages ``names`` and unpack them into ``folder`` without installing them.
+
+    They are those of Debian's ``suite``, or else of this machine's sources.
+    """
     with progress.step(f"downloading {' '.join(names)}"), TemporaryDirectory() as temporary:
-        _apt_get(["download", *names], temporary)
+        options = _private_state(suite, Path(temporary)) if suite else []
+        _apt_get(["download", *names], temporary, options)
         for package in Path(temporary).glob("*.deb"):
             subprocess.run(["dpkg-deb", "--extract", package, folder], check=True)
 
 
-def _apt_get(arguments: list[str], folder: str | None = None) -> None:
+def _private_state(suite: str, folder: Path) -> list[str]:
+    """The options with which apt knows only ``suite``, and keeps its lists in ``folder``."""
+    mirror = os.environ.get("DRAGOMAN_DEBIAN_MIRROR") or _MIRROR
+    (folder / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {mirror} {suite} main\n")
+    (folder / "lists" / "partial").mkdir(parents=True)
+    settings = {
+        "Dir::Etc::SourceList": folder / "sources.list",
+        "Dir::Etc::SourceParts": os.devnull,
+        "Dir::State::Lists": folder / "lists",
+        "Dir::State::status": os.devnull,
+        "Dir::Cache": folder,
+    }
+    return [f"--option={name}={value}" for name, value in settings.items()]
+
+
+def _apt_get(arguments: list[str], folder: str | None = None, options: Sequence[str] = ()) -> None:
     """Tries without "apt-get update" first, which takes 10 s. Raises :class:`Unavailable`."""
     program = ["apt-get", "-y", "-qq", "-o", "Dpkg::Use-Pty=0", "--no-install-recommends"]
+    program += options
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     run = functools.partial(processes.output, cwd=folder, env=environment)
     try:
