@@ -159,7 +159,7 @@ def wait_for_effects(cluster):
 
 @pytest.mark.parametrize("effect", EFFECTS)
 def test_the_pod_sees_the_effect(cluster, effect):
-    assert effect(cluster)
+    assert wait_for(effect.__name__, lambda: effect(cluster), 60)
 
 
 def test_a_resized_neighbour_stays_off_the_cpu(cluster):
