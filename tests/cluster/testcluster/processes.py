@@ -234,4 +234,6 @@ def wait_for_end(identity: Identity, seconds: float | None = None) -> None:
     """Wait until a process ends, which need not be a child of this one, or for ``seconds``."""
     with _descriptor(identity) as descriptor:
         if descriptor is not None:
-            select.select([descriptor], [], [], seconds)
+            ends = select.poll()  # select() fails for a descriptor above 1023
+            ends.register(descriptor, select.POLLIN)
+            ends.poll(None if seconds is None else max(0.0, seconds) * 1000)
