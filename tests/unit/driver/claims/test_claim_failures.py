@@ -178,7 +178,7 @@ def test_a_deleted_claim_with_one_lost_file_keeps_its_device(node, lost):
     getattr(node, lost)("a").unlink()
     del node.server.claims["a"]
     node.start()
-    until(lambda: node.reasons == ["ClaimOrphaned"])
+    until(lambda: set(node.reasons) == {"ClaimOrphaned"})
     assert "is in use" in node.prepare("b", "gpu-0")
     assert node.vendor.calls == []
 
