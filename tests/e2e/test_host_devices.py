@@ -26,7 +26,8 @@ pytestmark = pytest.mark.node
 _numbers = itertools.count(1)
 SETS = f"""
 sets:
-  kvm: {{nodes: [/dev/kvm], shares: 2}}
+  # Many virtual machines have no /dev/kvm. The device cgroup guards this one in the same way.
+  kvm: {{nodes: [/dev/loop-control], alias: /dev/kvm, shares: 2}}
   stick:
     nodes: [/dev/loop{LOOP}]
     alias: /dev/stick
@@ -111,7 +112,7 @@ def test_any_user_can_use_the_devices_and_only_in_its_container(namespace: Names
     for path in ("/dev/fuse", "/dev/net/tun", "/dev/kvm"):
         assert "No such file" in namespace.sh("p", "bare", f"cat {path}")
     # Not tun: runc lets every container use it.
-    for name, numbers in {"fuse": "10 229", "kvm": "10 232"}.items():
+    for name, numbers in {"fuse": "10 229", "kvm": "10 237"}.items():
         tried = namespace.sh("p", "bare", f"mknod /{name} c {numbers} && exec 3<>/{name}")
         assert "Operation not permitted" in tried, name
 
