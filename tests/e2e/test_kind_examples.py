@@ -14,7 +14,7 @@ from dra_driver.linux.sysfs import parse_ranges
 from dra_testing import installed_package, kind_machine
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(1800)]
 
 NAMES = ("cpus", "network", "scratch")
 PODS = ("cpus-user", "network-a", "network-b", "scratch-user")
@@ -171,7 +171,6 @@ def test_a_resized_neighbour_stays_off_the_cpu(cluster):
     assert the_cpu_is_exclusive(cluster)
 
 
-@pytest.mark.versions
 def test_the_effects_survive_a_restart_of_the_containers(cluster):
     for pod in PODS:
         kill_container(cluster, pod)
@@ -180,7 +179,6 @@ def test_the_effects_survive_a_restart_of_the_containers(cluster):
     assert in_pod(cluster, "scratch-user", "cat /scratch/*/data/starts").count("\n") == 2
 
 
-@pytest.mark.versions
 def test_the_effects_survive_a_restart_of_the_drivers(cluster):
     before = [status(cluster, pod)["containerID"] for pod in PODS]
     for name in NAMES:
@@ -191,13 +189,11 @@ def test_the_effects_survive_a_restart_of_the_drivers(cluster):
     assert [status(cluster, pod)["containerID"] for pod in PODS] == before
 
 
-@pytest.mark.versions
 def test_the_effects_survive_a_restart_of_the_node(cluster):
     cluster.run("docker", "restart", f"{cluster.name}-worker")
     wait_for_effects(cluster)
 
 
-@pytest.mark.versions
 def test_no_claimant_starts_after_a_crash_of_the_plugin(cluster):
     with without_driver(cluster, "cpus"):
         # A driver that is killed leaves this link.
@@ -209,7 +205,6 @@ def test_no_claimant_starts_after_a_crash_of_the_plugin(cluster):
     wait_for_effects(cluster)
 
 
-@pytest.mark.versions
 def test_a_pod_that_never_restarts_waits_for_the_plugin(cluster):
     cluster.kubectl("delete", "pod/cpus-user")
     cluster.kubectl("apply", "-f-", input=JOB)
@@ -222,8 +217,7 @@ def test_a_pod_that_never_restarts_waits_for_the_plugin(cluster):
     assert cluster.kubectl("logs", "job") == "Cpus_allowed_list:\t1\n"
 
 
-@pytest.mark.parametrize("after", ["use", pytest.param("restarts", marks=pytest.mark.versions)])
-def test_nothing_is_left_once_the_pods_are_gone(cluster, after):
+def test_nothing_is_left_once_the_pods_are_gone(cluster):
     cluster.kubectl("delete", "pods", "--field-selector=metadata.name!=neighbour")
     assert cpus_of(cluster, "neighbour") == ALL_CPUS
     assert "dra-" not in on_node(cluster, "ip link")
