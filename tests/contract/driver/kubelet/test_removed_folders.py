@@ -175,6 +175,7 @@ def test_a_running_prepare_ends_although_its_socket_was_removed(
         wait_for(
             "new calls are rejected",
             lambda: "the driver is stopping" in harness.kubelet().unprepare(other)[other[2]].error,
+            forgiving=(grpc.RpcError,),  # gRPC may reuse the connection to the replaced server
         )
         open_gate(gate)
         assert running.result(20)[claim[2]].error == ""
