@@ -140,10 +140,15 @@ test-edges: $(VENV)/.compiled
 test-sandbox: venv
 	@$(PYTEST) -n $(or $(WORKERS),4) --suite=sandbox --cluster=sandbox tests
 
+# These run alone. All of a kind cluster is in one cgroup, which gets as much processor time as a
+# single component of another cluster. Beside other tests, its pods can take minutes to start.
+IN_KIND := tests/e2e/test_kind*.py
+
 .PHONY: test-kubernetes
 test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)
 	@$(TESTCLUSTER) build default
-	@$(PYTEST) -n $(or $(WORKERS),3) --suite=kubernetes tests
+	@$(PYTEST) -n $(or $(WORKERS),3) --suite=kubernetes --ignore-glob='$(IN_KIND)' tests
+	@$(PYTEST) --suite=kubernetes $(IN_KIND)
 
 .PHONY: test-kernel
 test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)
@@ -159,7 +164,8 @@ ifneq ($(VERSION),control-planes)
 endif
 ifeq ($(filter-out control-planes,$(VERSION)),)
 	@$(TESTCLUSTER) build all
-	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions --ignore=$(STORIES) tests
+	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions --ignore=$(STORIES) --ignore-glob='$(IN_KIND)' tests
+	@$(PYTEST) --suite=versions $(IN_KIND)
 	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(PYTEST) -n $(or $(WORKERS),2) --suite=versions --timeout=3000 \
 	  $(addprefix tests/contract/core/,validation/test_slice_verdicts.py validation/test_claim_verdicts.py cel/test_cel_verdicts.py)
 endif
