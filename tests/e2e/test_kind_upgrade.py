@@ -13,7 +13,7 @@ from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(2400)]
 
-RELEASE, VERSION = "e11b706e", "0.4.0"
+RELEASE, VERSION = "fc87c479", "0.5.0"
 FABRIC = "fabric.example.com"
 #: Longer than an upgrade, and shorter than the operator's --attach-deadline.
 SLOW_ATTACHING = 500
@@ -79,6 +79,16 @@ def check_version(cluster, version):
     wait_for(f"driver and operator have {version}", has_version, 60.0)
 
 
+def drain_rules(cluster):
+    """The UID and the taint of the rule of each device."""
+    found = {}
+    for rule in cluster.kubectl_json("get", "devicetaintrules")["items"]:
+        device = rule["spec"]["deviceSelector"]["device"]
+        assert device not in found
+        found[device] = rule["metadata"]["uid"], rule["spec"]["taint"]
+    return found
+
+
 def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
     unpack_or_skip(RELEASE, tmp_path)
     with kind_machine.running() as cluster:
@@ -89,11 +99,13 @@ def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
         users.start("stays")
         users.start("cpu", "cpu.example.com")
         users.start("attached", FABRIC)
-        drained = f"gpu.example.com/{cluster.name}-worker/gpu-7"
+        pool = f"gpu.example.com/{cluster.name}-worker"
+        drained = ["gpu-5", "gpu-6", "gpu-7"]
         context = f"--context=kind-{cluster.name}"
-        cluster.run("dra", "drain", drained, "--yes", context)
-        rules = cluster.kubectl("get", "devicetaintrules", "-o=jsonpath={..uid}")
-        assert rules
+        named = [f"{pool}/{device}" for device in drained]
+        cluster.run("dra", "drain", *named, "--name=fans", "--yes", context)
+        rules = drain_rules(cluster)
+        assert sorted(rules) == drained
 
         for name, version, before, after in (
             ("up", dra_core.__version__, tmp_path, REPOSITORY),
@@ -107,7 +119,6 @@ def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
             users.wait_attaching(waiting)
             allocation = users.allocation(waiting)
 
-            # The upgrade notes give this command for the way back, too.
             cluster.run("make", "-C", str(after), "kind-up")
             check_version(cluster, version)
             assert "nodeName" not in users.namespace.get("pod", waiting)["spec"]
@@ -119,6 +130,10 @@ def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
             # One version unprepares what the other has prepared.
             users.delete("old" if name == "up" else "up")
             users.check_undisturbed()
-            assert cluster.kubectl("get", "devicetaintrules", "-o=jsonpath={..uid}") == rules
-        cluster.run("dra", "undrain", drained, context)
-        assert not cluster.kubectl("get", "devicetaintrules", "-o=name")
+            assert drain_rules(cluster) == rules
+            if name == "up":
+                cluster.run("dra", "undrain", f"{pool}/gpu-6", context)
+                del rules["gpu-6"]
+                assert drain_rules(cluster) == rules
+        cluster.run("dra", "undrain", "--name=fans", context)
+        assert not drain_rules(cluster)
