@@ -139,6 +139,10 @@ def call_rows(client: Path, ours: Programs, progress: Progress) -> Iterator[list
     options = Options(f"bench{os.getpid()}", without=("kube-controller-manager", "kube-scheduler"))
     cluster = start.up(options, progress, owner=os.getpid())
     try:
+        # The first start compiles the modules, which the image has done when it was built.
+        for program in ours:
+            with contextlib.ExitStack() as running:
+                Subject(cluster, client, running, *program)
         for rows, flag in (
             (idle_rows, "--http-address=127.0.0.1:0"),
             (busy_rows, f"--option=count={CALLS + max(PREPARED)}"),
