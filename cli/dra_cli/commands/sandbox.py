@@ -104,7 +104,7 @@ def down(name: str) -> int:
         terminal.line(f"sandbox {name!r} stopped")
     if os.environ.get("KUBECONFIG") == str(found.kubeconfig):
         variables = " ".join(_VARIABLES)
-        terminal.notice(f"this shell still names it; for your own cluster run: unset {variables}")
+        terminal.notice(f"this shell still names it; open a new one, or run: unset {variables}")
     return 1 if left else 0
 
 
