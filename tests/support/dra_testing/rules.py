@@ -39,7 +39,7 @@ _SUITES = (*_OF_SANDBOX, "kubernetes", "versions", "soak", "kernel", "all")
 _HOW_TO_RUN = {
     "sandbox": "needs no Kubernetes; leave out --cluster=kubernetes",
     "kubernetes": "needs Go or real Kubernetes, or is slow; add --cluster=kubernetes",
-    "versions": "needs real Kubernetes, which takes long to build; add --cluster=kubernetes",
+    "versions": "needs real Kubernetes (a long build), or is slow; add --cluster=kubernetes",
     "soak": "is a long run; use make soak K=NAME",
     "kernel": "boots a kernel in QEMU; use make test-kernel",
 }
@@ -176,13 +176,15 @@ def _needs_python_alone(item: pytest.Item) -> bool:
     if "sandbox" in _suites(item):
         return True
     marks = {mark.name for mark in item.iter_markers()}
-    return "kubernetes" in _suites(item) and "go" not in marks and not _needs_cluster(item)
+    if "go" in marks or _needs_cluster(item):
+        return False
+    return bool(_suites(item) & {"kubernetes", "versions"})
 
 
 def _needs_cluster(item: pytest.Item) -> bool:
     marks = {mark.name for mark in item.iter_markers()}
     fixtures = set(getattr(item, "fixturenames", ()))
-    return bool(marks & {"control_plane", "node", "versions"} or fixtures & _CLUSTERS)
+    return bool(marks & {"control_plane", "node"} or fixtures & _CLUSTERS)
 
 
 def _suites(item: pytest.Item) -> set[str]:
@@ -194,11 +196,13 @@ def _suites(item: pytest.Item) -> set[str]:
         return {"kernel"}
     fixtures = set(getattr(item, "fixturenames", ()))
     suites = marks & {"sandbox", "soak"}
+    if "versions" in marks:
+        return suites | {"versions"}
     if _needs_cluster(item):
         minors = set(map(int, _VERSION.findall(item.name.partition("[")[2])))
         older = minors - {versions.find(versions.DEFAULT).minor}
         repeated = "sandbox" in marks and "reference" not in marks
-        if older or repeated or "versions" in marks or "control_plane_136" in fixtures:
+        if older or repeated or "control_plane_136" in fixtures:
             return suites | {"versions"}
         return suites | {"kubernetes"}
     return suites | {"kubernetes" if marks & {"go", "slow"} else "sandbox"}

@@ -25,6 +25,9 @@ def test_table(case): pass
 @pytest.mark.slow
 def test_slow(): pass
 
+@pytest.mark.versions
+def test_rare(): pass
+
 @pytest.mark.node
 def test_on_a_node(): raise SystemError
 """
@@ -35,7 +38,7 @@ def test_on_a_node(): raise SystemError
     ("arguments", "expected", "is_skipped"),
     [
         ("", "plain table[a]", False),
-        ("test_a.py", "plain long table[a] table[b] slow", True),
+        ("test_a.py", "plain long table[a] table[b] slow rare", True),
         ("test_a.py::test_on_a_node", "", True),
         ("-k long", "long", False),
         ("--suite=quick", "plain table[a]", False),
@@ -45,7 +48,7 @@ def test_on_a_node(): raise SystemError
 )
 def test_the_tests_of_a_run(arguments, expected, is_skipped, tmp_path):
     (tmp_path / "test_a.py").write_text(TESTS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = variation\n  slow\n  node\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = variation\n slow\n node\n versions\n")
     options = ["-p", "dra_testing.rules", "-qrA", *arguments.split()]
     variables = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     printed = subprocess.check_output(
