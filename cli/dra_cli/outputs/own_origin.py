@@ -1,7 +1,7 @@
 """From where this dragoman was installed, as a text that ``pip install`` takes.
 
-Installers record that in ``direct_url.json`` (PEP 610). A driver's project keeps it in git, so all
-parts of a URL that can hold a credential are left out.
+Installers record that in ``direct_url.json`` (PEP 610). A driver's project keeps it in git, so a
+URL loses its user, password, query and fragment.
 """
 
 from __future__ import annotations
@@ -54,6 +54,8 @@ def _git(folder: Path, *arguments: str) -> str:
 
 def _public(url: str) -> str:
     parts = urlsplit(url)
+    if parts.netloc and "@" in parts.path:  # as in HELPER::https://TOKEN@HOST
+        raise ValueError("the path may have a credential")
     host = parts.netloc.rpartition("@")[2]
     if parts.scheme == "ssh" and parts.username == "git":  # another name may be a token
         host = f"git@{host}"

@@ -132,6 +132,16 @@ def test_the_origin_has_no_credential(url, origin, tmp_path, monkeypatch):
         assert own_origin.origin() == origin
 
 
+@pytest.mark.parametrize(
+    "url", ["helper::https://token@example.com/a", "https://me:a/b@example.com"]
+)
+def test_a_remote_with_a_credential_elsewhere_is_no_origin(url, tmp_path, monkeypatch):
+    (tmp_path / ".git").mkdir()
+    monkeypatch.setattr(own_origin, "_git", Mock(side_effect=[url, "abc"]))
+    installed_from(monkeypatch, {"url": tmp_path.as_uri(), "dir_info": {}})
+    assert own_origin.origin() == ""
+
+
 def test_a_package_from_an_index_has_no_origin(monkeypatch):
     installed_from(monkeypatch, None)
     assert own_origin.origin() == ""
