@@ -13,6 +13,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -123,8 +124,13 @@ def stop(folder: Path, names: Sequence[str], timeout: float = STOP_TIMEOUT) -> N
 
 def signal_group(pid: int, number: signal.Signals) -> None:
     """The group may have ended. macOS reports a group of zombies as a lack of permission."""
-    with contextlib.suppress(ProcessLookupError, PermissionError):
+    try:
         os.killpg(pid, number)
+    except ProcessLookupError:
+        pass
+    except PermissionError:
+        if sys.platform != "darwin":  # it still runs, so a wait for it would never end
+            raise
 
 
 def _lock(file: IO[str], name: str) -> None:

@@ -170,6 +170,7 @@ class Sandbox(Cluster):
         if _MAIN not in processes.running(folder):
             return None
         try:
+            _check_owner(folder.parent)
             ready = json.loads((folder / "ready.json").read_bytes())
         except FileNotFoundError:
             return None
@@ -432,10 +433,14 @@ def folder_of(name: str) -> Path:
 def _create_private(folder: Path) -> None:
     """Create a folder that only this user can access, since it has PID files and sockets."""
     folder.parent.mkdir(mode=0o700, exist_ok=True)
-    owner = folder.parent.lstat().st_uid
+    _check_owner(folder.parent)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # remove() may have deleted the parent
+
+
+def _check_owner(folder: Path) -> None:
+    owner = folder.lstat().st_uid
     if owner != os.getuid():
         raise InvalidValue(
-            f"the folder {folder.parent} belongs to another user (UID {owner}); "
+            f"the folder {folder} belongs to another user (UID {owner}); "
             "remove it, or set TMPDIR to another folder"
         )
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # remove() may have deleted the parent
