@@ -44,6 +44,11 @@ class IdleTimeout:
         return idle >= self._seconds or self.elapsed >= self._seconds * _STRETCH_MAX
 
 
+def with_time_for_work(idle: float) -> float:
+    """Returns a timeout for programs that start. Without /proc, it has to cover their work, too."""
+    return idle if Path("/proc/self/task").exists() else idle * _STRETCH_MAX
+
+
 def _is_working(pid: int) -> bool:
     with contextlib.suppress(OSError):  # it has ended
         for thread in Path(f"/proc/{pid}/task").iterdir():

@@ -3,11 +3,13 @@
 import os
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from dra_cli.app import main as dra
 from dra_docs import ROOT
+from dra_sandbox import timeouts
 
 WITH_A_MOUNT = """
 from dra_driver import api
@@ -44,6 +46,12 @@ def on_macos(tmp_path):
 @pytest.mark.versions
 def test_the_demo_completes(on_macos):
     assert "Demo completed" in on_macos("dra_cli", "demo")
+
+
+@pytest.mark.parametrize(("has_proc", "seconds"), [(True, 20), (False, 200)])
+def test_busy_programs_get_their_time_without_proc(has_proc, seconds, monkeypatch):
+    monkeypatch.setattr(timeouts, "Path", lambda _: Mock(exists=lambda: has_proc))
+    assert timeouts.with_time_for_work(20) == seconds
 
 
 @pytest.mark.variation
