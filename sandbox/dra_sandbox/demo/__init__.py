@@ -20,9 +20,9 @@ from dra_sandbox.demo.in_sandbox import SandboxEnvironment
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_sandbox.sandbox import COMPONENTS as SANDBOX_COMPONENTS
 from dra_sandbox.sandbox import Sandbox
+from dra_sandbox.timeouts import with_time_for_work
 
 __all__ = ["COMPONENTS", "StepFailed", "run"]
-from dra_sandbox.timeouts import with_time_for_work
 
 #: Seconds for which a step waits while no program is at work.
 _IDLE_TIMEOUT: Final = 20.0
