@@ -19,7 +19,7 @@ dragoman: export ORIGIN := $(or $(call RECORDED,origin),WHEEL-OR-GIT-URL)
 dragoman:
 	@installed=$$(dra --version 2>/dev/null | sed 's/.* //'); \
 	if [ ! -d dragoman ] && [ -z "$$installed" ]; then \
-	  echo "This project needs dragoman $$WANTED, but dra is not in PATH. In a virtual environment, run: pip install '$$ORIGIN'" >&2; \
+	  echo "This project needs dragoman $$WANTED, but dra is not in PATH. In a virtual environment, run: pip install '$$ORIGIN' && make dragoman" >&2; \
 	  exit 2; \
 	fi; \
 	[ -d dragoman ] || dra manifests dragoman >/dev/null || exit; \

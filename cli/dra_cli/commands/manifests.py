@@ -31,5 +31,6 @@ def manifests(directory: Path) -> None:
             "",
             "That gives you a cluster in kind, with simulated devices. For your own cluster, run",
             "make install REGISTRY=… instead. The manual begins with README.md.",
+            "Without Docker, follow docs/start/getting-started.md.",
         ]
     )

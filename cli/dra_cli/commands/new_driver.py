@@ -72,10 +72,11 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
             "    make kind",
             "",
             "That runs it in a kind cluster; repeat it after each edit.",
-            "Its tests need no cluster, but an environment with dragoman, such as:",
+            "Its tests need neither Docker nor a cluster. In the environment that has dragoman:",
             "",
-            "    python3 -m venv .venv && . .venv/bin/activate",
-            "    pip install -e '.[test]' ./dragoman && pytest",
+            "    pip install -e '.[test]' && python -m pytest",
+            "",
+            "For another environment, as after uv tool install, see its README.md.",
         ]
     )
 
