@@ -96,7 +96,10 @@ def restart(trial: Trial) -> None:
             before = trial.prepare(trial.allocate(other=True))
             trial.unprepare(before.claim.reference)
         with harm.unharmed(trial, "a restart of the driver", running, files=False):
+            set_up = trial.hardware()
             trial.restart()
+            # Daemons end with the driver, which starts them again while it already serves.
+            trial.wait(lambda: set_up <= trial.hardware())
         if before:
             with harm.unharmed(trial, "another claim after a restart", running, files=False):
                 after = trial.prepare(before.claim, "prepare after a restart")
