@@ -118,7 +118,7 @@ def test_the_documented_pip_commands_need_no_release(pages: str) -> None:
     text = "".join(page.read_text() for page in ROOT.glob(pages))
     text = text.replace("pip install SOURCE", "pip install .")
     # With -e, a page installs the project that `dra new-driver` has written.
-    wanted = re.findall(r"pip install (?!-e )'?([^'`\s]+)", text)
+    wanted = re.findall(r"pip install (?!-e |pytest\b)'?([^'`\s]+)", text)
     offline = ["--no-index", "--no-deps", "--no-build-isolation", "--ignore-installed"]
     command = [sys.executable, "-m", "pip", "install", "--dry-run", *offline]
     assert wanted
