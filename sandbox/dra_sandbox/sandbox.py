@@ -34,7 +34,7 @@ from dra_sandbox import containers, driver_commands, node_folders, processes
 from dra_sandbox.cluster import Cluster, SandboxFailed
 from dra_sandbox.containers import Container
 from dra_sandbox.node_folders import NodeFolders
-from dra_sandbox.timeouts import IdleTimeout, with_time_for_work
+from dra_sandbox.timeouts import IdleTimeout
 from dra_service.process.folders import describe, remove_tree
 
 __all__ = ["Cluster", "Container", "NodeFolders", "PathWarning", "Sandbox", "SandboxFailed"]
@@ -144,7 +144,7 @@ class Sandbox(Cluster):
         command += [] if keep else ["--until-end-of-input"]
         stdin = subprocess.DEVNULL if keep else subprocess.PIPE
         process = processes.launch(folder, _MAIN, command, stdin=stdin)
-        timeout = IdleTimeout(with_time_for_work(_READY_TIMEOUT), lambda: [process.pid])
+        timeout = IdleTimeout(_READY_TIMEOUT, lambda: [process.pid])
         while process.poll() is None and not timeout.has_expired():
             found = cls.find(name)
             if found is not None:

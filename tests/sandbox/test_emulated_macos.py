@@ -1,15 +1,14 @@
 """Demo, sandbox and test kit on an emulated macOS: no /proc, no unshare, and a long TMPDIR."""
 
 import os
+import shutil
 import subprocess
 import sys
-from unittest.mock import Mock
 
 import pytest
 
 from dra_cli.app import main as dra
 from dra_docs import ROOT
-from dra_sandbox import timeouts
 
 WITH_A_MOUNT = """
 from dra_driver import api
@@ -22,6 +21,20 @@ class Mounting(AcmeDriver):
 
 class TestMounting(Conformance):
     PROFILE = Mounting
+"""
+
+WAIT = """
+import subprocess, sys, time
+from dra_sandbox.timeouts import IdleTimeout
+
+with subprocess.Popen(["sh", "-c", "echo; " + sys.argv[1]], stdout=subprocess.PIPE) as program:
+    try:
+        program.stdout.readline()
+        timeout = IdleTimeout(1, lambda: [program.pid])
+        time.sleep(1.1)
+        print("expired" if timeout.has_expired() else "waiting")
+    finally:
+        program.kill()
 """
 
 
@@ -48,10 +61,13 @@ def test_the_demo_completes(on_macos):
     assert "Demo completed" in on_macos("dra_cli", "demo")
 
 
-@pytest.mark.parametrize(("has_proc", "seconds"), [(True, 20), (False, 200)])
-def test_busy_programs_get_their_time_without_proc(has_proc, seconds, monkeypatch):
-    monkeypatch.setattr(timeouts, "Path", lambda _: Mock(exists=lambda: has_proc))
-    assert timeouts.with_time_for_work(20) == seconds
+@pytest.mark.skipif(not shutil.which("ps"), reason="needs ps")
+@pytest.mark.parametrize(
+    ("script", "result"), [("while :; do :; done", "waiting"), ("exec sleep 60", "expired")]
+)
+def test_only_idle_time_counts_against_a_timeout(script, result, on_macos, tmp_path):
+    (tmp_path / "wait.py").write_text(WAIT)
+    assert on_macos("wait", script, PYTHONSAFEPATH="").strip() == result
 
 
 @pytest.mark.variation

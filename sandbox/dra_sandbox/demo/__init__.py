@@ -20,12 +20,9 @@ from dra_sandbox.demo.in_sandbox import SandboxEnvironment
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_sandbox.sandbox import COMPONENTS as SANDBOX_COMPONENTS
 from dra_sandbox.sandbox import Sandbox
-from dra_sandbox.timeouts import with_time_for_work
 
 __all__ = ["COMPONENTS", "StepFailed", "run"]
 
-#: Seconds for which a step waits while no program is at work.
-_IDLE_TIMEOUT: Final = 20.0
 #: The components that ``without`` can omit.
 COMPONENTS: Final = (*SANDBOX_COMPONENTS, "driver", "operator", "fabric")
 
@@ -41,7 +38,7 @@ def run(
 
     For the arguments, see :meth:`Sandbox.start`.
     """
-    output = StepPrinter(total=story.STEPS + 1, timeout=with_time_for_work(_IDLE_TIMEOUT))
+    output = StepPrinter(total=story.STEPS + 1)
     with output.step(
         "Start a Kubernetes cluster with two simulated nodes",
         "This sandbox needs no root: it simulates containers, but drivers and operator are real.",
