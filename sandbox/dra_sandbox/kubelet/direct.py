@@ -16,11 +16,11 @@ import grpc
 
 from dra_core.errors import DraError, PreparationFailed
 from dra_core.model.claims import AllocationResult, ClaimReference
+from dra_core.names import SOCKET_PATH_MAX
 from dra_protos import pluginregistration_v1_pb2, pluginregistration_v1_pb2_grpc
 from dra_sandbox.kubelet import health, plugins
 
 _REGISTRATION_TIMEOUT: Final = 5.0
-_SOCKET_PATH_MAX: Final = 107
 
 
 @dataclass(frozen=True, order=True)
@@ -167,7 +167,7 @@ def _channel(path: str) -> Iterator[grpc.Channel]:
 @contextlib.contextmanager
 def _short_path(path: str) -> Iterator[str]:
     """A socket's path that fits below /var/lib/kubelet can be too long below the sandbox."""
-    if len(os.fsencode(path)) <= _SOCKET_PATH_MAX or not Path(path).exists():
+    if len(os.fsencode(path)) <= SOCKET_PATH_MAX or not Path(path).exists():
         yield path
         return
     descriptor = os.open(path, os.O_PATH)

@@ -5,6 +5,10 @@ import os
 import socket
 import sys
 
+import dra_core.names
+
+dra_core.names.SOCKET_PATH_MAX = 103
+
 for module, names in {
     os: "O_PATH O_TMPFILE fdatasync pidfd_open pipe2 sched_getaffinity setxattr unshare",
     errno: "EUCLEAN",
