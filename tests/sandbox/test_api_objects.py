@@ -40,6 +40,14 @@ def test_errors_for_existing_and_missing_objects(embedded_api: Api) -> None:
     }  # fmt: skip
 
 
+@pytest.mark.parametrize("subresource", ["attach", "exec", "portforward"])
+def test_a_call_into_a_container_is_refused_with_advice(subresource, embedded_api):
+    embedded_api.ok("POST", PODS, POD)
+    refused = embedded_api.call("POST", f"{PODS}/p/{subresource}")
+    assert refused.code == 404
+    assert f"no containers, so it has no {subresource}; kubectl logs" in refused.body["message"]
+
+
 def test_an_outdated_update_is_a_conflict(embedded_api: Api) -> None:
     first = embedded_api.ok("POST", CONFIG_MAPS, {"metadata": {"name": "a"}, "data": {"k": "1"}})
     embedded_api.ok("PUT", f"{CONFIG_MAPS}/a", {**first, "data": {"k": "2"}})

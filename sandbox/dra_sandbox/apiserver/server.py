@@ -27,6 +27,7 @@ _log = structlog.get_logger(__name__)
 #: Bytes of a request body, the limit of kube-apiserver.
 _BODY_MAX: Final = 3 * 2**20
 _PROBES: Final = ("/healthz", "/livez", "/readyz")
+_IN_CONTAINER: Final = ("attach", "exec", "portforward")
 _HOSTS: Final = ("127.0.0.1", "localhost", "[::1]")
 _NAMESPACES: Final = ("default", "kube-node-lease", "kube-public", "kube-system")
 _PRIORITIES: Final = {
@@ -196,6 +197,12 @@ def _check_verb(target: Target, request: Request) -> None:
     verb = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}.get(
         request.method, "get"
     )
+    if target.resource.group_resource == ("", "pods") and target.subresource in _IN_CONTAINER:
+        message = (
+            f'pod "{target.name}": the sandbox runs no containers, so it has no '
+            f"{target.subresource}; kubectl logs shows what a container got from its claims"
+        )
+        raise statuses.StatusError(404, "NotFound", message)
     if target.subresource:
         found = target.resource.subresources.get(target.subresource)
         if found is None:
