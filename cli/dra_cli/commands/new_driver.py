@@ -6,6 +6,7 @@ import re
 import shlex
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 import click
 
@@ -77,8 +78,23 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
             "    pip install -e '.[test]' && python -m pytest",
             "",
             "For another environment, as after uv tool install, see its README.md.",
+            "",
+            *_about_origin(words["ORIGIN"]),
         ]
     )
+
+
+def _about_origin(origin: str) -> list[str]:
+    """Only the user can tell a token in a URL's path from a folder, so the URL is shown."""
+    if not urlsplit(origin).netloc:
+        return [
+            "dragoman was not installed from a URL that others can reach. Before you share",
+            "the project, set origin in its pyproject.toml to the URL of a wheel, or to git+URL.",
+        ]
+    return [
+        f"pyproject.toml tells others to install dragoman from {origin}",
+        "If that path has a token, remove it there before you commit.",
+    ]
 
 
 def _project(words: dict[str, str]) -> dict[str, bytes]:

@@ -147,6 +147,22 @@ def test_a_package_from_an_index_has_no_origin(monkeypatch):
     assert own_origin.origin() == ""
 
 
+@pytest.mark.parametrize(
+    ("record", "advice"),
+    [
+        ({"url": "https://me:s3cret@example.com/t/a.whl"}, "from https://example.com/t/a.whl\nIf"),
+        ({"url": "file:///home/me/a.whl"}, "set origin in"),
+        ({"url": "file:///a", "vcs_info": {"vcs": "git", "commit_id": "abc"}}, "set origin in"),
+        (None, "set origin in"),
+    ],
+)
+def test_it_says_what_a_colleague_will_be_told(record, advice, tmp_path, monkeypatch, capsys):
+    installed_from(monkeypatch, record)
+    monkeypatch.setattr("dra_cli.outputs.own_source.is_available", lambda: False)
+    assert not dra(["new-driver", "acme", f"--directory={tmp_path}"])
+    assert advice in capsys.readouterr().out
+
+
 def test_make_tells_of_another_version_and_a_clone_what_to_install(project, tmp_path):
     def make(installed):
         program = tmp_path / "dra"
