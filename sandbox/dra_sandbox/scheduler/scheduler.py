@@ -65,7 +65,8 @@ class Scheduler:
         async with self._tasks as tasks:
             tasks.create_task(self._informers.run())
             await self._informers.synced()
-            tasks.create_task(self._reconciler.run())
+            # Awaited here, it ends before the group does, which then takes no more bindings.
+            await self._reconciler.run()
 
     def _pod_changed(self, kind: str, pod: JSON) -> None:
         node = pod["spec"].get("nodeName")
