@@ -51,16 +51,18 @@ class Recovery:
         self._attempts: dict[ClaimUID, tuple[float, float]] = {}
         #: The names of claims without a record, which cost a list of all claims. Empty if deleted.
         self._found: dict[ClaimUID, ClaimReference] = {}
-        self._stopping = False
+        self._stopping = threading.Event()
 
     def run(self) -> None:
         choose = self._prepared.claims
-        while not self._stopping:
+        while not self._stopping.is_set():
             try:
                 self._hardware.read_published()
                 self._prepared.load()
                 if self._edits_changed.is_set():
                     self._edits_changed.clear()
+                    if self._stopping.is_set():  # stop() sets that event only to end the wait
+                        return
                     self._repairs.preparer.mark_outdated()
                     self._attempts.clear()
                 self._recover(self._due(choose()))
@@ -71,7 +73,7 @@ class Recovery:
             self._edits_changed.wait(INTERVAL)
 
     def stop(self) -> None:
-        self._stopping = True
+        self._stopping.set()
         self._edits_changed.set()
 
     def _unfinished(self) -> frozenset[ClaimUID]:

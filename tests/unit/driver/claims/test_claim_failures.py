@@ -1,9 +1,10 @@
 """What docs/reference/claim-rules.md promises after a failure, each beside a healthy claim."""
 
 import shutil
+import threading
 import uuid
 from functools import partial
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -265,3 +266,11 @@ def test_a_stopped_driver_begins_nothing(node):
     assert "the driver is stopping" in node.unprepare("a")
     assert "the driver is stopping" in node.prepare("b", "gpu-2")
     assert node.vendor.calls == []
+
+
+def test_a_stop_during_a_check_is_no_change_of_the_edits():
+    repairs, prepared = Mock(), Mock(claims=frozenset)
+    checks = recovery.Recovery(repairs, prepared, Mock(), Mock(), threading.Event())
+    prepared.load = checks.stop
+    checks.run()
+    assert repairs.mock_calls == []
