@@ -203,7 +203,9 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
         upgrade(cluster, "new", **values)
         check_objects(cluster)
 
-    cluster.kubectl(*documented("EARLIER-RELEASES.md", r"kubectl (annotate .*resource-policy.*)"))
+    cluster.kubectl(
+        *documented("docs/reference/earlier-releases.md", r"kubectl (annotate .*resource-policy.*)")
+    )
     helm.run(cluster, "rollback", "dragoman", "1")
     check_objects(cluster)
 
@@ -243,7 +245,7 @@ def test_an_upgrade_works_after_the_move_to_helm_of_338e6bd(cluster, released, t
     upgrade(
         cluster,
         "new",
-        *documented("EARLIER-RELEASES.md", r"helm upgrade .* (--server-side\S*)"),
+        *documented("docs/reference/earlier-releases.md", r"helm upgrade .* (--server-side\S*)"),
     )
     upgrade(cluster, "newer", driver={"resources": {"requests": {"cpu": "30m"}}})
     assert roll_out(cluster) == {"image:newer"}

@@ -91,7 +91,7 @@ def test_only_the_upgrade_notes_name_a_commit():
     commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7}(?![\w-])")
     pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
     names = [page.name for page in pages if commit.search(page.read_text())]
-    assert names == ["EARLIER-RELEASES.md"]
+    assert names == ["earlier-releases.md"]
 
 
 @pytest.mark.parametrize("name", ["custom-resources", "driver-api", "operator-api", "sandbox-api"])
