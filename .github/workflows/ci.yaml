@@ -1,28 +1,31 @@
-# Tests each change on the sandbox; weekly and on request also on real Kubernetes.
+# Checks each change with .ci/run. The workflow for a release calls this one.
 name: CI
 on:
   push: {branches: [main]}
   pull_request:
-  schedule: [{cron: "17 3 * * 1"}]
   workflow_dispatch:
   workflow_call:
 permissions: {contents: read}
 jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        # Tests run the programs of earlier releases.
+        with: {persist-credentials: false, fetch-depth: 0}
+      - uses: ./.github/actions/on-kubernetes
+        with: {run: .ci/run}
+  # What needs no root privileges has to pass without them.
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        # Tests run the programs of earlier releases.
         with: {persist-credentials: false, fetch-depth: 0}
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with: {go-version-file: tests/cluster/go/tools/go.mod, cache: false}
       - run: make test test-variations
-      - run: make protos CHECK=1
       - run: make docs
       - run: make workflows
-  kubernetes:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 150
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with: {persist-credentials: false}
-      - run: sudo env "PATH=$PATH" make test-kubernetes

@@ -14,6 +14,8 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with: {persist-credentials: false}
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with: {go-version-file: tests/cluster/go/tools/go.mod, cache: false}
       # Fails if the tag is not the version, before anything is published.
       - run: make dist TAG="$GITHUB_REF_NAME"
       - run: GOBIN=/usr/local/bin go install sigs.k8s.io/kind@v0.33.0

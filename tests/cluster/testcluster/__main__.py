@@ -14,6 +14,7 @@ from typing import Any
 
 from . import (
     build,
+    kind,
     kind_images,
     locks,
     packages,
@@ -124,9 +125,9 @@ def _build(given: argparse.Namespace) -> int:
     packages.ensure(wanted, progress)
     for name in names:
         try:
-            folder = (
-                kind_images.ensure(progress) if name == "kind" else build.ensure(name, progress)
-            )
+            folder = build.ensure(name, progress)
+            if name == "kind" and not kind.has_official_image():
+                folder = kind_images.ensure(progress)
             print(f"{name}: {folder}")
         except ClusterError as error:
             if name != "kind" or given.target == "kind":

@@ -26,7 +26,7 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
     programs = f"{build.ensure('kind', progress)}:{build.ensure('kube-1.37', progress)}"
     programs += f":{Path(helm.program()).parent}"
     dra = Path(sys.executable).with_name("dra")
-    if _installed():
+    if has_official_image():
         yield {"KIND_CLUSTER": name, "PATH": f"{programs}:{packages.search_path()}:{dra.parent}"}
         return
     images = kind_images.ensure(progress)
@@ -65,7 +65,7 @@ def _add_pip_to_base(engine: docker_engine.Engine) -> None:
     engine("docker", "build", f"--tag={base}", str(context))
 
 
-def _installed() -> bool:
+def has_official_image() -> bool:
     """Whether Docker is running and has the node image of ``cluster.yaml``."""
     image = re.search(r"image: (\S+)", CONFIGURATION.read_text())
     assert image is not None

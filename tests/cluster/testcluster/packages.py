@@ -36,7 +36,13 @@ _NODE = {
     "libc6-dev": "/usr/include/stdio.h",
 }
 FOR_PAGES = {"chromium": "chromium"}
-_TOOLS = {"debootstrap": "debootstrap", "buildah": "buildah", "curl": "curl", "strace": "strace"}
+_TOOLS = {
+    "debootstrap": "debootstrap",
+    "debian-archive-keyring": _KEYRING,
+    "buildah": "buildah",
+    "curl": "curl",
+    "strace": "strace",
+}
 
 FOR_NODE = FOR_CONTROL_PLANE | _NODE
 FOR_EVERYTHING = FOR_NODE | _TOOLS | FOR_PAGES
