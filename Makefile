@@ -118,13 +118,13 @@ check: lint types layers unit  ## Lint, types, layers, unit tests
 
 PYTEST := $(PY) -m pytest --no-loadscope-reorder $(TIMES_FLAG)
 
-.PHONY: test test-variations
+# Runs targets one after another, also after a failure, and ends with the time and result of each.
+IN_TURN := $(PY) tools/run_tests.py --in-turn
+
+.PHONY: test
 # The unit tests keep a core busy while the others mostly wait.
 test: venv  ## Lint, types and each feature's tests, on sandboxes; needs Python alone (TIMES=1: seconds by file)
 	@$(PY) tools/run_tests.py $(if $(TIMES),--verbose) lint layers types unit test-edges
-
-test-variations: venv  ## The long variations that `make test` leaves out
-	@$(PYTEST) -n $(or $(WORKERS),4) --suite=variations --cluster=sandbox tests
 
 # Python and pytest compile modules when they first import them. Each worker would do that by itself.
 # The run itself reports a module that cannot be imported.
@@ -133,53 +133,107 @@ $(VENV)/.compiled: $(VENV)/.installed
 	@touch $@
 
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
-.PHONY: test-edges test-sandbox
+.PHONY: test-edges
 test-edges: $(VENV)/.compiled
 	@$(PYTEST) -q -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox --ignore=tests/unit tests
 
+# -- the gate: what .ci/run adds to `make test` ----------------------------------------------------
+GATE = grep -v -e '^\#' -e '^$$' tests/gate/$(1).txt | tr '\n' '\0' | xargs -0 $(PYTEST) --suite=gate
+
+.PHONY: gate-sandbox gate-kubernetes gate-kind
+gate-sandbox: venv
+	@$(call GATE,sandbox) --cluster=sandbox -n $(or $(WORKERS),4)
+
+gate-kubernetes: cluster-build
+	@$(call GATE,kubernetes) --cluster=kubernetes -n $(or $(WORKERS),3)
+
+gate-kind: cluster-build
+	@$(call GATE,kind) --cluster=kubernetes
+
+# -- before a release ------------------------------------------------------------------------------
+PARTS := quick variations kubernetes kind versions lowest kernel
+PART_quick := test
+PART_variations := test-variations
+PART_kubernetes := test-default-version
+PART_kind := test-kind
+PART_versions := test-stories test-other-versions test-other-verdicts
+PART_lowest := test-lowest
+PART_kernel := test-kernel
+TARGETS_OF = $(or $(PART_$(1)),$(error PART=$(1): there is no such part; choose from $(PARTS)))
+
+.PHONY: test-release $(foreach part,$(PARTS),$(PART_$(part)))
+test-release: venv  ## Every test except the soaks, for hours (PART=quick|variations|kubernetes|kind|versions|lowest|kernel)
+	@$(IN_TURN) $(foreach part,$(or $(PART),$(PARTS)),$(call TARGETS_OF,$(part)))
+
+RELEASE_SUITE := $(PYTEST) --suite=release
+
+# Some of them call make in other folders, where the variables of this call must not apply.
+test-variations: venv  ## The tests without Kubernetes that `make test` leaves out
+	@env -u MAKEFLAGS -u VENV -u PYTHON $(RELEASE_SUITE) --cluster=sandbox -n $(or $(WORKERS),4) tests
+
+.PHONY: test-sandbox test-kubernetes test-versions
 test-sandbox: venv
-	@$(PYTEST) -n $(or $(WORKERS),4) --suite=sandbox --cluster=sandbox tests
+	@$(IN_TURN) unit test-edges test-variations
+
+test-kubernetes: venv  ## The tests on real Kubernetes 1.37 and in kind (root, Go; cold: builds it)
+	@$(IN_TURN) $(PART_kubernetes) $(PART_kind)
 
 # These run alone. All of a kind cluster is in one cgroup, which gets as much processor time as a
 # single component of another cluster. Beside other tests, its pods can take minutes to start.
 IN_KIND := tests/e2e/test_kind*.py
 
-.PHONY: test-kubernetes
-test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)
-	@$(TESTCLUSTER) build default
-	@$(PYTEST) -n $(or $(WORKERS),3) --suite=kubernetes --ignore-glob='$(IN_KIND)' tests
-	@$(PYTEST) --suite=kubernetes $(IN_KIND)
+test-default-version: cluster-build
+	@$(RELEASE_SUITE) --cluster=kubernetes -n $(or $(WORKERS),3) --ignore-glob='$(IN_KIND)' tests
 
-.PHONY: test-kernel
-test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)
-	@DRAGOMAN_CAPTURE=$(CAPTURE) $(PYTEST) -v -x --suite=kernel --timeout=1200 tests/kernel
+test-kind: cluster-build
+	@$(RELEASE_SUITE) --cluster=kubernetes $(IN_KIND)
 
 STORIES := tests/e2e/test_versions.py
+VERDICTS := $(addprefix tests/contract/core/,validation/test_slice_verdicts.py validation/test_claim_verdicts.py cel/test_cel_verdicts.py)
+ON_OTHER_VERSIONS := $(RELEASE_SUITE) --cluster=other-versions
 
-.PHONY: test-versions
 test-versions: venv  ## Kubernetes 1.34 to 1.38 (VERSION=1.35, upgrade or control-planes: only that; root, Go)
-ifneq ($(VERSION),control-planes)
-	@$(PYTEST) -v --suite=versions \
-	  '$(STORIES)$(if $(VERSION),::$(if $(filter upgrade,$(VERSION)),test_upgrade,test_story[$(VERSION)]))'
+ifeq ($(VERSION),)
+	@$(IN_TURN) $(PART_versions)
+else ifeq ($(VERSION),control-planes)
+	@$(IN_TURN) test-other-versions test-other-verdicts
+else ifeq ($(VERSION),upgrade)
+	@$(ON_OTHER_VERSIONS) -v '$(STORIES)::test_upgrade'
+else
+	@$(ON_OTHER_VERSIONS) -v '$(STORIES)::test_story[$(VERSION)]'
 endif
-ifeq ($(filter-out control-planes,$(VERSION)),)
+
+.PHONY: all-versions
+all-versions: venv
 	@$(TESTCLUSTER) build all
-	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions --ignore=$(STORIES) --ignore-glob='$(IN_KIND)' tests
-	@$(PYTEST) --suite=versions $(IN_KIND)
-	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(PYTEST) -n $(or $(WORKERS),2) --suite=versions --timeout=3000 \
-	  $(addprefix tests/contract/core/,validation/test_slice_verdicts.py validation/test_claim_verdicts.py cel/test_cel_verdicts.py)
-endif
 
-LOWEST := build/lowest-venv
+test-stories: all-versions
+	@$(ON_OTHER_VERSIONS) -v $(STORIES)
 
-# The lowest version of each dependency in pyproject.toml; the tools of the tests stay as they are pinned.
-.PHONY: test-lowest
-test-lowest:  ## All tests that need Python alone, with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
-	@rm -rf $(LOWEST)
-	@$(MAKE) --no-print-directory venv VENV=$(LOWEST)
-	@sed -n '/^dependencies = /,/^]/s/^ *"\([^>]*\)>=\([^,"]*\).*/\1==\2/p' pyproject.toml | tee $(LOWEST)/lowest.txt
-	@$(LOWEST)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(LOWEST)/lowest.txt
-	@$(MAKE) --no-print-directory test-sandbox VENV=$(LOWEST)
+test-other-versions: all-versions
+	@$(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --ignore=$(STORIES) tests
+
+test-other-verdicts: all-versions
+	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --timeout=3000 $(VERDICTS)
+
+test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)
+	@DRAGOMAN_CAPTURE=$(CAPTURE) $(RELEASE_SUITE) --cluster=qemu -v -x --timeout=1200 tests/kernel
+
+# -- other versions of the dependencies; the tools of the tests stay as they are pinned ------------
+# For sed: \1 is the name of a dependency in pyproject.toml, and \2 is its lowest version.
+REQUIREMENT_lowest := \1==\2
+REQUIREMENT_newest := \1
+
+.PHONY: test-newest
+test-lowest:  ## All tests without Kubernetes, with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
+test-newest:  ## The same with the newest dependencies, also beyond the upper bounds
+test-lowest test-newest: test-%:
+	@rm -rf build/$*-venv
+	@$(MAKE) --no-print-directory venv VENV=build/$*-venv
+	@sed -n '/^dependencies = /,/^]/s/^ *"\([^>]*\)>=\([^,"]*\).*/$(REQUIREMENT_$*)/p' pyproject.toml >build/$*-venv/wanted.txt
+	@build/$*-venv/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --no-warn-conflicts --upgrade -r build/$*-venv/wanted.txt
+	@build/$*-venv/bin/python -m pip freeze -r build/$*-venv/wanted.txt | sed '/^##/,$$d'
+	@$(MAKE) --no-print-directory test-sandbox VENV=build/$*-venv
 
 .PHONY: soak
 soak: venv  ## Long random runs and mutants (K=words of pytest -k, FACTOR=20 times the usual cases)

@@ -55,7 +55,6 @@ def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
     assert cluster.kubectl(*which_release).strip() == f"dra, version {dra_core.__version__}"
 
 
-@pytest.mark.versions
 def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, monkeypatch):
     """Both charts run today's image: preemption depends on the manifests alone."""
     released = REPOSITORY / "tests/data/releases/338e6bd/manifests.tar.gz"
@@ -78,7 +77,7 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
     namespace.apply(claim("c", request("fuse", "host-fuse")), user)
     namespace.running("user", timeout=90.0)
 
-    page = (REPOSITORY / "EARLIER-RELEASES.md").read_text()
+    page = (REPOSITORY / "docs/reference/earlier-releases.md").read_text()
     cluster.kubectl(*shlex.split(re.search(r"kubectl (delete daemonset,deployment .*)", page)[1]))
     helm.run(cluster, "rollback", "dragoman", "1", "--wait")
 
@@ -88,7 +87,6 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
     assert namespace.sh("user", "a", "true </dev/fuse && echo opened").strip() == "opened"
 
 
-@pytest.mark.versions
 def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypatch, tmp_path):
     cluster.require_node().ctr(
         "images", "tag", "--force", BUSYBOX, "docker.io/library/busybox:1.37"

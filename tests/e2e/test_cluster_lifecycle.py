@@ -45,7 +45,9 @@ def traces(name: str) -> list[str]:
     found = [f"process {identity.pid}" for identity in processes.marked(folder)]
     found += [f"process {identity.pid} in a cgroup" for identity in cgroups.processes(name)]
     found += [f"mount {point}" for point in teardown.mounts_below(folder)]
-    found += [str(p) for p in Path("/sys/fs/cgroup").glob(f"*{cgroups.root_name(name)}")]
+    cgroup = cgroups.root_name(name).removeprefix("/")
+    for pattern in (f"*/{cgroup}", cgroup):  # cgroup v1 has a tree for each controller
+        found += map(str, Path("/sys/fs/cgroup").glob(pattern))
     found += network.node_traces(name)
     found += [str(folder)] if folder.exists() else []
     return found
@@ -213,8 +215,8 @@ def test_an_error_of_the_server_is_told(control_plane: Cluster) -> None:
     "moment",
     [
         "kube-apiserver",
-        pytest.param("etcd", marks=pytest.mark.versions),
-        pytest.param("kube-scheduler", marks=pytest.mark.versions),
+        "etcd",
+        "kube-scheduler",
     ],
 )
 def test_an_interrupted_start_leaves_nothing(name: str, moment: str) -> None:
@@ -222,7 +224,6 @@ def test_an_interrupted_start_leaves_nothing(name: str, moment: str) -> None:
 
 
 @pytest.mark.node
-@pytest.mark.versions  # each starts a node, and concerns only the tests' own tools
 @pytest.mark.parametrize("moment", ["containerd", "kubelet"])
 def test_an_interrupted_start_of_a_node_leaves_nothing(name: str, moment: str) -> None:
     _interrupt(name, moment, "up", "--name", name, "--node")
@@ -247,7 +248,6 @@ def _wait_for_component(name: str, component: str) -> None:
 
 
 @pytest.mark.control_plane
-@pytest.mark.versions  # starts two control planes
 def test_a_start_after_a_crash_works_and_down_cleans_up(name: str) -> None:
     process = subprocess.Popen(
         command("up", "--name", name), env=environment(), stderr=subprocess.DEVNULL
@@ -358,7 +358,6 @@ def test_a_pod_reaches_the_api_server_as_its_service_account(cluster_node: Clust
 
 
 @pytest.mark.node
-@pytest.mark.versions  # starts a node
 def test_a_crash_with_a_running_pod_is_cleared(name: str) -> None:
     cluster = start.up(record.Options(name, node=True, without=("kube-proxy",)), Progress())
     pod = _pod("left", "exec sleep 600", volumes=[])

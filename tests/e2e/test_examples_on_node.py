@@ -19,8 +19,6 @@ CGROUPS = {
     "cpu-by-count": (25_000, 32 * MI),
     "overhead": (5_000, 112 * MI),
 }
-#: `make test-versions` runs the others. Of those, test_kind.py runs some each time.
-EACH_TIME = {*CGROUPS, "metadata", "network"}
 #: These run with the installed driver.
 ELSEWHERE = {"selector", "shared-claim", "two-pods"}
 
@@ -48,14 +46,7 @@ def drivers(cluster_node, cluster, tmp_path_factory):
     cluster_node.kubectl("delete", "resourceslices", "--all")
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=() if name in EACH_TIME else pytest.mark.versions)
-        for name in examples.NAMES
-        if name not in ELSEWHERE
-    ],
-)
+@pytest.mark.parametrize("name", [name for name in examples.NAMES if name not in ELSEWHERE])
 def test_an_example_prints_what_its_readme_says(name, cluster_node, cluster, drivers, request):
     example = examples.Example(name)
     if example.operator:

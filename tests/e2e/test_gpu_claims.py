@@ -234,7 +234,7 @@ def test_a_pod_keeps_its_device_when_the_kubelet_restarts(
     assert may_open(opens(namespace, "p2", "a", device))
 
 
-@pytest.mark.parametrize("end", ["kill", pytest.param("stop", marks=pytest.mark.versions)])
+@pytest.mark.parametrize("end", ["kill", "stop"])
 def test_a_restart_of_the_driver_affects_no_pod(
     gpu_node: GpuNode, namespace: Namespace, end: str
 ) -> None:

@@ -85,6 +85,11 @@ def stick_taints(cluster: Cluster) -> list[str] | None:
     return None
 
 
+def pool_generation(cluster: Cluster) -> int:
+    items = cluster.kubectl_json("get", "resourceslices")["items"]
+    return max(item["spec"]["pool"]["generation"] for item in items)
+
+
 def old_pod(name: str, resource: str) -> dict[str, Any]:
     """A pod that knows nothing of DRA, as for a device plugin."""
     made = pod(name, {}, {"a": []})
@@ -146,8 +151,10 @@ def test_an_unplugged_device_evicts_its_pod_and_comes_back_clean(
     namespace.running("before", timeout=60.0)
     assert namespace.sh("before", "a", 'ls "$STICK"').strip() == "/dev/stick"
 
+    generation = pool_generation(cluster)
     plug(present=False)
     wait_for("the device is tainted", lambda: stick_taints(cluster), timeout=20.0)
+    assert pool_generation(cluster) > generation
     namespace.apply(claim("after", request("stick", "host-stick")), user("after"))
     wait_for(
         "the pod is evicted",

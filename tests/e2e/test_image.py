@@ -20,7 +20,7 @@ import dra_core
 from dra_testing.pods import Namespace, claim, device_class, pod, request
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMESPACE = "image-test"
@@ -436,7 +436,7 @@ def test_the_driver_prepares_a_claim_without_a_capability(
                     f"\ndriver in a pod: {event!r} {lived:.1f} s after its creation, "
                     f"{ran:.1f} s after its start"
                 )
-        assert (at(records()["serving"]["timestamp"]) - started).total_seconds() < 15
+        assert (at(records()["serving"]["timestamp"]) - started).total_seconds() < 15 * slowdown()
     finally:
         kubectl("-n", NAMESPACE, "delete", "pod", "user", "driver", "--ignore-not-found")
         kubectl("delete", "deviceclass", DRIVER, "--ignore-not-found")

@@ -105,7 +105,6 @@ def untouched(namespace: Namespace, before: dict[str, Any]) -> bool:
     return same and bool(namespace.environment(name, "a"))
 
 
-@pytest.mark.versions  # waits for the liveness probe
 def test_the_driver_registers_with_a_reinstalled_kubelet_in_a_container(
     installed: Installed, namespace: Namespace
 ) -> None:

@@ -1,7 +1,8 @@
 """``make kind`` of a new driver, ``make kind-up kind-demo kind-down``, and what needs two nodes.
 
-All tests share one cluster. A new driver creates it, with a package that came from a wheel.
-``make kind-up`` and the demo then run in the folder that a package from a git URL has written.
+All tests share one cluster. When the whole file runs, a new driver creates it, with a package that
+came from a wheel. In the gate, ``make kind-up`` creates it, as in the README. That target and the
+demo run in the folder that a package from a git URL has written.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ def written_folder(machine: Kind, dra_from_git: Path, tmp_path_factory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def cluster(machine: Kind, first_run: str, written_folder: Path) -> Kind:
+def cluster(machine: Kind, written_folder: Path) -> Kind:
     machine.run("make", "-C", str(written_folder), "kind-up")
     return machine
 
@@ -97,7 +98,7 @@ def test_three_commands_run_a_new_driver(machine: Kind, first_run: str) -> None:
     assert "speed must be one of Low, High" in refusal
 
 
-@pytest.mark.usefixtures("default_namespace")
+@pytest.mark.usefixtures("first_run", "default_namespace")
 def test_make_kind_brings_in_edits_and_restarts_no_workload(cluster, dra_from_git, tmp_path):
     project = Project(cluster, dra_from_git, tmp_path / "acme")
     cluster.kubectl("apply", "-f", str(project.folder / "example.yaml"))
@@ -230,7 +231,7 @@ def work_of_the_user(cluster: Kind) -> dict[str, Any]:
 
 
 @pytest.mark.usefixtures("default_namespace")
-@pytest.mark.parametrize("attempt", ["first", pytest.param("again", marks=pytest.mark.versions)])
+@pytest.mark.parametrize("attempt", ["first", "again"])
 def test_the_demo_shows_all_steps_and_removes_only_its_objects(
     cluster: Kind, written_folder: Path, dra_from_git: Path, attempt: str
 ) -> None:
@@ -306,9 +307,9 @@ def test_an_example_without_its_driver_is_refused(cluster: Kind, example, lackin
     "example",
     [
         "two-pods",
-        pytest.param("binding-conditions", marks=pytest.mark.versions),
-        pytest.param("selector", marks=pytest.mark.versions),
-        pytest.param("shared-claim", marks=pytest.mark.versions),
+        "binding-conditions",
+        "selector",
+        "shared-claim",
     ],
 )
 def test_the_demo_runs_an_example(cluster: Kind, example: str) -> None:
@@ -431,7 +432,6 @@ def test_a_second_release_gives_pods_devices_of_the_host(cluster: Kind) -> None:
     assert cluster.kubectl("get", "deviceclasses", "-o", "name") == classes
 
 
-@pytest.mark.versions  # test_installed_driver.py has it for one node
 def test_a_rollout_affects_no_pod_on_either_node(cluster: Kind, workload: Workload) -> None:
     before, slices = workload.pod(), cluster.slices()
     cluster.kubectl("-n", NAMESPACE, "rollout", "restart", f"daemonset/{DAEMONSET}")

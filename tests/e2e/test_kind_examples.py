@@ -14,7 +14,7 @@ from dra_driver.linux.sysfs import parse_ranges
 from dra_testing import installed_package, kind_machine
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
 
 NAMES = ("cpus", "network", "scratch")
 PODS = ("cpus-user", "network-a", "network-b", "scratch-user")

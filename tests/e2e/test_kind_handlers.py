@@ -12,7 +12,7 @@ from testcluster import helm
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.node, pytest.mark.timeout(2400)]
 
 SELECTOR = "--selector=app.kubernetes.io/name=dragoman-operator"
 WITH_CLIENT = """

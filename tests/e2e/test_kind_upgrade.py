@@ -6,14 +6,15 @@ import pytest
 
 import dra_core
 from dra_testing import kind_machine
-from dra_testing.earlier_release import unpack_or_skip
+from dra_testing.earlier_release import RELEASES, unpack_or_skip
 from dra_testing.pods import Namespace, claim, pod, request
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR, REPOSITORY
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.node, pytest.mark.timeout(2400)]
 
-RELEASE, VERSION = "fc87c479", "0.5.0"
+#: The last release that has another version than this checkout.
+VERSION = [release for release in RELEASES if release != dra_core.__version__][-1]
 FABRIC = "fabric.example.com"
 #: Longer than an upgrade, and shorter than the operator's --attach-deadline.
 SLOW_ATTACHING = 500
@@ -90,7 +91,7 @@ def drain_rules(cluster):
 
 
 def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
-    unpack_or_skip(RELEASE, tmp_path)
+    unpack_or_skip(VERSION, tmp_path)
     with kind_machine.running() as cluster:
         kind_machine.add_wheels(tmp_path)
         cluster.run("make", "-C", str(tmp_path), "kind-up")

@@ -17,7 +17,7 @@ from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.node, pytest.mark.timeout(1500)]
 
 PATHS = {"stick": f"/dev/loop{LOOP}", "tun": "/dev/net/tun", "fuse": "/dev/fuse"}
 

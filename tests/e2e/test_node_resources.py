@@ -230,8 +230,8 @@ def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
     "kind",
     [
         "whole",
-        pytest.param("costly", marks=pytest.mark.versions),
-        pytest.param("shared", marks=pytest.mark.versions),
+        "costly",
+        "shared",
     ],
 )
 def test_a_mapped_claim_can_be_used_by_one_pod(namespace: Namespace, kind: str) -> None:

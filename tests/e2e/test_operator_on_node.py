@@ -337,7 +337,6 @@ def test_the_other_replica_takes_over(installed: Installation, workload: Workloa
     assert old not in installed.replicas()
 
 
-@pytest.mark.versions  # test_operator_modes_on_servers.py has it without a node
 def test_mode_auto_detects_that_the_in_tree_evictor_is_off(
     installed: Installation, workload: Workload
 ) -> None:

@@ -214,7 +214,6 @@ def test_the_reset_is_refused_without_the_pause_and_works_with_it(node):
     node.check_neighbours()
 
 
-@pytest.mark.versions
 def test_the_clients_come_back_without_the_operator(node):
     with node.operator(*CLIENT_FLAGS) as operator:
         job = {"template": "nvidia-reset", "timeout": "20s"}
@@ -232,7 +231,6 @@ def test_the_clients_come_back_without_the_operator(node):
         assert node.log(failed["uuid"]) == ["reset"]
 
 
-@pytest.mark.versions
 @pytest.mark.parametrize(("device", "is_upgrade"), [("gpu-5", True), ("gpu-6", False)])
 def test_an_upgrade_in_mid_pause_and_the_way_back(node, tmp_path, device, is_upgrade):
     def operator(source):
@@ -240,7 +238,7 @@ def test_an_upgrade_in_mid_pause_and_the_way_back(node, tmp_path, device, is_upg
         folders = ":".join(str(source / name) for name in ("core", "service", "operator"))
         return node.operator(*CLIENT_FLAGS, prefix=("env", f"PYTHONPATH={folders}"))
 
-    unpack_or_skip("9d686d99", tmp_path)
+    unpack_or_skip("0.2.0", tmp_path)
     with operator(tmp_path if is_upgrade else REPOSITORY) as first:
         node.policy(pauseClients=True)
         node.dra("start", device, "--timeout=1s")
@@ -252,7 +250,6 @@ def test_an_upgrade_in_mid_pause_and_the_way_back(node, tmp_path, device, is_upg
     node.check_neighbours()
 
 
-@pytest.mark.versions
 def test_an_upgrade_in_mid_repair_and_the_way_back(node, tmp_path):
     def install(source):
         folder = source / "manifests" / "components"

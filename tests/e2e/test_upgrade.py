@@ -19,7 +19,7 @@ from testcluster.fixtures import running
 from testcluster.installation import NAMESPACE, REPOSITORY
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
 
 RELEASE = "143b76f"
 OLD_IMAGE = f"localhost/dragoman:{RELEASE}"

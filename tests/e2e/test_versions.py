@@ -24,7 +24,7 @@ from testcluster.installation import OPERATOR
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
 
-pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.node, pytest.mark.timeout(3600)]
 
 LONG = 180.0
 GPU, CPU, HOST = "gpu.example.com", "cpu.example.com", "host.dragoman.internal"

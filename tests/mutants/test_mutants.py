@@ -16,6 +16,8 @@ from typing import Any
 
 import pytest
 
+from dra_testing import gate
+
 ROOT = Path(__file__).resolve().parents[2]
 _WORD = re.compile(r"'([^']*)'")
 
@@ -29,16 +31,21 @@ def load() -> list[dict[str, Any]]:
 each_mutant = pytest.mark.parametrize("mutant", load(), ids=lambda mutant: mutant["fault"])
 
 
+@pytest.mark.soak
 @each_mutant
 def test_it_applies(mutant):
     file, text = mutated(mutant)
     assert text != (ROOT / file).read_text()
-    for test in mutant["tests"]:
-        path, *names = test.partition("[")[0].removesuffix("::runTest").split("::")
-        source = (ROOT / "tests" / path).read_text()
-        assert all(re.search(rf"\b{name}\b", source) for name in names), test
+    assert [test for test in mutant["tests"] if not gate.is_defined(f"tests/{test}")] == []
 
 
+@each_mutant
+def test_the_gate_runs_one_of_its_tests(mutant):
+    tests = [f"tests/{test}" for test in mutant["tests"]]
+    assert any(map(gate.has, tests)), f"add one of {tests} to a list in tests/gate"
+
+
+@pytest.mark.large
 @each_mutant
 def test_it_is_noticed(mutant):
     for test, done in _tried(mutant):
@@ -135,7 +142,8 @@ def _run(copy: Path, test: str, factor: int) -> subprocess.CompletedProcess[str]
             "-x",
             "-p",
             "no:cacheprovider",
-            "--suite=all",
+            "-p",
+            "no:dra_testing.rules",  # it would skip a test that needs a real cluster
             f"tests/{test}",
         ],
         cwd=copy,

@@ -103,7 +103,7 @@ def test_a_driver_without_a_bug_passes(cards, check):
     assert cards("Cache", check) == Result(check, "passed")
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 @pytest.mark.parametrize(
     ("variant", "check", "message"),
     [pytest.param(*b, id=b[0], marks=pytest.mark.large if b[0] in RARE else ()) for b in BUGS],
@@ -115,7 +115,7 @@ def test_a_bug_fails_its_check(cards, variant, check, message):
     assert (result.outcome, result.message[: len(message)]) == ("failed", message)
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_setup_may_come_back_a_moment_after_a_restart(tmp_path):
     (tmp_path / "variant").write_text("Good")
     with trial_of_cards(tmp_path, planted_bugs.RestoredCards) as trial:
@@ -130,7 +130,7 @@ def test_setup_must_come_back_after_a_restart(tmp_path):
     assert message.startswith("a restart of the driver undoes the hardware's setup")
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_a_driver_that_hangs_fails_one_check_only(tmp_path):
     (tmp_path / "variant").write_text("Hangs")
     with trial_of_cards(tmp_path) as trial:
@@ -141,7 +141,7 @@ def test_a_driver_that_hangs_fails_one_check_only(tmp_path):
         assert suite.run(trial, "data") == Result("data", "skipped", "the driver prepares no claim")
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_an_invalid_device_fails_the_slices(tmp_path):
     (tmp_path / "variant").write_text("InvalidDevice")
     with trial_of_cards(tmp_path) as trial:
@@ -150,7 +150,7 @@ def test_an_invalid_device_fails_the_slices(tmp_path):
     assert "Not_Valid" in text
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_serialized_calls_do_not_race(tmp_path, monkeypatch):
     monkeypatch.setattr("dra_sandbox.checks.sharing._RACERS", 2)
     monkeypatch.setattr("dra_sandbox.checks.sharing._RACES", 1)
@@ -159,7 +159,7 @@ def test_serialized_calls_do_not_race(tmp_path, monkeypatch):
         assert suite.run(trial, "side-by-side") == Result("side-by-side", "passed")
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_unknown_health_is_no_failure(tmp_path, monkeypatch):
     monkeypatch.setattr("dra_sandbox.checks.reports._UNKNOWN_TIMEOUT", 0.1)
     (tmp_path / "variant").write_text("HealthUnknown")
@@ -187,7 +187,7 @@ def variant(tmp_path, monkeypatch):
     return command
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 @pytest.mark.parametrize("flag", ["--mount-namespace", "--no-mount-namespace"])
 def test_a_mount_that_stays_is_named(variant, flag):
     if os.geteuid():
@@ -205,7 +205,7 @@ def test_a_mount_that_stays_is_named(variant, flag):
     assert ("it is a mount point" in done.err) == (flag == "--no-mount-namespace")
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_shell_commands_show_and_reset_the_hardware(variant, tmp_path):
     slots = shlex.quote(str(tmp_path / "slots"))
     hooks = (
@@ -264,7 +264,7 @@ def test_wrong_arguments_are_named(arguments, error):
 @pytest.mark.parametrize(
     ("profile", "flags"),
     [
-        pytest.param(["net"], [], marks=pytest.mark.slow, id="net"),
+        pytest.param(["net"], [], marks=pytest.mark.variation, id="net"),
         *(
             pytest.param(profile, flags, marks=pytest.mark.large, id="-".join(profile))
             for profile, flags in [

@@ -77,7 +77,6 @@ def test_a_call_that_runs_during_a_restart_is_answered(dra_sandbox, tmp_path):
     assert dra_sandbox.container("user", timeout=20).env["SLOW"] == "1"
 
 
-@pytest.mark.slow
 def test_the_slices_of_a_crashed_driver_are_deleted_unless_it_returns_in_time(dra_sandbox):
     dra_sandbox.run_driver("node-1", "gpu")
     dra_sandbox.wait("a slice", lambda: dra_sandbox.objects("ResourceSlice"))

@@ -56,7 +56,7 @@ def on_macos(tmp_path):
     return run
 
 
-@pytest.mark.versions
+@pytest.mark.variation
 def test_the_demo_completes(on_macos):
     assert "Demo completed" in on_macos("dra_cli", "demo")
 
@@ -78,7 +78,7 @@ def test_a_program_that_exits_ends_the_demo_with_its_last_lines(on_macos):
     assert "'loud'" in printed
 
 
-@pytest.mark.versions
+@pytest.mark.variation
 def test_a_new_driver_passes_and_no_check_of_mounts_does(on_macos, tmp_path):
     project = tmp_path / "acme"
     assert not dra(["new-driver", "acme", f"--directory={project}"])

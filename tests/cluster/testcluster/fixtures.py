@@ -34,9 +34,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Which clusters the fixtures give."""
     parser.addoption(
         "--cluster",
-        choices=["sandbox", "kubernetes"],
+        choices=["sandbox", "kubernetes", "other-versions", "qemu"],
         help="sandbox: only tests that need Python alone, control planes are sandboxes; "
-        "kubernetes: only tests that need Go, a real control plane or a real node",
+        "kubernetes: only tests that need Go, a real control plane or a real node; "
+        "other-versions: those on another version than the default; qemu: tests/kernel",
     )
 
 
@@ -75,8 +76,8 @@ def running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
             yield cluster
         return
     other = versions.find(options.version).number != versions.DEFAULT
-    if other and config.getoption("--suite", None) == "kubernetes":
-        pytest.fail(f"a test on Kubernetes {options.version} needs @pytest.mark.versions")
+    if other and config.getoption("--cluster") == "kubernetes":
+        pytest.fail(f"a test on Kubernetes {options.version} needs that version as a parameter")
     cluster = _started(config, options)
     try:
         yield cluster

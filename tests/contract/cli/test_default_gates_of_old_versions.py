@@ -21,7 +21,7 @@ pytestmark = pytest.mark.variation
 GROUP, DRIVER = "/apis/resource.k8s.io/v1", "host.dragoman.internal"
 PODS = "/api/v1/namespaces/default/pods"
 OFF = ("DRAConsumableCapacity", "DRADeviceTaints", "DRADeviceTaintRules", "DRAExtendedResource")
-REAL = [pytest.param(v, marks=[pytest.mark.versions, pytest.mark.go]) for v in ("1.34", "1.35")]
+REAL = [pytest.param(v, marks=pytest.mark.control_plane) for v in ("1.34", "1.35")]
 
 
 class Cluster:

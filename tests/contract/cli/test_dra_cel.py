@@ -609,7 +609,7 @@ class TestBatch:
         assert batch([question, {"id": 2, "expression": "1"}])[1] == 1
         assert batch([question, b"x", {"id": 2, "expression": "1"}])[1] == 2
 
-    @pytest.mark.slow
+    @pytest.mark.variation
     def test_the_204_cases(self, tmp_path: Path) -> None:
         data = json.loads((cel_golden.FOLDER / "cases.json").read_text())
         file = tmp_path / "questions.jsonl"
@@ -674,7 +674,7 @@ class TestBatch:
         assert answers[2]["match"] is True
         assert answers[3]["attribute"] == {"string": "\ufffd"}
 
-    @pytest.mark.slow
+    @pytest.mark.variation
     def test_a_thousand_lines_a_second(self) -> None:
         device = {"driver": DRIVER, "attributes": {"model": {"string": "A100"}}}
         questions = [
@@ -790,7 +790,7 @@ LONG = 'lists.range(100000).map(x, "aaaaaaaaaa").join("")'
 
 
 class TestHostile:
-    @pytest.mark.slow
+    @pytest.mark.variation
     def test_every_hostile_expression_ends(self) -> None:
         """Nested loops, texts and lists that grow, deep nesting, long ones, patterns: each has an
         answer within seconds, all of them in one process of less than 1 GiB.

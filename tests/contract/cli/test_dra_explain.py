@@ -22,7 +22,7 @@ from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.reference]
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
 
 #: The node of a test has no kubelet and becomes unreachable after a while.
 ANYWHERE: dict[str, Any] = {"tolerations": [{"operator": "Exists"}]}

@@ -275,7 +275,7 @@ def test_a_pod_that_names_a_missing_claim(namespace: str, name: str, warning: st
     assert warning in done.stdout if warning else not done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_18_mib_of_slices_are_checked() -> None:
     attributes = {f"attribute{n}": {"string": "x" * 64} for n in range(8)}
     devices = [{"name": f"gpu-{n}", "attributes": attributes} for n in range(128)]
@@ -611,7 +611,7 @@ def test_derived_attributes_are_too_costly_together() -> None:
     assert "together" in found["message"]
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_costly_selectors_beside_many_devices_end() -> None:
     """The cost is below the limit for each device, but there are many devices."""
     many = [slice_(f"p{n}", DRIVER, [{"name": f"d{i}"} for i in range(128)]) for n in range(40)]

@@ -22,7 +22,7 @@ from testcluster.polling import wait_for
 from testcluster.record import Options
 from testcluster.sandbox import SandboxCluster
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.reference]
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
 
 #: The nodes of a test have no kubelet and become unreachable after a while.
 ANYWHERE: dict[str, Any] = {"tolerations": [{"operator": "Exists"}]}

@@ -21,7 +21,7 @@ from dra_driver import api
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
 from dra_testing.driver_process import DriverProcess
 from dra_testing.vendor_driver import SECRET
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
@@ -100,7 +100,7 @@ def test_a_command_that_does_not_end_is_killed_with_its_child(
 
     answer = harness.kubelet().prepare(claim)[claim[2]]
 
-    assert 1.0 <= time.monotonic() - started < 10.0
+    assert 1.0 <= time.monotonic() - started < 10.0 * slowdown()
     assert answer.error.endswith(": 'sh' did not end within 1 s and was killed")
     assert list(answer.devices) == []
     assert not harness.cdi_file(claim[2]).exists()

@@ -78,7 +78,7 @@ def promtool(tmp_path_factory: pytest.TempPathFactory) -> str:
     return find_promtool(tmp_path_factory.mktemp("promtool"))
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_prometheus_reads_the_queries_of_the_dashboard(promtool: str, tmp_path: Path) -> None:
     queries = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
     rules = [{"record": f"panel:{n}", "expr": query} for n, query in enumerate(queries)]
@@ -90,7 +90,7 @@ def test_prometheus_reads_the_queries_of_the_dashboard(promtool: str, tmp_path: 
     assert f"SUCCESS: {len(queries)} rules found" in done.stdout, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.variation
 def test_alerts_are_silent_in_a_healthy_cluster_and_fire_in_an_ill_one(
     promtool: str, tmp_path: Path
 ) -> None:

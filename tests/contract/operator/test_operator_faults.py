@@ -467,7 +467,6 @@ def test_the_lease_is_released_after_a_renewal_without_an_answer(harness: Evicti
     assert not harness.cluster.api("GET", path)["spec"].get("holderIdentity")
 
 
-@pytest.mark.versions  # waits a minute
 def test_a_stalled_watch_makes_the_operator_unhealthy(harness: EvictionHarness) -> None:
     with proxied(harness, "--resync-interval=1") as (proxy, operator):
         harness.pod_with("dev-1", "a")

@@ -39,7 +39,6 @@ def harness(cluster, tmp_path):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_drain_is_not_done_while_a_silent_watch_hides_its_pod(harness):
     harness.silence(CLAIMS)
@@ -100,7 +99,6 @@ def test_a_drain_waits_while_claims_cannot_be_read(harness):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_no_reset_starts_under_a_claim_that_came_after_the_drain(harness):
     """The drain is rightly Done. Then a claim that tolerates its taint gets the card."""
@@ -219,7 +217,6 @@ def says(harness, rule, status, text=""):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_rule_is_in_progress_until_its_pod_has_terminated(harness):
     """Also for another instance, and for a rule that comes after the eviction."""

@@ -22,7 +22,7 @@ from dra_testing.load_harness import DRIVER, Harness, Requests
 from dra_testing.operator_harness import GROUP, USER
 from testcluster import fixtures
 from testcluster.cluster import Cluster
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.control_plane
 
@@ -88,7 +88,7 @@ def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
     log = tmp_path / "log"
     with operator_harness.Operator(cluster, log, *arguments, prefix=["env"]) as operator:
         operator.wait_ready()
-        assert time.monotonic() - begun < MOST_TIME
+        assert time.monotonic() - begun < MOST_TIME * slowdown()
         assert process_figures.peak(operator.pid) < MOST_MEMORY
         found = pages(audit.events(USER, since))
         assert {limit for _, limit in found} == {str(kopf_settings.PAGE_SIZE)}

@@ -230,7 +230,6 @@ def test_a_write_that_hangs_does_not_keep_the_lease(harness):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_late_answer_attaches_no_device_for_a_deleted_claim(harness):
     def late(answer):

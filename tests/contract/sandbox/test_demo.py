@@ -68,10 +68,7 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path) -> None:
     assert not list(short_path.iterdir())
 
 
-@pytest.mark.parametrize(
-    "component",
-    [pytest.param(name, marks=() if name == "driver" else pytest.mark.versions) for name in STEPS],
-)
+@pytest.mark.parametrize("component", STEPS)
 def test_it_fails_in_the_step_that_needs_a_missing_component(
     component: str, short_path: Path
 ) -> None:
@@ -100,7 +97,7 @@ def test_with_the_scheduler_and_the_controllers_of_kubernetes(short_path: Path) 
     assert process.returncode == 0, output
 
 
-@pytest.mark.parametrize("gates", ["all", pytest.param("none", marks=pytest.mark.versions)])
+@pytest.mark.parametrize("gates", ["all", "none"])
 def test_with_the_api_server_of_kubernetes(
     short_path: Path, pytestconfig: pytest.Config, gates: str
 ) -> None:

@@ -25,8 +25,8 @@ PAGES = [
     "docs/build/node-resources.md",
 ]
 KOPF = "docs/build/kopf.md"
-#: The other pages are slow: they start sandboxes for features that have tests of their own.
-MARKS = {"README.md": pytest.mark.variation, "docs/use/lint.md": (), "docs/use/cel.md": ()}
+#: The other pages are variations: they start sandboxes for features that have tests of their own.
+MARKS = {"docs/use/lint.md": (), "docs/use/cel.md": ()}
 #: Their commands push an image and change a real cluster.
 NOT_RUN = {
     "A claim in kind",
@@ -61,7 +61,7 @@ def steps_without_kubectl(page):
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=MARKS.get(page, pytest.mark.slow))
+        pytest.param(page, marks=MARKS.get(page, pytest.mark.variation))
         for page in PAGES
         if steps_without_kubectl(page)
     ],

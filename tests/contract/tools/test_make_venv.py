@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.variation
 
 ROOT = Path(__file__).resolve().parents[3]
 PYTHON = Path(sys.base_prefix) / "bin" / "python3"

@@ -9,7 +9,19 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-LAST_RELEASE = "9d686d99"
+#: The commit of each release, oldest first. The first four are known by their commits alone.
+RELEASES = {
+    "1037c30": "1037c30",
+    "143b76f": "143b76f",
+    "338e6bd": "338e6bd",
+    "f5fa9a2": "f5fa9a2",
+    "0.2.0": "9d686d99",
+    "0.3.0": "7859325",
+    "0.4.0": "e11b706e",
+    "0.5.0": "fc87c479",
+    "0.6.0": "4c61a8f9",
+}
+FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.
 COMMIT = os.environ.get("AGAINST", "")
 _SOURCES = ("cli", "core", "driver", "operator", "protos", "sandbox", "service")
@@ -35,8 +47,9 @@ def is_in_history(commit):
     return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
 
 
-def unpack_or_skip(commit, folder):
-    """Writes the whole tree of a commit into ``folder``. Without that commit the test skips."""
+def unpack_or_skip(release, folder):
+    """Writes the whole tree of a release into ``folder``. Without its commit the test skips."""
+    commit = RELEASES[release]
     if not is_in_history(commit):
         pytest.skip(f"needs commit {commit} in the history; run git fetch --unshallow")
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True)

@@ -3,6 +3,7 @@
 import pytest
 
 from testcluster import packages
+from testcluster.errors import Unavailable
 from testcluster.progress import Progress
 
 
@@ -11,5 +12,8 @@ def find_promtool(folder):
         return found
     if not packages.program("apt-get"):
         pytest.skip("needs promtool of Prometheus")
-    packages.unpack(["prometheus"], folder, Progress())
+    try:
+        packages.unpack(["prometheus"], folder, Progress())
+    except Unavailable as reason:
+        pytest.skip(f"needs promtool of Prometheus: {reason}")
     return str(folder / "usr/bin/promtool")

@@ -1,12 +1,8 @@
-"""A pytest plugin that divides the tests into suites and checks that a suite leaves out no test.
+"""A pytest plugin that runs the suites of ``suites.py`` and checks that they leave out no test.
 
-``--suite=NAME`` runs one of them, as its make target does. On a machine that can run everything
-(Linux, root, Go, git history) the run then fails if a test is skipped, deselected or expected to
-fail. On other machines the skipped tests are listed with their reasons.
-
-Without ``--suite`` and ``--cluster``, pytest runs the tests of ``make test``, and builds nothing.
-A test that is named, by its file or by ``-k``, also runs if it is long. If it needs more than
-Python, it is skipped with the flag that would run it.
+On a machine that can run everything (Linux, root, Go, git history), a run with ``--suite`` fails if
+a test of the suite is skipped, deselected or expected to fail. On other machines the skipped tests
+are listed with their reasons.
 
 With several workers (pytest-xdist), one worker runs all tests of a file, and one worker runs all
 tests on the real node. The workers send what the plugin needs as part of their test reports.
@@ -18,33 +14,19 @@ import collections
 import gc
 import os
 import random
-import re
 import shutil
 import sys
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
 from typing import Any
 
 import pytest
 
-from dra_testing import earlier_release
+from dra_testing import earlier_release, suites
 from dra_testing.soak import FACTOR
-from testcluster import versions
 
 _WHOLE = pytest.StashKey["_Run"]()
-#: Fixtures that start a control plane.
-_CLUSTERS = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
-#: ``quick`` and ``variations`` are the two parts of ``sandbox``.
-_OF_SANDBOX = ("quick", "variations", "sandbox")
-_SUITES = (*_OF_SANDBOX, "kubernetes", "versions", "soak", "kernel", "all")
-_HOW_TO_RUN = {
-    "sandbox": "needs no Kubernetes; leave out --cluster=kubernetes",
-    "kubernetes": "needs Go or real Kubernetes, or is slow; add --cluster=kubernetes",
-    "versions": "needs real Kubernetes (a long build), or is slow; add --cluster=kubernetes",
-    "soak": "is a long run; use make soak K=NAME",
-    "kernel": "boots a kernel in QEMU; use make test-kernel",
-}
-#: A version of Kubernetes in the parameters of a test: 1.36.3, 1.36-on, control_plane_136.
-_VERSION = re.compile(r"(?:\b1\.|_1)(\d\d)\b")
+#: Set on the tests that belong to another suite or cluster.
+_OF_OTHER_RUNS = pytest.StashKey[bool]()
 
 
 class _Run:
@@ -72,11 +54,11 @@ def full_machine() -> bool:
     """Whether everything can run here."""
     if sys.platform != "linux" or os.geteuid() != 0 or shutil.which("go") is None:
         return False
-    return earlier_release.is_in_history(earlier_release.LAST_RELEASE)
+    return earlier_release.is_in_history(earlier_release.FIRST)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--suite", choices=_SUITES, help="run a whole suite: see rules.py")
+    parser.addoption("--suite", choices=suites.NAMES, help="run a whole suite: see suites.py")
     parser.addoption("--seconds-by-file", action="store_true", help="print where the time went")
 
 
@@ -84,7 +66,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[_WHOLE] = run = _Run()
     config.pluginmanager.register(run, "run")
     suite = config.getoption("--suite")
-    if not config.getoption("--cluster", None) and suite in (None, *_OF_SANDBOX):
+    if not config.getoption("--cluster", None) and suite != "soak":
         config.option.cluster = "sandbox"
         config.option.is_plain_run = suite is None  # workers get the options
     # Only long runs draw a seed, so that CI fails for a change and not for a lucky find. Seeds
@@ -116,8 +98,7 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Cheap tests first, those on the node last; the other way round with several workers."""
-    suite = config.getoption("--suite")
-    items[:] = _of_suite(items, suite) if suite else _of_command_line(items, config)
+    _select(config, items)
     order = ["unit", "contract", "e2e"]
     shared = hasattr(config, "workerinput")
 
@@ -131,86 +112,38 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items.sort(key=rank)
 
 
-def _without_variations(items: list[pytest.Item]) -> Iterator[pytest.Item]:
-    cases: collections.Counter[str] = collections.Counter()
-    for item in items:
-        function = item.nodeid.partition("[")[0]
-        cases[function] += 1
-        marker = item.get_closest_marker("variation")
-        if marker is None or cases[function] <= marker.kwargs.get("keep", 0):
-            yield item
-
-
-def _of_suite(items: list[pytest.Item], suite: str) -> list[pytest.Item]:
-    if suite == "all":
-        return items
-    if suite == "quick":
-        return list(_without_variations(_of_suite(items, "sandbox")))
-    if suite == "variations":
-        quick = set(_of_suite(items, "quick"))
-        return [item for item in _of_suite(items, "sandbox") if item not in quick]
-    return [item for item in items if suite in _suites(item)]
-
-
-def _of_command_line(items: list[pytest.Item], config: pytest.Config) -> list[pytest.Item]:
-    is_plain_run = config.getoption("is_plain_run", False)
-    if is_plain_run:
-        chosen = set(_of_suite(items, "quick"))
-    elif config.getoption("--cluster") == "sandbox":
-        chosen = set(_of_suite(items, "sandbox"))
+def _select(config: pytest.Config, items: list[pytest.Item]) -> None:
+    suite = config.getoption("--suite")
+    if suite == "gate":
+        _report_unused_arguments(config, items)
+    if suite:
+        chosen = suites.of_suite(items, suite, config.getoption("cluster", None))
     else:
-        chosen = {*_of_suite(items, "kubernetes"), *_of_suite(items, "versions")}
-    # If nothing else would run, the tests of a folder say why, too.
-    names_all = bool(config.option.keyword or config.option.markexpr or not chosen)
-    for item in items:
-        if item in chosen or not (names_all or item.session.isinitpath(item.path)):
-            continue
-        chosen.add(item)
-        if not (is_plain_run and _needs_python_alone(item)):
-            how = next(text for suite, text in _HOW_TO_RUN.items() if suite in _suites(item))
-            item.add_marker(pytest.mark.skip(reason=how))
-    return [item for item in items if item in chosen]
+        chosen = suites.of_command_line(items, config)
+    others = [item for item in items if item not in chosen]
+    for item in others:
+        item.stash[_OF_OTHER_RUNS] = True
+    config.hook.pytest_deselected(items=others)
+    items[:] = [item for item in items if item in chosen]
 
 
-def _needs_python_alone(item: pytest.Item) -> bool:
-    if "sandbox" in _suites(item):
-        return True
-    marks = {mark.name for mark in item.iter_markers()}
-    if "go" in marks or _needs_cluster(item):
-        return False
-    return bool(_suites(item) & {"kubernetes", "versions"})
+def _report_unused_arguments(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """A test that starts to need another cluster must not drop out of the gate unnoticed."""
+    cluster = config.getoption("cluster")
+    tests = [item.nodeid for item in items if cluster in suites.clusters(item)]
+    for argument in config.args:
+        if not any(suites.selects(argument, test) for test in tests):
+            reason = f"it has no test for --cluster={cluster}; move it in tests/gate"
+            config.stash[_WHOLE].not_run[argument] = reason
 
 
-def _needs_cluster(item: pytest.Item) -> bool:
-    marks = {mark.name for mark in item.iter_markers()}
-    fixtures = set(getattr(item, "fixturenames", ()))
-    return bool(marks & {"control_plane", "node"} or fixtures & _CLUSTERS)
-
-
-def _suites(item: pytest.Item) -> set[str]:
-    """The suites that have the test: at least one."""
-    marks = {mark.name for mark in item.iter_markers()}
-    if item.path.parent.name == "mutants" or "large" in marks:
-        return {"soak"}
-    if item.path.parent.name == "kernel":
-        return {"kernel"}
-    fixtures = set(getattr(item, "fixturenames", ()))
-    suites = marks & {"sandbox", "soak"}
-    if "versions" in marks:
-        return suites | {"versions"}
-    if _needs_cluster(item):
-        minors = set(map(int, _VERSION.findall(item.name.partition("[")[2])))
-        older = minors - {versions.find(versions.DEFAULT).minor}
-        repeated = "sandbox" in marks and "reference" not in marks
-        if older or repeated or "control_plane_136" in fixtures:
-            return suites | {"versions"}
-        return suites | {"kubernetes"}
-    return suites | {"kubernetes" if marks & {"go", "slow"} else "sandbox"}
+def _must_run_all(config: pytest.Config) -> bool:
+    return config.getoption("--suite") not in {None, "soak"}
 
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
     for item in items:
-        if item.config.getoption("--suite") not in {None, "soak", "all"}:
+        if _must_run_all(item.config) and _OF_OTHER_RUNS not in item.stash:
             item.config.stash[_WHOLE].not_run[item.nodeid] = "deselected"
 
 
@@ -247,7 +180,7 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["not_run"] = run.not_run
         return
-    if session.config.getoption("--suite") in {None, "soak", "all"} or not full_machine():
+    if not _must_run_all(session.config) or not full_machine():
         return
     run.problems += [f"{name} did not run: {why}" for name, why in sorted(run.not_run.items())]
     if run.problems and exitstatus == pytest.ExitCode.OK:

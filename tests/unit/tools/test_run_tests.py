@@ -16,6 +16,11 @@ unit:
 \t@echo "2 failed, 7 passed, 1 error in 1.20s"; exit 1
 edges:
 \t@echo "=== 30 passed, 1 skipped in 61.00s (0:01:01) ==="
+first:
+\t@sleep 0.2; echo $(WORD) >word
+\t@echo "FAILED tests/test_a.py::test_b"; echo "1 failed, 9 deselected in 1.20s"; exit 1
+nested:
+\t@cat word; echo "30 passed in 1.20s"; echo "37 passed, 0 failed"
 """
 
 
@@ -49,3 +54,15 @@ def test_the_output_of_a_part_that_has_passed_comes_on_request(tmp_path):
     assert done.returncode == 0
     assert "all is tidy" in done.stdout
     assert done.stdout.endswith("\n30 passed, 0 failed\n")
+
+
+def test_parts_in_turn_go_on_after_a_failure_and_the_summary_names_the_test(tmp_path):
+    done = run(tmp_path, "--in-turn", "first WORD=written", "nested")
+    assert done.returncode == 1
+    assert "make nested:\nwritten\n" in done.stdout
+    assert [re.sub(r" +\d+ s +", ": ", row) for row in done.stdout.splitlines()[-4:]] == [
+        "FAILED  make first WORD=written: 1 failed",
+        "          tests/test_a.py::test_b",
+        "ok      make nested: 37 passed, 0 failed",
+        "37 passed, 1 failed",
+    ]

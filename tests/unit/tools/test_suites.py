@@ -1,4 +1,4 @@
-"""``make test`` leaves out only the variations, and ``make test-variations`` has just those."""
+"""Which tests each suite runs, and that none drops out unnoticed."""
 
 import os
 import re
@@ -8,6 +8,7 @@ import tomllib
 
 import pytest
 
+from dra_testing import gate, rules
 from testcluster.installation import REPOSITORY
 
 TESTS = """
@@ -22,43 +23,79 @@ def test_long(): pass
 @pytest.mark.parametrize("case", "ab")
 def test_table(case): pass
 
-@pytest.mark.slow
-def test_slow(): pass
-
-@pytest.mark.versions
-def test_rare(): pass
+@pytest.mark.large
+def test_large(): raise SystemError
 
 @pytest.mark.node
-def test_on_a_node(): raise SystemError
+def test_on_a_node(): pass
+
+@pytest.mark.sandbox
+@pytest.mark.control_plane
+def test_anywhere(): pass
+
+@pytest.mark.control_plane
+@pytest.mark.parametrize("version", ["1.36.3", "1.37.2"])
+def test_on(version): pass
 """
+MARKERS = ("variation", "large", "node", "sandbox", "control_plane")
+
+
+def run_pytest(folder, arguments):
+    (folder / "test_a.py").write_text(TESTS)
+    (folder / "pytest.ini").write_text("[pytest]\nmarkers = " + "\n ".join(MARKERS))
+    options = ["-p", "testcluster.fixtures", "-p", "dra_testing.rules", "-qrA", *arguments.split()]
+    variables = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", *options],
+        cwd=folder,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 @pytest.mark.variation(keep=2)
 @pytest.mark.parametrize(
-    ("arguments", "expected", "is_skipped"),
+    ("arguments", "expected", "text"),
     [
-        ("", "plain table[a]", False),
-        ("test_a.py", "plain long table[a] table[b] slow rare", True),
-        ("test_a.py::test_on_a_node", "", True),
-        ("-k long", "long", False),
-        ("--suite=quick", "plain table[a]", False),
-        ("--suite=variations", "long table[b]", False),
-        ("--suite=sandbox", "plain long table[a] table[b]", False),
+        ("", "plain table[a] anywhere", "3 passed, 6 deselected"),
+        ("test_a.py", "plain long table[a] table[b] anywhere", "add --cluster=other-versions"),
+        ("test_a.py::test_on_a_node", "", "add --cluster=kubernetes"),
+        ("-k long", "long", "1 passed, 8 deselected"),
+        ("--collect-only", "", "3/9 tests collected (6 deselected)"),
+        ("--suite=quick", "plain table[a] anywhere", "6 deselected"),
+        ("--suite=gate test_a.py::test_plain test_a.py::test_long", "long", "1 deselected"),
+        ("--suite=release --cluster=sandbox", "long table[b]", "7 deselected"),
+        ("--suite=release --cluster=kubernetes", "anywhere on[1.37.2] on_a_node", "6 deselected"),
+        ("--suite=release --cluster=other-versions", "on[1.36.3]", "8 deselected"),
     ],
 )
-def test_the_tests_of_a_run(arguments, expected, is_skipped, tmp_path):
-    (tmp_path / "test_a.py").write_text(TESTS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = variation\n slow\n node\n versions\n")
-    options = ["-p", "dra_testing.rules", "-qrA", *arguments.split()]
-    variables = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    printed = subprocess.check_output(
-        [sys.executable, "-m", "pytest", *options],
-        cwd=tmp_path,
-        env=os.environ | variables,
-        text=True,
-    )
-    assert re.findall(r"PASSED .*::test_(\S+)", printed) == expected.split()
-    assert ("add --cluster=kubernetes" in printed) is is_skipped
+def test_the_tests_of_a_run(arguments, expected, text, tmp_path):
+    done = run_pytest(tmp_path, arguments)
+    assert done.returncode == 0, done.stdout
+    assert re.findall(r"PASSED .*::test_(\S+)", done.stdout) == expected.split()
+    assert text in done.stdout
+
+
+@pytest.mark.variation
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        ("--suite=quick -k plain", "test_anywhere: deselected"),
+        ("--suite=gate test_a.py::test_long test_a.py::test_on_a_node", "move it in tests/gate"),
+    ],
+)
+def test_a_suite_that_leaves_out_a_test_says_so(arguments, text, tmp_path):
+    done = run_pytest(tmp_path, arguments)
+    assert text in done.stdout
+    assert done.returncode == (1 if rules.full_machine() else 0)
+
+
+def test_the_gate_names_only_tests_that_exist():
+    assert len(gate.entries()) > 50
+    assert [entry for entry in gate.entries() if not gate.is_defined(entry)] == []
+    assert not gate.is_defined("tests/unit/tools/test_run_tests.py::test_all_parts")
 
 
 def test_pip_and_uv_install_the_same_tools():

@@ -133,10 +133,10 @@ def test_a_template_from_before_the_new_rules_can_be_labelled():
     assert validate_template_update(new, old, server("1.38")) == []
 
 
-@pytest.mark.versions
-def test_the_api_server_has_the_same_rules(make_control_plane):
+@pytest.mark.parametrize("version", ["1.38"])
+def test_the_api_server_has_the_same_rules(make_control_plane, version):
     cluster = make_control_plane(
-        version="1.38", without=("kube-scheduler", "kube-controller-manager")
+        version=version, without=("kube-scheduler", "kube-controller-manager")
     )
     theirs = {}
     for name, obj in (VALID | INVALID).items():

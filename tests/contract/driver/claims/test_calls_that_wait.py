@@ -10,7 +10,7 @@ import pytest
 
 from dra_testing.driver_harness import VENDOR, Result, open_gate
 from dra_testing.prepared_claims import Node, rewrite
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.sandbox
 
@@ -103,7 +103,7 @@ def test_the_kubelet_learns_in_time_that_the_server_is_busy(node):
         wait_for("the reason", lambda: "the API server, which is busy" in node.prepare(claim))
         began = time.monotonic()
         assert node.unprepare(claim) == ""
-        assert time.monotonic() - began < 30
+        assert time.monotonic() - began < 30 * slowdown()
 
 
 def test_a_call_that_the_kubelet_gives_up_during_the_read_prepares_nothing(node):

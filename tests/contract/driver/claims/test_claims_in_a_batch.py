@@ -33,7 +33,7 @@ from testcluster.polling import slowdown, wait_for
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = [pytest.mark.sandbox, pytest.mark.reference]
+pytestmark = pytest.mark.sandbox
 
 Start = Callable[..., DriverProcess]
 Claim = tuple[str, str, str]
@@ -380,7 +380,7 @@ def test_a_driver_that_hangs_keeps_no_call_waiting(
     first = kubelet.prepare(slow, quick, timeout=45.0)
     again = kubelet.prepare(slow, timeout=45.0)
     undone = kubelet.unprepare(slow, timeout=2.0)
-    assert time.monotonic() - began < 20.0, "the limit counts, not the patience of the kubelet"
+    assert time.monotonic() - began < 20.0 * slowdown(), "the limit counts, not the kubelet's"
 
     assert first[quick[2]].error == ""
     for answers in (first, again):

@@ -27,7 +27,7 @@ from testcluster.polling import wait_for
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.soak]
+pytestmark = pytest.mark.soak
 
 CALLS = "openat", "write", "fsync", "rename", "unlink", "sendto", "sendmsg"
 #: The driver is killed at one of so many calls.

@@ -110,7 +110,6 @@ def test_a_second_process_fails_and_the_first_continues(
     assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("pod_uid", ["", POD_2], ids=["refused", "side-by-side"])
 def test_a_second_process_keeps_unfinished_files_of_the_first(
     short_path: Path, control_plane: Cluster, start_driver: Start, pod_uid: str
@@ -146,7 +145,6 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
     claims.delete_all()
 
 
-@pytest.mark.slow
 def test_an_unfinished_file_of_a_killed_process_is_removed(
     short_path: Path, control_plane: Cluster, start_driver: Start
 ) -> None:
@@ -195,7 +193,6 @@ def test_of_two_processes_that_start_at_the_same_time_one_serves(
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:

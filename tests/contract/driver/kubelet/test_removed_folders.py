@@ -25,7 +25,7 @@ from dra_testing.driver_harness import (
 from dra_testing.driver_process import DriverProcess
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.variation
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster

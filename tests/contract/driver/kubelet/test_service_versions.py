@@ -22,7 +22,7 @@ from dra_testing.kubelet import channel
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.variation
 
 HANGING = 64
 HEALTH: dict[str, tuple[Any, Any]] = {

@@ -116,7 +116,6 @@ def test_a_pod_is_bound_once_its_device_is_attached(
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 def test_a_pod_gets_another_device_after_a_failure(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -146,7 +145,6 @@ def test_a_pod_gets_another_device_after_a_failure(
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
     labels = {"resource.kubernetes.io/admin-access": "true"}
@@ -167,7 +165,6 @@ def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 @pytest.mark.parametrize("reason", ["Attaching", "Attached"])
 def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(operator, fabric, harness, reason):
@@ -183,7 +180,6 @@ def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(operator, fabri
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_tainted_device_is_replaced_while_the_pod_waits_for_another_claim(
     operator, fabric, harness
@@ -205,7 +201,6 @@ def test_a_tainted_device_is_replaced_while_the_pod_waits_for_another_claim(
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_device_is_attached_if_the_scheduler_would_choose_it_again(operator, harness):
     harness.slice(2)
@@ -221,7 +216,6 @@ def test_a_device_is_attached_if_the_scheduler_would_choose_it_again(operator, h
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_taint_leaves_the_claim_of_a_bound_pod_alone(operator, fabric, harness):
     harness.slice(2)
@@ -460,7 +454,6 @@ def test_a_missing_permission_is_logged_once(
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarness) -> None:
     harness.slice(2)
     harness.pod("a")
@@ -487,14 +480,14 @@ def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarn
     assert harness.conditions("a") == {READY: ("False", "Soon")}
 
 
-@pytest.mark.versions
+@pytest.mark.parametrize("version", ["1.36.3"])
 def test_attaching_works_without_rules(
-    make_control_plane: fixtures.Factory, fabric: FabricProcess, tmp_path: Path
+    make_control_plane: fixtures.Factory, fabric: FabricProcess, tmp_path: Path, version: str
 ) -> None:
     """Kubernetes 1.36 with defaults has binding conditions, but no DeviceTaintRules."""
     off = "resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
     cluster = make_control_plane(
-        version="1.36.3",
+        version=version,
         gates="none",
         controllers="*,-node-lifecycle-controller",
         flags={"kube-apiserver": (f"--runtime-config={off}",)},

@@ -17,7 +17,7 @@ from dra_testing import operator_harness
 from dra_testing.operator_harness import DRIVER, EvictionHarness, Operator
 from testcluster import fixtures
 from testcluster.cluster import Cluster
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.control_plane
 
@@ -148,7 +148,7 @@ def test_a_toleration_delays_or_prevents_the_eviction(
         "the eviction is logged",
         lambda: [r for r in operator.events("pod evicted") if r["pod"] == f"{harness.name}/short"],
     )
-    assert 0.0 <= done["delay_seconds"] < 1.0
+    assert 0.0 <= done["delay_seconds"] < 1.0 * slowdown()
 
 
 def test_deleting_a_rule_in_time_cancels_the_eviction(

@@ -42,19 +42,19 @@ def in_tree(pytestconfig: pytest.Config) -> Iterator[Cluster]:
         yield made
 
 
-@pytest.fixture(scope="module")
-def without_rules(pytestconfig: pytest.Config) -> Iterator[Cluster]:
+@pytest.fixture(scope="module", params=["1.36.3"])
+def without_rules(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """1.36.3 with defaults: taints in slices, but no rules."""
     off = ",".join(f"resource.k8s.io/{version}=false" for version in ("v1beta2", "v1alpha3"))
     flags = {"kube-apiserver": (f"--runtime-config={off}",)}
-    with a_cluster(pytestconfig, version="1.36.3", gates="none", flags=flags) as made:
+    with a_cluster(request.config, version=request.param, gates="none", flags=flags) as made:
         yield made
 
 
-@pytest.fixture(scope="module")
-def ignoring_rules(pytestconfig: pytest.Config) -> Iterator[Cluster]:
+@pytest.fixture(scope="module", params=["1.36.3"])
+def ignoring_rules(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """1.36.3 that serves rules, although its evictor ignores them."""
-    with a_cluster(pytestconfig, version="1.36.3", gates="none") as made:
+    with a_cluster(request.config, version=request.param, gates="none") as made:
         yield made
 
 
@@ -132,7 +132,6 @@ def test_auto_selects_evict_after_two_probes_if_the_in_tree_evictor_is_off(
         )
 
 
-@pytest.mark.versions
 def test_without_rules_auto_selects_observe_and_evict_uses_slices(
     without_rules: Cluster, tmp_path: Path
 ) -> None:
@@ -150,7 +149,6 @@ def test_without_rules_auto_selects_observe_and_evict_uses_slices(
         assert not [r for r in operator.records() if r.get("level") == "error"]
 
 
-@pytest.mark.versions
 def test_auto_selects_observe_if_the_in_tree_evictor_can_ignore_rules(
     ignoring_rules: Cluster, tmp_path: Path
 ) -> None:

@@ -645,7 +645,6 @@ def start_dra(admin, *words):
 
 @pytest.mark.variation
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.usefixtures("deleting")
 def test_a_test_pod_outlasts_the_return_of_another_device_and_its_next_drain(admin):
     admin.use_own_driver()
@@ -670,7 +669,6 @@ def test_a_test_pod_outlasts_the_return_of_another_device_and_its_next_drain(adm
 
 @pytest.mark.variation
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.parametrize("flags", [(), ("--name=fans",)])
 def test_several_undrains_at_once_succeed_and_the_first_drain_undoes_them(admin, flags):
     admin.slice("node-1", "a", "b", "c")
@@ -736,7 +734,6 @@ def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 def test_items_can_only_be_removed(admin: Admin) -> None:
     first, *others = ({"node": "a", "device": f"d-{number}"} for number in range(128))
     admin.maintain("m", first, *others)
@@ -787,16 +784,20 @@ def test_evictions_stop_when_new_pods_join_a_tainted_claim(
         assert len(admin.events("DeviceTaintEviction")) == len(pods)
 
 
-@pytest.mark.versions
-def test_kubernetes_136_with_rules(pytestconfig: pytest.Config, tmp_path: Path) -> None:
-    with installed(pytestconfig, tmp_path, version="1.36.3") as cluster:
+@pytest.mark.parametrize("version", ["1.36.3"])
+def test_kubernetes_136_with_rules(
+    pytestconfig: pytest.Config, tmp_path: Path, version: str
+) -> None:
+    with installed(pytestconfig, tmp_path, version=version) as cluster:
         drain_within_budget(Admin(cluster), 6)
 
 
-@pytest.mark.versions
-def test_without_rules_no_pod_is_evicted(pytestconfig: pytest.Config, tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", ["1.36.3"])
+def test_without_rules_no_pod_is_evicted(
+    pytestconfig: pytest.Config, tmp_path: Path, version: str
+) -> None:
     off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
-    options = {"version": "1.36.3", "gates": "none", "flags": {"kube-apiserver": (off,)}}
+    options = {"version": version, "gates": "none", "flags": {"kube-apiserver": (off,)}}
     with installed(pytestconfig, tmp_path, **options) as cluster:
         admin = Admin(cluster)
         pods = admin.deploy(1)
@@ -812,11 +813,11 @@ def test_without_rules_no_pod_is_evicted(pytestconfig: pytest.Config, tmp_path: 
         assert admin.running_on("node-1") == pods
 
 
-@pytest.mark.versions
+@pytest.mark.parametrize("version", ["1.36.3"])
 def test_if_the_scheduler_ignores_rules_evictions_stop(
-    pytestconfig: pytest.Config, tmp_path: Path
+    pytestconfig: pytest.Config, tmp_path: Path, version: str
 ) -> None:
-    with installed(pytestconfig, tmp_path, version="1.36.3", gates="none") as cluster:
+    with installed(pytestconfig, tmp_path, version=version, gates="none") as cluster:
         admin = Admin(cluster)
         admin.deploy(1)
         admin.maintain("m", {"driver": "gpu.example.com"})

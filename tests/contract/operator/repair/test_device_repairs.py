@@ -62,7 +62,6 @@ def pass_the_test(cluster):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
     def asks_for_reboot():
         conditions = cluster.api("GET", "/api/v1/nodes/a")["status"].get("conditions", ())

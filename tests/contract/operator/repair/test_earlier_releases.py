@@ -34,17 +34,17 @@ file.write_bytes(pickle.dumps(({key: vars(world)[key] for key in state}, next(wo
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    return runner_of("9d686d99", tmp_path_factory.mktemp("0.2.0"))
+    return runner_of("0.2.0", tmp_path_factory.mktemp("0.2.0"))
 
 
 @pytest.fixture(scope="module")
 def released_030(tmp_path_factory):
-    return runner_of("7859325", tmp_path_factory.mktemp("0.3.0"))
+    return runner_of("0.3.0", tmp_path_factory.mktemp("0.3.0"))
 
 
-def runner_of(commit, root):
+def runner_of(release, root):
     """Returns a function that runs statements on a world under that commit, and then upgrades."""
-    unpack_or_skip(commit, root)
+    unpack_or_skip(release, root)
     folders = "cli", "core", "operator", "service", "sandbox", "tests/support", "tests/cluster"
     environment = os.environ | {"PYTHONPATH": ":".join(str(root / name) for name in folders)}
     file = root / "world.pickle"

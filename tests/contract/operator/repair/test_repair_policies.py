@@ -104,7 +104,6 @@ def test_the_brake_holds_when_200_devices_fail_at_once(running):
 
 
 @pytest.mark.sandbox
-@pytest.mark.reference
 @pytest.mark.variation
 def test_a_mass_fault_is_confirmed_and_a_deleted_node_frees_the_brake(running):
     (cluster, _), name = running, "mass.example.com"
@@ -179,10 +178,10 @@ def test_a_misspelt_or_empty_field_is_rejected(running, spec, field):
         create(cluster, "typo", **spec)
 
 
-@pytest.mark.versions
-def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path):
+@pytest.mark.parametrize("version", ["1.36.3"])
+def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path, version):
     off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
-    options = {"version": "1.36.3", "gates": "none", "flags": {"kube-apiserver": (off,)}}
+    options = {"version": version, "gates": "none", "flags": {"kube-apiserver": (off,)}}
     with operator_harness.repairing(pytestconfig, tmp_path, **options) as (cluster, _):
         create(cluster, "old.example.com")
         status = wait_status(cluster, "old.example.com", phase="Refused")

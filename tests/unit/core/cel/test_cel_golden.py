@@ -73,13 +73,7 @@ def _fact_difference(line: JSON, ours: JSON) -> str:
 
 
 @pytest.mark.variation(keep=1)
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=pytest.mark.slow if name in ("near-limit", "pairs") else ())
-        for name in cel_golden.names()
-    ],
-)
+@pytest.mark.parametrize("name", cel_golden.names())
 def test_golden_answers(name: str) -> None:
     lines = list(cel_golden.read(name))
     found = [(line["expression"], text) for line in lines if (text := difference(line))]

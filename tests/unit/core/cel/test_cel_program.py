@@ -88,7 +88,7 @@ def test_the_cost_limit_holds_for_an_expression_with_a_high_estimate() -> None:
         "cel.bind(a, lists.range(9000), {all}.map(x, google.protobuf.ListValue{values: a}) != [])",
     ],
 )
-@pytest.mark.slow
+@pytest.mark.variation
 def test_evaluations_that_need_more_memory_than_they_cost_are_rejected(made: str) -> None:
     """cel-go shares memory here, or takes gigabytes."""
     program = compile_selector(

@@ -385,7 +385,6 @@ class World:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(cases(3, 3)))
-@pytest.mark.slow
 def test_no_cdi_file_ever_leads_to_other_hardware(tmp_path, seed):
     draw = random.Random(f"{os.environ['DRAGOMAN_SEED']} {seed}")
     world = World(tmp_path, draw, (EVERY_KIND, BY_PATH, FIXED)[seed % 3])
