@@ -43,26 +43,31 @@ class Sysfs:
     def __init__(self, root: Path = Path("/sys")) -> None:
         self._root = root
 
-    def pci_attributes(self, bus_id: str, *, lists: bool = False) -> dict[str, AttributeValue]:
+    def pci_attributes(
+        self, bus_id: str, *, lists: bool = False, require_root: bool = True
+    ) -> dict[str, AttributeValue]:
         """Returns the standard attributes of a PCI device. Bus IDs look like ``0000:04:1f.0``.
 
         The attribute ``numaNode`` is missing if the device has no NUMA affinity. If ``lists`` is
         true, its value is a list, see :meth:`numa_attribute`.
+
+        On many arm64 boards and in Azure, PCI is behind another bus, and Kubernetes defines no
+        ``pcieRoot``. That raises PreparationFailed. If ``require_root`` is false, the result lacks
+        only that attribute.
         """
         if not _BUS_ID.fullmatch(bus_id):
             raise InvalidValue(
                 f"PCI bus ID {bus_id!r} is not valid; use lower case and the form 0000:04:1f.0"
             )
-        found: dict[str, AttributeValue] = {
-            PCI_BUS_ID: bus_id,
-            PCIE_ROOT: self._pcie_root(bus_id),
-        }
+        found: dict[str, AttributeValue] = {PCI_BUS_ID: bus_id}
+        if root := self._pcie_root(bus_id, required=require_root):
+            found[PCIE_ROOT] = root
         node = self._number(f"bus/pci/devices/{bus_id}/numa_node")
         if node is not None and node >= 0:
             found |= self.numa_attribute(node, lists=lists)
         return found
 
-    def _pcie_root(self, bus_id: str) -> str:
+    def _pcie_root(self, bus_id: str, *, required: bool) -> str | None:
         link = self._root / "bus" / "pci" / "devices" / bus_id
         try:
             target = os.path.normpath(link.parent / link.readlink())
@@ -72,11 +77,14 @@ class Sysfs:
             ) from error
         below = os.path.relpath(target, self._root / "devices")
         root = next(iter(Path(below).parts), "")
-        if not root.startswith("pci") or Path(target).name != bus_id:
-            raise PreparationFailed(
-                f"{link} links to {target}, which is not a device below a PCIe root"
-            )
-        return root
+        problem = f"{link} links to {target}, which is not a device below a PCIe root"
+        if Path(target).name != bus_id:
+            raise PreparationFailed(problem)
+        if root.startswith("pci"):
+            return root
+        if required:
+            raise PreparationFailed(f"{problem}; pass require_root=False for its other attributes")
+        return None
 
     def numa_attribute(self, node: int, *, lists: bool = False) -> dict[str, AttributeValue]:
         """Returns the attribute ``numaNode``. Its value is a list if ``lists`` is true.

@@ -90,6 +90,28 @@ def test_an_unknown_device_is_named(root: Path) -> None:
         Sysfs(root).pci_attributes("0000:05:00.0")
 
 
+@pytest.mark.parametrize(
+    "device",
+    [
+        "platform/axi/1000110000.pcie/pci0001:00/0001:00:00.0/0001:01:00.0",
+        "LNXSYSTM:00/LNXSYBUS:00/ACPI0004:00/VMBUS:00/some-guid/pcia1b2:00/a1b2:00:02.0",
+    ],
+    ids=["board", "Azure"],
+)
+def test_behind_another_bus_only_the_root_is_omitted_on_request(root, device):
+    bus_id = Path(device).name
+    write(root, f"devices/{device}/numa_node", "1")
+    (root / "bus/pci/devices" / bus_id).symlink_to(f"../../../devices/{device}")
+    with pytest.raises(PreparationFailed, match="pass require_root=False"):
+        Sysfs(root).pci_attributes(bus_id)
+    assert Sysfs(root).pci_attributes(bus_id, require_root=False) == {
+        "resource.kubernetes.io/pciBusID": bus_id,
+        "resource.kubernetes.io/numaNode": 1,
+    }
+    with pytest.raises(PreparationFailed, match="does not exist"):
+        Sysfs(root).pci_attributes("0000:05:00.0", require_root=False)
+
+
 def test_a_link_to_another_folder_is_rejected(root: Path) -> None:
     (root / "bus/pci/devices/0000:05:00.0").symlink_to("../../../devices/virtual/0000:05:00.0")
     with pytest.raises(PreparationFailed, match="not a device below a PCIe root"):

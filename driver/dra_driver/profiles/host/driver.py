@@ -289,9 +289,11 @@ class HostProfile:
         }
         attributes: dict[str, api.AttributeValue] = {k: v[:_TEXT_MAX] for k, v in texts.items()}
         if hardware.pci:
-            # The attributes are unknown if PCI is behind another bus, as on many ARM boards.
+            # It may just have been removed, or have an address that is no valid pciBusID.
             with contextlib.suppress(api.DraError):
-                attributes |= api.Sysfs(self._sysfs).pci_attributes(hardware.pci)
+                attributes |= api.Sysfs(self._sysfs).pci_attributes(
+                    hardware.pci, require_root=False
+                )
         device = api.Device(api.DeviceName(found.name), attributes, taints=self._taints(found.name))
         if found.origin.exclusive:
             return device

@@ -131,7 +131,7 @@ def _may_be(device: HostDevice, hardware: Hardware, old: Identity) -> bool:
         return False
     if old.place and old.place == device.hardware.pci:  # also that of a VFIO group
         return True
-    # On some boards, the PCI address is not among the attributes.
+    # On some boards, releases up to 0.6.0 published no PCI address.
     return new.place == old.place or device.wish.moves or not (old.place or hardware.port)
 
 

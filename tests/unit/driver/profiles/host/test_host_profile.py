@@ -139,15 +139,18 @@ def test_pods_stay_on_a_device_that_only_the_configuration_has_removed(host: Hos
     assert host.pool().evict_after(_device("kvm", "kvm")) == 30.0
 
 
-def test_a_gpu_on_a_board_without_a_pcie_root_has_no_standard_attributes(host: Host) -> None:
+def test_a_gpu_on_a_board_without_a_pcie_root_has_the_other_attributes(host: Host) -> None:
     for number, root in enumerate(("pci0000:00", "platform/axi/1000110000.pcie/pci0001:00")):
         gpu = f"/devices/{root}/000{number}:01:00.0"
-        host.tree.device(gpu, {"vendor": "0x1002", "device": "0x67df", "numa_node": "-1"})
+        host.tree.device(gpu, {"vendor": "0x1002", "device": "0x67df", "numa_node": "0"})
         host.tree.node(f"{gpu}/drm/r{number}", f"dri/renderD{128 + number}", 226, 128 + number)
     first, second = host.pool().devices[2:]
     assert [first.name, second.name] == ["render-0000-01-00-0", "render-0001-01-00-0"]
     assert first.attributes["resource.kubernetes.io/pcieRoot"] == "pci0000:00"
-    assert not any("/" in name for name in second.attributes)
+    assert {name: value for name, value in second.attributes.items() if "/" in name} == {
+        "resource.kubernetes.io/pciBusID": "0001:01:00.0",
+        "resource.kubernetes.io/numaNode": 0,
+    }
 
 
 @pytest.mark.parametrize("grace", ["5m", "4m60s", "0.05h120000ms"])
