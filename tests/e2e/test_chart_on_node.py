@@ -1,5 +1,6 @@
 """The chart on a real node: with a wrong folder of the kubelet, and rolled back on a full node."""
 
+import json
 import re
 import shlex
 import shutil
@@ -13,10 +14,11 @@ from dra_testing.command_line import dra
 from dra_testing.pods import Namespace, claim, pod, request
 from testcluster import helm, installation
 from testcluster.driver_image import ensure_driver_image
+from testcluster.errors import ClusterError
 from testcluster.fixtures import running
 from testcluster.images import BUSYBOX
 from testcluster.installation import NAMESPACE, REPOSITORY
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.node
 
@@ -53,6 +55,30 @@ def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
     page = (REPOSITORY / "docs/operate/upgrade.md").read_text()
     which_release = shlex.split(re.search(r"kubectl (exec .* --version)", page)[1])
     assert cluster.kubectl(*which_release).strip() == f"dra, version {dra_core.__version__}"
+
+
+def test_a_failed_helm_test_holds_no_device_and_tells_why(cluster):
+    def check_nothing_stays():
+        assert "dragoman-test" not in cluster.kubectl("get", "pods", "-n", NAMESPACE)
+        claims = ("get", "resourceclaims", "-A", "-o=name")
+        wait_for("the claim is gone", lambda: not cluster.kubectl(*claims), 60.0)
+
+    # The test's pod runs the driver's command with --version.
+    script = 'if [ "$1" = --version ]; then echo no firmware; exit 1; fi; exec dra-driver "$@"'
+    driver = {"profile": "gpu", "command": ["sh", "-c", script, "sh"]}
+    notes = helm.install(cluster, "--wait", driver=driver, operator={"enabled": False})
+    with pytest.raises(ClusterError, match="no firmware"):
+        helm.run(cluster, "test", "dragoman")
+    check_nothing_stays()
+
+    opaque = {"driver": "gpu.example.com", "parameters": {"kind": "Unknown"}}
+    refused = json.dumps({"spec": {"config": [{"opaque": opaque}]}})
+    cluster.kubectl("patch", "deviceclass/gpu.example.com", "--type=merge", f"--patch={refused}")
+    with pytest.raises(ClusterError, match="Failed"):
+        helm.run(cluster, "test", "dragoman", f"--timeout={15 * slowdown():.0f}s")
+    check_nothing_stays()
+    events = re.search(r"kubectl (events .*)", notes)[1].split()
+    assert "FailedPrepareDynamicResources" in cluster.kubectl(*events)
 
 
 def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, monkeypatch):

@@ -1,6 +1,7 @@
 {{/* The beginning of all names. It leaves room for "-operator" in the value of a label. */}}
 {{- define "dragoman.fullname" -}}
-{{- $chart := .Values.nameOverride | default .Chart.Name -}}
+{{- /* In a parent chart, .Chart.Name is the alias, such as kubeletPlugin. */ -}}
+{{- $chart := .Values.nameOverride | default (.Chart.Name | lower | replace "_" "-") -}}
 {{- $name := contains $chart .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) -}}
 {{- .Values.fullnameOverride | default $name | trunc 54 | trimSuffix "-" -}}
 {{- end -}}

@@ -305,6 +305,21 @@ def test_surge_is_a_choice(driver, surge, unavailable):
     assert spec["updateStrategy"]["rollingUpdate"] == expected
 
 
+@pytest.mark.parametrize(
+    ("alias", "name"),
+    [("kubeletPlugin", "kubeletplugin"), ("DRA_plugin", "dra-plugin"), ("plugin", "plugin")],
+)
+def test_a_parent_chart_may_give_it_any_alias(cluster, tmp_path, alias, name):
+    shutil.copytree(helm.CHART, tmp_path / "charts" / "dragoman")
+    dependency = {"name": "dragoman", "version": ">=0.0.0-0", "alias": alias}
+    chart = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(chart))
+    text = helm.run(None, "template", "acme", str(tmp_path))
+    assert ("DaemonSet", f"acme-{name}-driver") in objects(text)
+    accepted = cluster.kubectl("apply", "--dry-run=server", "-f", "-", input=text)
+    assert accepted.count("dry run") == len(objects(text))
+
+
 def test_a_parent_chart_turns_a_set_off(tmp_path):
     shutil.copytree(helm.CHART, tmp_path / "charts" / "dragoman")
     (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")

@@ -21,7 +21,9 @@ kind: Pod
 {{ include "dragoman.metadata" (list $ $name) }}
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    # A pod that cannot start would keep its device. Helm prints its log first, and its Events stay.
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
