@@ -69,13 +69,29 @@ _SWITCHES = (
 )  # fmt: skip
 
 
-def main(arguments: Sequence[str] | None = None) -> int:  # noqa: PLR0911 - one for each error
+def main(arguments: Sequence[str] | None = None) -> int:
+    words = sys.argv[1:] if arguments is None else arguments
+    status = None
     try:
-        result = cli.main(
-            sys.argv[1:] if arguments is None else arguments,
-            prog_name=PROGRAM,
-            standalone_mode=False,
-        )
+        status = _run(words)
+    finally:
+        # Here, because a mistyped flag fails before the command is called.
+        if status != 0 and _starts_sandbox(words):
+            from dra_cli.commands import sandbox  # noqa: PLC0415 - commands are imported on use
+
+            sandbox.print_settings_after_failure(words)
+    return status
+
+
+def _starts_sandbox(words: Sequence[str]) -> bool:
+    command = next((word for word in words if word in _COMMANDS), None)
+    action = next((word for word in words if word in ("up", "down", "status")), None)
+    return command == "sandbox" and action == "up"
+
+
+def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one for each error
+    try:
+        result = cli.main(words, prog_name=PROGRAM, standalone_mode=False)
     except click.UsageError as error:
         return _print_usage(error)
     except click.ClickException as error:

@@ -430,6 +430,17 @@ def folder_of(name: str) -> Path:
     return _SHORT_TMPDIR / f"dra-{digest}" / name
 
 
+def kubeconfig_of(name: str) -> Path:
+    """Returns the path that the kubeconfig of a sandbox has while it runs.
+
+    Raises InvalidValue if the folder is another user's, since a kubeconfig can run programs.
+    """
+    folder = folder_of(name)
+    with contextlib.suppress(FileNotFoundError):
+        _check_owner(folder.parent)
+    return folder / "kubeconfig"
+
+
 def _create_private(folder: Path) -> None:
     """Create a folder that only this user can access, since it has PID files and sockets."""
     folder.parent.mkdir(mode=0o700, exist_ok=True)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import shlex
+import sys
 import warnings
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -65,6 +68,9 @@ def up(
 
     This prints environment variables for kubectl and dra-driver. To set them in the current shell:
     eval "$(dra sandbox up)"
+
+    If the sandbox does not start, this still sets KUBECONFIG, so that the next commands cannot
+    reach another cluster. If the sandbox is already running, it sets all variables.
     """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415 - its imports are slow
 
@@ -132,7 +138,30 @@ def _print_settings(found: Sandbox) -> None:
     )
     values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi)
     for name, value in zip(_VARIABLES, values, strict=True):
-        terminal.line(f"export {name}={value}")
+        _print_export(name, value)
+
+
+def _print_export(name: str, value: str | Path) -> None:
+    terminal.line(f"export {name}={shlex.quote(str(value))}")
+
+
+def print_settings_after_failure(words: Sequence[str]) -> None:
+    """``eval`` ignores the exit status of ``up``, and would leave the shell on its own cluster."""
+    if sys.stdout.closed:
+        return
+    context = up.make_context(
+        "up", list(words), resilient_parsing=True, ignore_unknown_options=True
+    )
+    name = context.params["name"]
+    try:
+        from dra_sandbox.sandbox import Sandbox, kubeconfig_of  # noqa: PLC0415
+
+        if found := Sandbox.find(name):
+            _print_settings(found)
+        else:
+            _print_export("KUBECONFIG", kubeconfig_of(name))
+    except Exception:  # noqa: BLE001 - an invalid name, a foreign folder, a broken installation
+        _print_export("KUBECONFIG", os.devnull)
 
 
 @click.command()
