@@ -154,9 +154,10 @@ def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind, written_folder
 @pytest.mark.usefixtures("default_namespace")
 def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
     steps = sessions.steps(REPOSITORY / "README.md")
-    commands = [step.command for step in steps if step.section == "A claim in kind"]
+    commands = [step.command for step in steps if step.section == "Quick start with kind"]
     commands.remove("make kind-up")  # the fixture has run it
     script = "\n".join(commands).replace("dragoman-worker", f"{cluster.name}-worker")
+    script = script.replace("kind-dragoman", f"kind-{cluster.name}")
     printed = cluster.run("bash", "-ec", script)
     assert "GPU_DEVICE_0=gpu-0" in printed.splitlines(), printed
     assert re.search(r"-worker +\d+ +gpu-0,gpu-1,", printed), printed
