@@ -105,6 +105,14 @@ class ConditionWriter:
             return None
         return current if any(r.device_id == device for r in current.results) else None
 
+    def is_allocated(self, target: AttachTarget) -> bool:
+        """Asks the API server whether the claim still has this allocation."""
+        claim = self.find_claim(target.claim, target.device)
+        if claim is None:
+            return False
+        current = binding.attach_targets(claim, self._external).get(target.device)
+        return current is not None and current.same_allocation(target)
+
     def _count(self, report: StatusReport, result: str) -> None:
         self._metrics.claim_condition_writes_total.labels(
             state=report.state.value, result=result

@@ -166,20 +166,33 @@ class Reconciler:
     def _call_attach(
         self, record: AttachmentRecord, target: AttachTarget
     ) -> tuple[AttachRequest, AttachProgress]:
+        joined = record.attachment or self._attachment_to_join(record, target)
         with self._lock:
             others = self._records.others(record)
             if record.attachment is None and record.has_allocation(target):
-                record.attachment = sharing.attachment_to_join(target.node, others)
+                record.attachment = joined
             if sharing.is_waiting(record, others):
                 record.waited_at = self._clock.monotonic()
             request = sharing.request(record, target, others)
         if request is None:
-            raise RetryLater("the device is attached to another node, for another claim")
+            raise RetryLater("the device is attached for another claim")
         progress = self._attachers[record.device.driver].attach(request, self._limits.call)
         with self._lock:
             if record.has_allocation(target):
                 record.attachment = Attachment(request.device, request.node, request.owner)
         return request, progress
+
+    def _attachment_to_join(
+        self, record: AttachmentRecord, target: AttachTarget
+    ) -> Attachment | None:
+        with self._lock:
+            holders = sharing.holders_to_join(target, self._records.others(record))
+        for holder in holders:
+            if self._conditions.is_allocated(holder.target):
+                return holder.attachment
+        if holders:
+            raise RetryLater("the device is still attached for a claim that has ended")
+        return None
 
     def _is_waiting(self, record: AttachmentRecord) -> bool:
         with self._lock:

@@ -283,7 +283,7 @@ class AttachmentRecords:
             of_device = listed.get(record.device, [])
             is_outdated = record.busy or record.reconciled_at >= listed_at
             if record.attachment is None or not is_outdated:
-                record.attachment = _attachment_of(record, of_device) or record.attachment
+                self._adopt(record, _attachment_of(record, of_device))
             if not is_outdated:
                 self._compare_record(record, of_device)
         used = {record.attachment for record in self.records.values()}
@@ -293,6 +293,14 @@ class AttachmentRecords:
                     item.device, item.owner, now, attachment=item, listed=True
                 )
                 self._add(orphan)
+
+    def _adopt(self, record: AttachmentRecord, attachment: Attachment | None) -> None:
+        if attachment is None:
+            return
+        is_pending = record.target is not None and record.condition_state is ConditionState.PENDING
+        if is_pending and any(other.attachment == attachment for other in self.others(record)):
+            return  # its next step decides whether it may join them
+        record.attachment = attachment
 
     def _compare_record(self, record: AttachmentRecord, of_device: list[Attachment]) -> None:
         nodes = [item.node for item in of_device if item.owner.uid == record.attachment_owner.uid]

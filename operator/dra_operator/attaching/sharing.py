@@ -6,7 +6,9 @@ under that name, and the last of them detaches it. Nothing is stored: after a re
 list tells which attachment is on the node of a claim. Until then, a ready claim may be using any.
 
 A claim never takes over an attachment that no claim uses. Between two users of a device who do not
-overlap, the attacher thus gets its ``detach``.
+overlap, the attacher thus gets its ``detach``. The cache keeps the order of events only for each
+claim, so a record may show a claim that has ended: the reconciler asks the API server before it
+relies on one.
 
 ``others`` are the other records of the device. Hold the controller's lock.
 """
@@ -14,6 +16,7 @@ overlap, the attacher thus gets its ``detach``.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from dra_core.control import binding
 from dra_core.control.binding import AttachTarget
@@ -21,6 +24,21 @@ from dra_operator.api import Attachment, AttachmentOwner, AttachRequest
 from dra_operator.attaching.records import AttachmentRecord
 
 Records = Sequence[AttachmentRecord]
+
+
+class Holder(NamedTuple):
+    """Another claim's allocation of the device, and the attachment that it uses."""
+
+    target: AttachTarget
+    attachment: Attachment
+
+
+def _is_exclusive(target: AttachTarget) -> bool:
+    return any(not (result.admin_access or result.share_id) for result in target.results)
+
+
+def _can_overlap(first: AttachTarget, second: AttachTarget) -> bool:
+    return not (_is_exclusive(first) and _is_exclusive(second))
 
 
 def users_of(owner: AttachmentOwner, others: Records) -> list[AttachTarget]:
@@ -34,7 +52,8 @@ def users_of(owner: AttachmentOwner, others: Records) -> list[AttachTarget]:
     return found
 
 
-def attachment_to_join(node: str, others: Records) -> Attachment | None:
+def holders_to_join(target: AttachTarget, others: Records) -> list[Holder]:
+    found = []
     for other in others:
         if other.target is None or other.has_failed or other.attachment is None:
             continue
@@ -43,15 +62,17 @@ def attachment_to_join(node: str, others: Records) -> Attachment | None:
         is_guest = other.attachment.owner != other.owner
         if is_guest and binding.is_awaited(other.target, other.statuses):
             continue
-        if other.attachment.node == node:
-            return other.attachment
-    return None
+        if other.attachment.node == target.node and _can_overlap(target, other.target):
+            found.append(Holder(other.target, other.attachment))
+    return found
 
 
 def request(
     record: AttachmentRecord, target: AttachTarget, others: Records
 ) -> AttachRequest | None:
-    """Returns None if ``attach`` could take the device from a claim on another node."""
+    """Returns None if ``attach`` could move or continue the attachment of another claim."""
+    if record.attachment is None and _must_be_detached_first(record.owner, target, others):
+        return None
     owner = record.attachment_owner
     users = users_of(owner, others)
     if any(user.node != target.node for user in users):
@@ -59,6 +80,16 @@ def request(
     results = tuple(result for user in (*users, target) for result in user.results)
     claims = tuple(user.claim for user in (*users, target))
     return AttachRequest(record.device, target.node, owner, results, claims)
+
+
+def _must_be_detached_first(owner: AttachmentOwner, target: AttachTarget, others: Records) -> bool:
+    """A claim that is allocated again can find its name on the last tenant's attachment."""
+    for other in others:
+        if other.attachment is None or other.attachment.owner != owner:
+            continue
+        if other.target is None or not _can_overlap(target, other.target):
+            return True
+    return False
 
 
 def is_waiting(record: AttachmentRecord, others: Records) -> bool:

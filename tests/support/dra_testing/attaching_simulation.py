@@ -143,12 +143,19 @@ class Server:
 
     def status(self, uid: str, where: DeviceId, kind: str) -> str:
         """Empty if the condition is not set."""
-        found = self.claims[uid].conditions.get((where, None, kind))
-        return found[0].status if found else ""
+        found = self._condition(uid, where, kind)
+        return found.status if found else ""
 
     def reason(self, uid: str, where: DeviceId, kind: str) -> str:
-        found = self.claims[uid].conditions.get((where, None, kind))
-        return found[0].reason if found else ""
+        found = self._condition(uid, where, kind)
+        return found.reason if found else ""
+
+    def _condition(self, uid: str, where: DeviceId, kind: str) -> Condition | None:
+        """Of the claim's first share, if the device is shared."""
+        stored = self.claims[uid]
+        share = next((r.share_id for r in stored.claim.results if r.device_id == where), None)
+        found = stored.conditions.get((where, share, kind))
+        return found[0] if found else None
 
     # -- requests of the operator
 
@@ -331,6 +338,9 @@ class SimulationHarness:
         self.events: list[tuple[str, str]] = []
         self.exported = Metrics()
         self.leading = True
+        #: The UIDs of claims whose events are held back, while those of other claims arrive.
+        self.delayed: set[str] = set()
+        self._held_back: list[tuple[str, object]] = []
         #: By UID of a claim.
         self.evicting_taints: dict[str, str] = {}
         self.submitted: deque[Callable[[], None]] = deque()
@@ -356,6 +366,7 @@ class SimulationHarness:
         """Lose all state and running calls, then read all objects."""
         self.submitted.clear()
         self.server.events.clear()
+        self._held_back.clear()
         self.controller = self._create({DRIVER: self.fabric} if attaching else {}, namespaces)
         for stored in self.server.claims.values():
             self.controller.update(stored.read())
@@ -368,10 +379,14 @@ class SimulationHarness:
         self.controller.update(replace(rule, metadata=metadata))
 
     def deliver(self) -> None:
-        """Pass all changes on the server to the controller."""
+        """Pass the changes on the server to the controller, in order for each object."""
+        self.server.events.extendleft(reversed(self._held_back))
+        self._held_back.clear()
         while self.server.events:
             plural, item = self.server.events.popleft()
-            if isinstance(item, ClaimInUse):
+            if getattr(item, "uid", item) in self.delayed:
+                self._held_back.append((plural, item))
+            elif isinstance(item, ClaimInUse):
                 self.controller.update(item)
             elif isinstance(item, TemporaryTaint):
                 self._update_rule(item)
@@ -411,6 +426,7 @@ def result(
     name: str,
     *more: str,
     share: str | None = None,
+    admin: bool = False,
     driver: DriverName = DRIVER,
     failures: tuple[str, ...] = (FAILED,),
 ) -> AllocationResult:
@@ -423,4 +439,5 @@ def result(
         binding_conditions=(READY, *more),
         binding_failure_conditions=failures,
         share_id=share,
+        admin_access=admin or None,
     )

@@ -26,8 +26,8 @@ def harness():
     return made
 
 
-def allocate(harness, name, *conditions, node="node-1", seconds=20):
-    uid = harness.server.allocate(name, result("gpu-0", *conditions), node=node)
+def allocate(harness, name, *conditions, node="node-1", seconds=20, **access):
+    uid = harness.server.allocate(name, result("gpu-0", *conditions, **access), node=node)
     harness.run(seconds)
     return uid
 
@@ -36,7 +36,7 @@ def allocate(harness, name, *conditions, node="node-1", seconds=20):
 @pytest.mark.parametrize("ends_first", [0, 1])
 @pytest.mark.parametrize("pause", [0, 20])
 def test_an_attachment_serves_all_claims_until_the_last_ends(harness, pause, ends_first, restart):
-    owner = allocate(harness, "monitor", seconds=pause)
+    owner = allocate(harness, "monitor", seconds=pause, admin=True)
     if restart == "before the second":
         harness.restart()
     uids = [owner, allocate(harness, "work", seconds=5)]
@@ -65,8 +65,8 @@ def test_a_device_is_detached_between_claims_that_do_not_overlap(harness):
 
 
 def test_a_lost_attachment_is_made_again_once_for_all(harness):
-    owner = allocate(harness, "first")
-    allocate(harness, "second")
+    owner = allocate(harness, "first", share="a")
+    allocate(harness, "second", share="b")
     harness.fabric.items.clear()
     harness.run(60)
     assert harness.fabric.attached(GPU) == [(owner, "node-1")]
@@ -74,9 +74,9 @@ def test_a_lost_attachment_is_made_again_once_for_all(harness):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_owner_does_not_take_the_attachment_along_to_another_node(harness, restarts):
-    owner = allocate(harness, "first")
+    owner = allocate(harness, "first", admin=True)
     guest = allocate(harness, "second")
-    harness.server.allocate("first", result("gpu-0"), node="node-2")
+    harness.server.allocate("first", result("gpu-0", admin=True), node="node-2")
     if restarts:
         harness.restart()
     harness.run(60)
@@ -88,7 +88,7 @@ def test_the_owner_does_not_take_the_attachment_along_to_another_node(harness, r
 
 def test_a_new_leader_asks_the_server_whether_a_waiting_claim_is_ready(harness):
     owner = allocate(harness, "first")
-    guest = harness.server.allocate("second", result("gpu-0"))
+    guest = harness.server.allocate("second", result("gpu-0", admin=True))
     outdated = harness.server.claims[guest].read()
     harness.run(5)
     harness.restart()
@@ -112,7 +112,7 @@ def test_the_time_of_waiting_for_another_claim_is_not_blamed_on_the_device(
 ):
     first = allocate(harness, "first")
     harness.fabric.latency = 1000
-    second = allocate(harness, "second", node="node-2", seconds=waits)
+    second = allocate(harness, "second", node="node-2", seconds=waits, admin=True)
     assert harness.fabric.attached(GPU) == [(first, "node-1")]
     harness.server.deallocate(first)
     harness.run(545 - waits)
@@ -132,18 +132,18 @@ def test_a_device_that_cannot_be_detached_is_tainted_for_the_next_claim(harness,
 
 
 def test_a_claim_that_fails_leaves_the_attachment_to_the_other(harness):
-    first = allocate(harness, "first")
+    first = allocate(harness, "first", share="a")
     harness.fabric.broken.add(GPU)
-    second = allocate(harness, "second")
+    second = allocate(harness, "second", share="b")
     assert harness.server.reason(second, GPU, FAILED) == "PortDown"
     assert harness.fabric.attached(GPU) == [(first, "node-1")]
 
 
 def test_unconfirmed_claims_do_not_keep_an_attachment_of_an_ended_one_for_ever(harness):
-    first = allocate(harness, "first", EXTERNAL)
-    second = allocate(harness, "second", EXTERNAL)
+    first = allocate(harness, "first", EXTERNAL, share="a")
+    second = allocate(harness, "second", EXTERNAL, share="b")
     harness.server.deallocate(first)
-    third = allocate(harness, "third", EXTERNAL)
+    third = allocate(harness, "third", EXTERNAL, share="c")
     harness.server.deallocate(second)
     harness.run(30)
     assert harness.fabric.attached(GPU) == [(third, "node-1")]
@@ -177,7 +177,7 @@ def test_a_device_stays_attached_if_its_pod_is_quicker_than_that_failure(
     harness, is_guest, restarts
 ):
     owner = allocate(harness, "first")
-    uid = allocate(harness, "second") if is_guest else owner
+    uid = allocate(harness, "second", admin=True) if is_guest else owner
     harness.evicting_taints[uid] = "broken is not tolerated"
     harness.controller.note_taints([uid])
     harness.run(1)

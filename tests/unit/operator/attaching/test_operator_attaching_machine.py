@@ -1,7 +1,8 @@
-"""Attaching with random restarts, API errors, fabric faults, deletions and timeouts.
+"""Attaching with random restarts, API errors, fabric faults, late events, deletions and timeouts.
 
 No device stays attached without a claim, no claim waits forever, conditions of others are kept, and
-only attached devices are ready.
+only attached devices are ready. A device is detached between two exclusive claims, unless a monitor
+keeps it attached.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from dra_testing.attaching_simulation import (
     FAILED,
     READY,
     T0,
+    Item,
     SimulationHarness,
     device,
     result,
@@ -56,6 +58,10 @@ class Machine(RuleBasedStateMachine):
         self.has_lost = False
         #: The UIDs of claims that became ready without the operator learning of it.
         self.unanswered: set[str] = set()
+        #: The exclusive claim that was last ready on each attachment, which is kept for its id().
+        self.tenants: dict[int, tuple[str, Item]] = {}
+        #: The UIDs of claims, each with a device that a monitor had when it was allocated.
+        self.monitored: set[tuple[str, DeviceId]] = set()
 
     @initialize(latency=st.sampled_from([0.0, 3.0, 3.0, 50.0, 700.0]), rules=st.booleans())
     def begin(self, latency: float, rules: bool) -> None:
@@ -80,6 +86,27 @@ class Machine(RuleBasedStateMachine):
             late = self.harness.clock.now() - self._allocated_at(uid)
             if late.total_seconds() >= DEADLINE:
                 self.violations.append(f"ready after {late}")
+            self._check_handover(uid, where)
+
+    def _check_handover(self, uid: str, where: DeviceId) -> None:
+        if self.server.claims[uid].claim.results[0].admin_access:
+            return
+        for item in self.harness.fabric.items:
+            if item.device != where:
+                continue
+            last, _ = self.tenants.get(id(item), (uid, item))
+            if last != uid and (uid, where) not in self.monitored:
+                self.violations.append(f"no detach between {last} and {uid}: {item}")
+            self.tenants[id(item)] = uid, item
+
+    def _allocate(self, name: str, *results, node: str) -> None:
+        uid = self.server.allocate(name, *results, node=node)
+        self.monitored = {pair for pair in self.monitored if pair[0] != uid}
+        for stored in self.server.claims.values():
+            if stored.claim.node == node:
+                self.monitored |= {
+                    (uid, r.device_id) for r in stored.claim.results if r.admin_access
+                }
 
     def _check_removal(self, item) -> None:
         """A late call of an earlier claim may leave a second attachment, which has to go."""
@@ -106,7 +133,8 @@ class Machine(RuleBasedStateMachine):
         return {s.claim.name: s.claim.uid for s in stored if s.claim.results}
 
     def _free(self) -> list[str]:
-        used = {r.device for s in self.server.claims.values() for r in s.claim.results}
+        results = [r for s in self.server.claims.values() for r in s.claim.results]
+        used = {r.device for r in results if not r.admin_access}
         tainted = {taint.device.device for taint in self.server.rules.values()}
         return [name for name in DEVICES if name not in used and name not in tainted]
 
@@ -117,18 +145,29 @@ class Machine(RuleBasedStateMachine):
         free = self._free()
         count = data.draw(st.integers(1, len(free)))
         more = (EXTERNAL,) if confirmed else ()
-        self.server.allocate(name, *(result(d, *more) for d in free[:count]), node=node)
+        self._allocate(name, *(result(d, *more) for d in free[:count]), node=node)
         self.harness.run(data.draw(st.sampled_from([0.0, 0.5, 5.0, 60.0])))
 
     @precondition(lambda self: 0 < len(self._allocated()) < len(NAMES))
     @rule(data=st.data(), elsewhere=_RARELY)
-    def allocate_devices_in_use(self, data: st.DataObject, elsewhere: bool) -> None:
-        """As with admin access."""
+    def allocate_to_a_monitor(self, data: st.DataObject, elsewhere: bool) -> None:
         name = data.draw(st.sampled_from([n for n in NAMES if n not in self._allocated()]))
         first = self.server.claims[min(self._allocated().values())].claim
         node = NODES[first.node == NODES[0]] if elsewhere else first.node
-        self.server.allocate(name, *(result(r.device) for r in first.results), node=node)
+        self._allocate(name, *(result(r.device, admin=True) for r in first.results), node=node)
         self.harness.run(data.draw(st.sampled_from([0.0, 5.0, 60.0])))
+
+    @precondition(lambda self: 0 < len(self._allocated()) < len(NAMES))
+    @rule(data=st.data(), seconds=st.sampled_from([0.0, 5.0, 60.0]))
+    def the_next_claim_is_seen_before_the_last_ends(self, data: st.DataObject, seconds: float):
+        name = data.draw(st.sampled_from([n for n in NAMES if n not in self._allocated()]))
+        uid = data.draw(st.sampled_from(sorted(self._allocated().values())))
+        last = self.server.claims[uid].claim
+        self.harness.delayed.add(uid)
+        self._deallocate(uid)
+        self._allocate(name, *last.results, node=last.node)
+        self.harness.run(seconds)
+        self.harness.delayed.discard(uid)
 
     @precondition(lambda self: self._allocated())
     @rule(data=st.data())
@@ -178,6 +217,12 @@ class Machine(RuleBasedStateMachine):
             self.others[uid, where, READY] = found
 
     # -- faults
+
+    @precondition(lambda self: self.server.claims)
+    @rule(data=st.data())
+    def events_are_delayed(self, data: st.DataObject) -> None:
+        """Those of all other claims arrive, also if they were delayed before."""
+        self.harness.delayed = data.draw(st.sets(st.sampled_from(sorted(self.server.claims))))
 
     @rule(down=_RARELY)
     def api_server(self, down: bool) -> None:
@@ -251,7 +296,7 @@ class Machine(RuleBasedStateMachine):
             harness.server.deallocate(uid)
             if what == "move":
                 node = NODES[claim.node == NODES[0]]
-                harness.server.allocate(claim.name, *claim.results, node=node)
+                self._allocate(claim.name, *claim.results, node=node)
 
         if at == "verify":
             harness.fabric.while_verifying = change
@@ -278,7 +323,7 @@ class Machine(RuleBasedStateMachine):
         self.steps += 1
         free = [n for n in NAMES if n not in self._allocated()]
         if self.steps % 4 == 0 and len(free) == len(NAMES) and self._free():
-            self.server.allocate(free[0], result(self._free()[0]), node=NODES[0])
+            self._allocate(free[0], result(self._free()[0]), node=NODES[0])
         if self.steps % 3 == 0:
             self.harness.run(2.0)
 
@@ -318,6 +363,7 @@ class Machine(RuleBasedStateMachine):
         event(f"ready: {min(self.ready, 5)}")
         harness = self.harness
         harness.server.down, harness.server.lost_responses, harness.leading = False, 0, True
+        harness.delayed.clear()
         harness.fabric.faults.clear()
         harness.fabric.broken.clear()
         harness.fabric.unverified = False
