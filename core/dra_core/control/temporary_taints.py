@@ -23,8 +23,9 @@ from dra_core.model.taints import (
 from dra_core.pools.taints import single_device
 
 _NAME_PREFIX: Final = "dragoman-attach-failed-"
-#: Of all versions of the operator; the rules of an older one can be left after an upgrade.
-NAME_PREFIXES: Final = (_NAME_PREFIX, "dragoman-hold-")
+#: Every release deletes expired rules with this prefix, so a rollback leaves none behind.
+_HELD_PREFIX: Final = "dragoman-hold-"
+NAME_PREFIXES: Final = (_NAME_PREFIX, _HELD_PREFIX)
 _TAINT_KEY: Final = "dragoman-attach-failed"
 #: Without colons, which taint values must not contain.
 _TIME_FORMAT: Final = "%Y-%m-%dT%H.%M.%SZ"
@@ -36,10 +37,13 @@ class TemporaryTaint:
 
     device: DeviceId
     until: datetime
+    #: The device is sound, but attached to another node. It can have a rule of each kind.
+    is_held: bool = False
 
     @property
     def name(self) -> str:
-        return _NAME_PREFIX + hashlib.sha256("\0".join(self.device).encode()).hexdigest()[:16]
+        prefix = _HELD_PREFIX if self.is_held else _NAME_PREFIX
+        return prefix + hashlib.sha256("\0".join(self.device).encode()).hexdigest()[:16]
 
 
 def taint_rule(taint: TemporaryTaint) -> DeviceTaintRule:
@@ -61,6 +65,5 @@ def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
         until = datetime.strptime(taint.value, _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:
         return None
-    found = TemporaryTaint(device, until)
-    names = [prefix + found.name.removeprefix(_NAME_PREFIX) for prefix in NAME_PREFIXES]
-    return found if rule.metadata.name in names else None
+    found = TemporaryTaint(device, until, is_held=rule.metadata.name.startswith(_HELD_PREFIX))
+    return found if rule.metadata.name == found.name else None

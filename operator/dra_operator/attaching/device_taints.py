@@ -3,6 +3,9 @@
 Each taint is a DeviceTaintRule with effect NoSchedule for one device. The value of the taint is the
 time at which it expires, so that any instance of the operator can delete the rule then. If the
 scheduler allocates the device nevertheless, the next attempt to attach it is delayed.
+
+A device that is held on another node is tainted only to make the scheduler choose another one. That
+counts as no failure and delays no attempt, and the taint ends when the device is detached.
 """
 
 from __future__ import annotations
@@ -13,10 +16,12 @@ from typing import Final
 
 import structlog
 
-from dra_core.control.temporary_taints import TemporaryTaint, temporary_taint
+from dra_core.control.binding import AttachTarget
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule, temporary_taint
 from dra_core.errors import ApiError
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule
+from dra_core.pools.taints import tolerates
 from dra_operator.attaching.interfaces import Limits, TaintRuleApi
 from dra_operator.process.metrics import Metrics
 from dra_service.process.backoff import Backoff
@@ -30,7 +35,7 @@ _DELETION: Final = Backoff(10.0, 600.0)
 class DeviceTaints:
     """Temporarily taints devices that failed to attach.
 
-    Hold the controller's lock to call ``update``, ``remove`` or ``expired_rules``.
+    Hold the controller's lock to call any method that reads or changes the tracked rules.
     """
 
     def __init__(
@@ -48,6 +53,11 @@ class DeviceTaints:
         self._rules: dict[str, tuple[TemporaryTaint, str]] = {}
         #: By UID of a rule: the number of attempts to delete it, and when the next one is due.
         self._deletions: dict[str, tuple[int, datetime]] = {}
+        self._held_duration = timedelta(seconds=limits.held_taint)
+        #: The UID of the claim for which each held device was last tainted.
+        self._tainted_for: dict[DeviceId, str] = {}
+        #: The UIDs of rules whose device is no longer held.
+        self._ended: set[str] = set()
         self._logged = False
         for result in ("tainted", "no rule"):
             metrics.temporary_taints_total.labels(result=result)
@@ -63,6 +73,7 @@ class DeviceTaints:
     def remove(self, uid: str) -> None:
         self._rules.pop(uid, None)
         self._deletions.pop(uid, None)
+        self._ended.discard(uid)
 
     def reset(self, device: DeviceId) -> None:
         self._failures.pop(device, None)
@@ -108,20 +119,66 @@ class DeviceTaints:
             )
         return f"the next attempt to attach {device} starts in {delay:g} s"
 
+    def taint_held(self, target: AttachTarget) -> str | None:
+        """Returns the text for an Event, or None if no taint keeps the claim from the device."""
+        device = target.device
+        taint = TemporaryTaint(device, self._now() + self._held_duration, is_held=True)
+        if _is_tolerated(taint, target):
+            return None
+        try:
+            created = self._api.create(taint)
+        except ApiError as error:
+            _log.warning("failed to taint held device", device=str(device), error=str(error))
+            created = False
+        self._metrics.temporary_taints_total.labels(
+            result="tainted" if created else "no rule"
+        ).inc()
+        if not created:
+            return None
+        self._tainted_for[device] = target.claim.uid
+        _log.info("held device tainted", device=str(device), rule=taint.name)
+        return f"{device} is in use on another node, and tainted by DeviceTaintRule {taint.name}"
+
+    def held_rules(self, driver: str) -> dict[DeviceId, str]:
+        """Returns the UID of the rule of each held device."""
+        return {
+            taint.device: uid
+            for uid, (taint, _) in self._rules.items()
+            if taint.is_held and taint.device.driver == driver
+        }
+
+    def end_early(self, uid: str) -> None:
+        if uid in self._rules:
+            self._ended.add(uid)
+
+    def _searching_claims(self, now: datetime) -> set[str]:
+        """Returns the UIDs of the claims that have lately been turned away from a held device."""
+        found = set()
+        for taint, _ in self._rules.values():
+            if taint.is_held and now < taint.until and taint.device in self._tainted_for:
+                found.add(self._tainted_for[taint.device])
+        return found
+
     def expired_rules(self) -> list[tuple[str, str]]:
         """Returns the name and UID of each rule that should be deleted now.
 
         A rule is returned again, with exponential backoff, until it has been deleted.
         """
         now = self._now()
+        searching = self._searching_claims(now)
         found = []
         for uid, (taint, name) in self._rules.items():
+            # The scheduler tries one device after another, and must not return to the first.
+            is_needed = taint.is_held and self._tainted_for.get(taint.device) in searching
+            if (now < taint.until or is_needed) and uid not in self._ended:
+                continue
             attempts, next_at = self._deletions.get(uid, (0, now))
-            if now >= taint.until and now >= next_at:
+            if now >= next_at:
                 pause = timedelta(seconds=_DELETION.delay(attempts + 1))
                 self._deletions[uid] = attempts + 1, now + pause
                 found.append((name, uid))
-        self._metrics.temporary_taints.set(float(len(self._rules)))
+        devices = {taint.device for taint, _ in self._rules.values()}
+        self._metrics.temporary_taints.set(float(len(devices)))
         return found
 
     def delete_rule(self, name: str, uid: str) -> None:
@@ -131,3 +188,11 @@ class DeviceTaints:
             _log.warning("failed to delete expired taint", rule=name, error=str(error))
         else:
             _log.info("expired taint deleted", rule=name)
+
+
+def _is_tolerated(taint: TemporaryTaint, target: AttachTarget) -> bool:
+    placed = taint_rule(taint).spec.taint
+    return all(
+        any(tolerates(toleration, placed) for toleration in result.tolerations)
+        for result in target.results
+    )

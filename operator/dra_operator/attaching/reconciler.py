@@ -23,6 +23,7 @@ from dra_core.control.binding import (
     StatusReport,
 )
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, DraError, printable
+from dra_core.model.devices import DeviceId
 from dra_core.names import DriverName
 from dra_operator.api import (
     Attacher,
@@ -148,10 +149,7 @@ class Reconciler:
         except (ClaimChanged, ApiError):
             raise
         except Exception as error:  # noqa: BLE001 - an attacher can raise anything
-            message = describe(error)
-            _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
-            self._report_progress(record, target, reason, message)
-            return self._retry(record, target, error)
+            return self._retry_or_give_up(record, target, reason, error)
         if self._evicting_taint(target.claim.uid):  # it came during the calls
             return Again.now()
         ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
@@ -162,6 +160,17 @@ class Reconciler:
             raise
         self._record_success(record, target)
         return Again.on_change()
+
+    def _retry_or_give_up(
+        self, record: AttachmentRecord, target: AttachTarget, reason: str, error: Exception
+    ) -> Again:
+        can_give_up = isinstance(error, RetryLater) and bool(target.failure_conditions)
+        if can_give_up and self._give_up_if_held(record, target):
+            return Again.now()
+        message = describe(error)
+        _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
+        self._report_progress(record, target, reason, message)
+        return self._retry(record, target, error)
 
     def _call_attach(
         self, record: AttachmentRecord, target: AttachTarget
@@ -193,6 +202,27 @@ class Reconciler:
         if holders:
             raise RetryLater("the device is still attached for a claim that has ended")
         return None
+
+    def _give_up_if_held(self, record: AttachmentRecord, target: AttachTarget) -> bool:
+        """Taint a device that is held on another node, and fail the allocation.
+
+        Without the taint the claim would get the same device again, so it then keeps waiting.
+        """
+        with self._lock:
+            holders = sharing.holders_elsewhere(record, target, self._records.others(record))
+        holder = next(filter(self._conditions.is_allocated, holders), None)
+        if holder is None or not self._conditions.is_allocated(target):
+            return False
+        note = self._taints.taint_held(target)
+        if note is None:
+            return False
+        self._record_event(record, "Normal", "DeviceTainted", note)
+        message = (
+            f"attached to node {holder.node} for another claim; the pod needs another device, or "
+            "has to run on that node"
+        )
+        self._set_failure(record, target, StatusReport(ReportedState.FAILED, _OTHER_CLAIM, message))
+        return True
 
     def _is_waiting(self, record: AttachmentRecord) -> bool:
         with self._lock:
@@ -257,9 +287,9 @@ class Reconciler:
         """Give up attaching: taint the device, set the failure condition, and detach the device.
 
         The taint comes first, so that the scheduler does not allocate the same device again. A
-        device that was attached, for this claim or another, is sound and gets none.
+        device that was attached, for this claim or another, is sound: that counts as no failure.
         """
-        if record.failure is None:
+        if record.failure is None and not self._give_up_if_held(record, target):
             self._set_failure(record, target, self._timeout(record))
         failure, api_error = record.failure, None
         if failure is None:
@@ -319,9 +349,16 @@ class Reconciler:
             record.retry.reset()
             if not progress.done:
                 return Again.after(self._limits.poll)
+            if record.attachment is not None:
+                self._end_held_taint(record.device)
         with self._lock:
             record.attachment = None
         return Again.on_change()
+
+    def _end_held_taint(self, device: DeviceId) -> None:
+        with self._lock:
+            if uid := self._taints.held_rules(device.driver).get(device):
+                self._taints.end_early(uid)
 
     def _is_used_by_others(self, record: AttachmentRecord, owner: AttachmentOwner) -> bool:
         with self._lock:

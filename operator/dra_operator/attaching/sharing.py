@@ -67,6 +67,22 @@ def holders_to_join(target: AttachTarget, others: Records) -> list[Holder]:
     return found
 
 
+def holders_elsewhere(
+    record: AttachmentRecord, target: AttachTarget, others: Records
+) -> list[AttachTarget]:
+    """Returns the allocations on other nodes that keep a workload from the device."""
+    is_monitor = all(result.admin_access for result in target.results)
+    if is_monitor or record.attachment is not None:
+        return []
+    found = []
+    for other in others:
+        if other.target is None or other.has_failed or other.attachment is None:
+            continue
+        if other.attachment.node != target.node and _can_overlap(target, other.target):
+            found.append(other.target)
+    return found
+
+
 def request(
     record: AttachmentRecord, target: AttachTarget, others: Records
 ) -> AttachRequest | None:

@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from dra_core.control.temporary_taints import NAME_PREFIXES
 from dra_fabric_client import Attachment, Client
 from dra_testing import operator_harness, pods
 from dra_testing.driver_process import DriverProcess
@@ -83,14 +84,14 @@ class FabricProcess(DriverProcess):
 
 
 def operator(
-    cluster: Cluster, log: Path, fabrics: dict[str, FabricProcess], *arguments: str
+    cluster: Cluster, log: Path, fabrics: dict[str, FabricProcess], *arguments: str, **options: Any
 ) -> Operator:
     """The operator with an attacher for each driver."""
     flags = ["--mode=observe", f"--attach-deadline={DEADLINE}"]
     for driver, made in fabrics.items():
         flags.append(f"--attacher={driver}=fabric")
         flags.append(f"--attacher-option={driver}:url={made.url}")
-    return Operator(cluster, log, *flags, *arguments)
+    return Operator(cluster, log, *flags, *arguments, **options)
 
 
 class AttachingHarness(NamespaceHarness):
@@ -101,7 +102,7 @@ class AttachingHarness(NamespaceHarness):
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster, "bind")
 
-    def slice(self, count: int, driver: str = DRIVER, *more: str) -> None:
+    def slice(self, count: int, driver: str = DRIVER, *more: str, **fields: Any) -> None:
         """Create or replace the pool of a fabric with this many devices."""
         name = f"pool-{driver}"
         devices = [
@@ -110,6 +111,7 @@ class AttachingHarness(NamespaceHarness):
                 "bindsToNode": True,
                 "bindingConditions": [READY, *more],
                 "bindingFailureConditions": [FAILED],
+                **fields,
             }
             for index in range(count)
         ]
@@ -190,7 +192,7 @@ class AttachingHarness(NamespaceHarness):
     def taints(self) -> list[dict[str, Any]]:
         """The DeviceTaintRules of temporary taints."""
         items = self.cluster.api("GET", f"{GROUP}/devicetaintrules")["items"]
-        return [i for i in items if i["metadata"]["name"].startswith("dragoman-attach-failed-")]
+        return [i for i in items if i["metadata"]["name"].startswith(NAME_PREFIXES)]
 
     def close(self) -> None:
         """Delete all objects, so that all devices are free for the next test."""

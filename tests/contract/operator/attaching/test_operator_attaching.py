@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import json
+import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -25,7 +26,8 @@ from dra_operator.attaching.claim_client import ClaimStatusClient
 from dra_service.kube.client import ApiClient
 from dra_testing import attaching_harness, pods
 from dra_testing.attaching_harness import DRIVER, OTHER, READY, AttachingHarness, FabricProcess
-from dra_testing.operator_harness import GROUP, Operator, pod_spec
+from dra_testing.fault_proxy import FaultProxy
+from dra_testing.operator_harness import GROUP, NAMESPACE, Operator, pod_spec
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -79,6 +81,11 @@ def broken(cluster, device):
         yield
     finally:
         cluster.api("DELETE", f"{rules}/broken")
+
+
+def allow_admin_access(harness):
+    change = {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}}
+    harness.cluster.api("PATCH", f"/api/v1/namespaces/{harness.name}", change)
 
 
 def is_empty(fabric: FabricProcess) -> bool:
@@ -147,10 +154,7 @@ def test_a_pod_gets_another_device_after_a_failure(
 @pytest.mark.sandbox
 @pytest.mark.variation
 def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
-    labels = {"resource.kubernetes.io/admin-access": "true"}
-    harness.cluster.api(
-        "PATCH", f"/api/v1/namespaces/{harness.name}", {"metadata": {"labels": labels}}
-    )
+    allow_admin_access(harness)
     harness.slice(2)
     harness.pod("monitor", node="node-a", adminAccess=True, count=2)
     wait_for("the monitor is bound", lambda: harness.node("monitor"), timeout=60)
@@ -227,6 +231,80 @@ def test_a_taint_leaves_the_claim_of_a_bound_pod_alone(operator, fabric, harness
         wait_for("the next pod is bound", lambda: harness.node("b"), timeout=60)
         assert harness.conditions("a") == {READY: ("True", "Attached")}
         assert fabric.attached() == {"fab-0": "a", "fab-1": "b"}
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_a_device_is_detached_if_the_next_tenant_is_seen_first(cluster, fabric, harness, tmp_path):
+    """A new list has this order, too: the cache learns last which claims are gone."""
+    is_late = threading.Event()
+    held_back = []
+
+    def reorder(line):
+        if line and is_late.is_set():
+            if json.loads(line)["object"]["metadata"].get("name") != "first":
+                return line
+            held_back.append(line)
+            return b"\n"
+        lines = b"".join([*held_back, line])
+        held_back.clear()
+        return lines
+
+    account = cluster.service_account_kubeconfig(NAMESPACE, "dragoman-operator")
+    with contextlib.closing(FaultProxy(account, tmp_path)) as proxy:
+        proxy.add(lambda call: call.watch and call.path.endswith("claims"), rewrite=reorder)
+        with attaching_harness.operator(
+            cluster, tmp_path / "log", {DRIVER: fabric}, account=proxy.kubeconfig
+        ) as operator:
+            operator.wait_ready()
+            harness.slice(1)
+            harness.pod("first", node="node-a")
+            wait_for("the first is bound", lambda: harness.node("first"), timeout=60)
+            is_late.set()
+            harness.delete_pod("first")
+            harness.pod("second", node="node-a")
+            conditions = wait_for("an attempt", lambda: harness.conditions("second"), timeout=60)
+            assert conditions == {READY: ("False", "AttachDelayed")}
+            is_late.clear()
+            harness.delete_claim("first")
+            wait_for("the second is bound", lambda: harness.node("second"), timeout=60)
+            assert fabric.attached() == {"fab-0": "second"}
+            assert not harness.taints()
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+@pytest.mark.parametrize(("holder", "held"), [("share", 3), ("monitor", 1)])
+def test_a_pod_gets_the_free_device_beside_those_held_on_another_node(
+    operator, fabric, harness, holder, held
+):
+    harness.slice(held + 1, allowMultipleAllocations=holder == "share")
+    allow_admin_access(harness)
+    harness.pod("holder", node="node-a", count=held, adminAccess=holder == "monitor")
+    wait_for("the holder is bound", lambda: harness.node("holder"), timeout=60)
+    harness.pod("work", node="node-b")
+    wait_for("a held device is tainted", harness.taints, timeout=30)
+    wait_for("the pod is bound", lambda: harness.node("work"), timeout=120)
+    assert sorted(fabric.attached().values()) == ["holder"] * held + ["work"]
+    failures = operator.events("failed to attach device")
+    assert {record["reason"] for record in failures} == {"AttachedForOtherClaim"}
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_the_only_device_moves_to_another_node_once_it_is_detached(operator, fabric, harness):
+    harness.slice(1, allowMultipleAllocations=True)
+    harness.pod("holder", node="node-a")
+    wait_for("the holder is bound", lambda: harness.node("holder"), timeout=60)
+    harness.pod("work", node="node-b")
+    (rule,) = wait_for("the device is tainted", harness.taints, timeout=30)
+    assert rule["spec"]["taint"]["effect"] == "NoSchedule"
+    wait_for("the claim is deallocated", lambda: not harness.devices("work"), timeout=60)
+    assert fabric.attached() == {"fab-0": "holder"}
+    harness.delete_pod("holder")
+    wait_for("the taint ends", lambda: not harness.taints(), timeout=20)
+    wait_for("the pod is bound", lambda: harness.node("work"), timeout=60)
+    assert [item.node for item in fabric.attachments()] == ["node-b"]
 
 
 def test_a_device_that_is_not_attached_in_time_is_replaced(
