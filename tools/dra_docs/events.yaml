@@ -198,7 +198,7 @@ dra-operator:
   DeviceTainted:
     type: Normal
     object: ResourceClaim
-    meaning: The device is tainted after a failed attachment, or the next attempt is delayed.
+    meaning: The device is tainted after a failed attachment or because another node holds it, or the next attempt is delayed.
   DevicesUnavailable:
     type: Warning
     object: Pod
