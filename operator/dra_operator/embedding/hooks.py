@@ -21,6 +21,7 @@ from dra_core.errors import DraError
 from dra_operator import own_handlers
 from dra_operator.cache.kopf_settings import UNRESOLVED
 from dra_operator.cache.session import create_session
+from dra_operator.embedding import failed_watches, unavailable_apis
 from dra_operator.embedding.supervisor import Supervisor
 from dra_operator.manager import Manager
 from dra_service.kube import official_client, transport
@@ -53,6 +54,8 @@ class Hooks:
         client.enter_context(official_client.default_to(manager.api.credentials))
         self._supervisor = Supervisor(manager, control, before_exit=client.close)
         self._cleanup.callback(self._stop_operator)
+        self._cleanup.enter_context(failed_watches.restarting())
+        self._cleanup.enter_context(unavailable_apis.skipping(settings))
         if not self._supervisor.owns_process:
             settings.process.ultimate_exiting_timeout = None  # kopf would send SIGKILL
 

@@ -1,0 +1,105 @@
+"""Restarts the watch of a handler's resource, where kopf would stop, and the operator with it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any, Final
+
+import aiohttp
+import kopf
+import structlog
+from kopf._cogs.clients import errors, watching
+
+from dra_operator.embedding.kopf_internals import REQUEST_ERRORS, wrapped
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds before a watch starts again, after kopf has used up its own ``error_backoffs``.
+_PAUSE: Final = 5.0
+
+
+@dataclass(slots=True)
+class _WatchLog:
+    """Logs when a watch begins to fail, and when it works again."""
+
+    resource: kopf.Resource
+    namespace: str | None
+    #: Empty while the watch works.
+    advice: str = ""
+
+    def failed(self, error: Exception) -> None:
+        advice = _advice(self.resource, error)
+        if advice != self.advice:
+            _log.error(
+                "handlers cannot watch a resource",
+                **self._fields(),
+                error=repr(error),
+                advice=advice,
+            )
+        self.advice = advice
+
+    def succeeded(self) -> None:
+        if self.advice:
+            _log.info("handlers watch the resource again", **self._fields())
+        self.advice = ""
+
+    def _fields(self) -> dict[str, str]:
+        return {"resource": str(self.resource), "namespace": self.namespace or "*"}
+
+
+#: kopf has a task for each watch.
+_WATCH_LOG: Final[ContextVar[_WatchLog | None]] = ContextVar("watch_log", default=None)
+
+
+@contextlib.contextmanager
+def restarting() -> Iterator[None]:
+    """Enter this in the thread of the handlers' kopf."""
+    with wrapped(watching, "infinite_watch", _watch), wrapped(errors, "check_response", _check):
+        yield
+
+
+def _watch(watch: Callable[..., AsyncIterator[Any]], **arguments: Any) -> AsyncIterator[Any]:
+    if arguments.get("operator_paused") is None:
+        # kopf watches CRDs and namespaces for itself, and does without them if that is forbidden.
+        return watch(**arguments)
+    return _watch_forever(watch, arguments)
+
+
+async def _watch_forever(
+    watch: Callable[..., AsyncIterator[Any]], arguments: dict[str, Any]
+) -> AsyncIterator[Any]:
+    log = _WatchLog(arguments["resource"], arguments["namespace"])
+    _WATCH_LOG.set(log)
+    while True:
+        try:
+            async for event in watch(**arguments):
+                yield event
+        except (*REQUEST_ERRORS, watching.WatchingError) as error:
+            log.failed(error)
+        await asyncio.sleep(_PAUSE)
+
+
+async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.ClientResponse) -> None:
+    """Names a missing permission at once: kopf raises only after a minute of retries."""
+    log = _WATCH_LOG.get()
+    if log is None or response.method != "GET":
+        await check(response)
+        return
+    try:
+        await check(response)
+    except errors.APIForbiddenError as error:
+        log.failed(error)
+        raise
+    if "watch" in response.url.query:
+        log.succeeded()
+
+
+def _advice(resource: kopf.Resource, error: Exception) -> str:
+    if isinstance(error, errors.APIForbiddenError):
+        rule = f'apiGroups: ["{resource.group}"], resources: [{resource.plural}]'
+        return f"grant {{{rule}, verbs: [list, watch]}}, in the chart with operator.extraRules"
+    return "check its APIService or CustomResourceDefinition, and any selectors in kopf's settings"

@@ -1,0 +1,178 @@
+"""Eviction continues while a kopf handler cannot list or watch its resource."""
+
+import contextlib
+
+import pytest
+
+from dra_testing.fault_proxy import FaultProxy, administrator
+from dra_testing.kopf_replica import HANDLER, WAYS, HandlersHarness, Replica, running_cluster
+from dra_testing.operator_harness import USER
+from dra_testing.troubled_operator import LONG
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.control_plane
+
+CANNOT_WATCH, UNAVAILABLE = "handlers cannot watch a resource", "API is unavailable to handlers"
+#: kopf then gives up after two attempts, and not after a minute.
+IMPATIENT = """
+@kopf.on.startup()
+def configure(settings, **_):
+    settings.networking.error_backoffs = [0.1]
+"""
+LOGIN = """
+@kopf.on.login()
+def log_in(**arguments):
+    return kopf.login_with_kubeconfig(**arguments)
+"""
+WATCHING = """
+import kopf
+
+@kopf.on.event("resourceclaims")
+@kopf.on.event("deployments")
+def report(resource, namespace, **_):
+    print(f"saw {resource.plural} in {namespace}.")
+"""
+each_way = pytest.mark.parametrize(
+    ("way", "login"), [("flag", ""), ("embedded", LOGIN)], ids=["flag", "own-login"]
+)
+
+
+@pytest.fixture(scope="module")
+def cluster(pytestconfig):
+    with running_cluster(pytestconfig) as made:
+        yield made
+
+
+@pytest.fixture
+def harness(cluster, tmp_path):
+    with contextlib.closing(HandlersHarness(cluster, tmp_path)) as made:
+        labels = {"app": "a"}
+        pod = {
+            "metadata": {"labels": labels},
+            "spec": {"containers": [{"name": "c", "image": "none"}]},
+        }
+        spec = {"replicas": 0, "selector": {"matchLabels": labels}, "template": pod}
+        path = f"/apis/apps/v1/namespaces/{made.name}/deployments"
+        cluster.api("POST", path, {"metadata": {"name": "a"}, "spec": spec})
+        yield made
+
+
+@pytest.fixture
+def proxy(cluster, tmp_path):
+    with contextlib.closing(FaultProxy(administrator(cluster), tmp_path)) as made:
+        yield made
+
+
+@contextlib.contextmanager
+def existing(cluster, path, name, **fields):
+    cluster.api("POST", path, {"metadata": {"name": name}, **fields})
+    try:
+        yield
+    finally:
+        cluster.api("DELETE", f"{path}/{name}")
+
+
+def wait_until_the_rest_works(harness, replica):
+    harness.pod_with("dev-0", "victim")
+    harness.rule("broken")
+    wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
+    replica.wait_printed(f"saw resourceclaims in {harness.name}.")
+
+
+@each_way
+def test_a_handler_starts_once_its_permission_is_granted(cluster, harness, way, login):
+    rbac = "/apis/rbac.authorization.k8s.io/v1"
+    rule = {"apiGroups": ["apps"], "resources": ["deployments"], "verbs": ["list", "watch"]}
+    binding = {
+        "roleRef": {"kind": "ClusterRole", "name": "more"},
+        "subjects": [{"kind": "User", "name": USER}],
+    }
+    source = WATCHING + IMPATIENT + login
+    with Replica(harness, source, WAYS[way], KUBECONFIG=str(harness.kubeconfig())) as replica:
+        replica.wait_printed("Not enough permissions to watch for resources")
+        wait_until_the_rest_works(harness, replica)
+        with (
+            existing(cluster, f"{rbac}/clusterroles", "more", rules=[rule]),
+            existing(cluster, f"{rbac}/clusterrolebindings", "more", **binding),
+        ):
+            replica.wait_printed(f"saw deployments in {harness.name}.")
+            assert replica.stop(LONG) == 0
+    assert [it["resource"] for it in replica.events(CANNOT_WATCH)] == ["deployments.v1.apps"]
+
+
+def test_handlers_run_while_an_aggregated_api_is_down(cluster, harness):
+    spec = {"group": "metrics.k8s.io", "version": "v1beta1"}
+    spec |= {"groupPriorityMinimum": 100, "versionPriority": 100}
+    spec["service"] = {"name": "absent", "namespace": "kube-system"}
+    name = "v1beta1.metrics.k8s.io"
+    with existing(cluster, "/apis/apiregistration.k8s.io/v1/apiservices", name, spec=spec):
+        wait_for(
+            "it is down",
+            lambda: cluster.client.call("GET", "/apis/metrics.k8s.io/v1beta1").code == 503,
+        )
+        with Replica(harness, WATCHING, WAYS["flag"]) as replica:
+            wait_until_the_rest_works(harness, replica)
+            assert replica.stop(LONG) == 0
+    assert [it["api"] for it in replica.events(UNAVAILABLE)] == [name]
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+@each_way
+def test_a_handler_starts_once_its_api_returns(harness, proxy, way, login):
+    down = proxy.add(lambda call: call.path.startswith("/apis/apps/"), status=503)
+    with Replica(
+        harness, WATCHING + IMPATIENT + login, WAYS[way], KUBECONFIG=str(proxy.kubeconfig)
+    ) as replica:
+        wait_until_the_rest_works(harness, replica)
+        wait_for("it asks again", lambda: down.used > 1, LONG)
+        proxy.clear()
+        replica.wait_printed(f"saw deployments in {harness.name}.")
+        assert replica.stop(LONG) == 0
+    assert [it["api"] for it in replica.events(UNAVAILABLE)] == ["v1.apps"]
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+@pytest.mark.parametrize(
+    ("verb", "status"), [("list", 403), ("watch", 403), ("list", 503), ("watch", 404)]
+)
+def test_a_watch_that_kopf_gives_up_is_started_again(harness, proxy, verb, status):
+    proxy.add(
+        lambda call: call.path.endswith("/deployments") and call.watch == (verb == "watch"),
+        status=status,
+    )
+    with Replica(harness, WATCHING + IMPATIENT, KUBECONFIG=str(proxy.kubeconfig)) as replica:
+        replica.wait_printed(CANNOT_WATCH if status == 404 else "#2/2 failed; escalating")
+        wait_until_the_rest_works(harness, replica)
+        proxy.clear()
+        replica.wait_printed("handlers watch the resource again")
+        replica.wait_printed(f"saw deployments in {harness.name}.")
+        assert replica.stop(LONG) == 0
+    assert len(replica.events(CANNOT_WATCH)) == 1
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_the_log_names_the_fix_while_kopf_still_retries(harness, proxy):
+    refused = proxy.add(lambda call: call.path.endswith("/deployments"), status=403)
+    source = WATCHING + IMPATIENT.replace("0.1", "600")
+    with Replica(harness, source, KUBECONFIG=str(proxy.kubeconfig)) as replica:
+        advice = replica.wait_for(CANNOT_WATCH, timeout=LONG)["advice"]
+    assert '{apiGroups: ["apps"], resources: [deployments], verbs: [list, watch]}' in advice
+    assert "operator.extraRules" in advice
+    assert refused.used == 1
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_a_rejected_write_is_given_up_as_the_users_settings_say(harness, proxy):
+    claim = harness.create_claim("refused")
+    refused = proxy.add(lambda call: call.write and call.path == claim, status=403)
+    with Replica(harness, HANDLER + IMPATIENT, KUBECONFIG=str(proxy.kubeconfig)) as replica:
+        replica.wait_printed("escalating: PATCH")
+        harness.create_claim("next")
+        harness.wait_labelled("next")
+        assert replica.stop(LONG) == 0
+    assert refused.used == 2
+    assert not replica.events(CANNOT_WATCH)
