@@ -93,7 +93,8 @@ class Supervisor:
                     lease=f"{settings.lease_namespace}/{settings.lease_name}",
                     holder=holder,
                     advice="to run your handlers beside that operator, use kopf run -A FILE, "
-                    "without -m dra_operator.embedded",
+                    "without -m dra_operator.embedded and with your own "
+                    "settings.persistence.finalizer",
                 )
             await asyncio.sleep(_CHECK)
         self._set_exit_timer()

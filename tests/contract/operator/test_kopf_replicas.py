@@ -10,6 +10,7 @@ from dra_testing.fault_proxy import FaultProxy, administrator
 from dra_testing.kopf_replica import (
     HANDLER,
     LEASE,
+    PAGE,
     WAYS,
     HandlersHarness,
     Replica,
@@ -67,6 +68,23 @@ def test_of_two_replicas_one_handles_each_claim(harness):
     seen = [[it.count(f"new claim {name}") for name in ("early", "late")] for it in (first, second)]
     assert seen == [[1, 0], [0, 1]]
     assert len(second.events("handlers wait for the Lease")) == 1
+
+
+def test_a_second_kopf_set_up_as_on_the_page_leaves_the_finalizer_of_the_first(harness):
+    setup = re.search(r"```python\n(@kopf.on.startup.*?)```", PAGE, re.DOTALL)[1]
+    source = working("on.event", work="pass") + setup
+    finalizers = ["kopf.zalando.org/KopfFinalizerMarker"]
+    claim = harness.create_claim("c")
+    harness.cluster.api("PATCH", claim, {"metadata": {"finalizers": finalizers}})
+    with Replica(harness, source, WAYS["plain"]) as second:
+        second.wait_printed("at work")
+        harness.cluster.api("PATCH", claim, {"metadata": {"labels": {"a": "b"}}})
+        second.wait_printed("at work", times=2)
+    assert harness.read_claim("c")["metadata"]["finalizers"] == finalizers
+    with Replica(harness, source.removesuffix(setup), WAYS["plain"], name="control"):
+        wait_for(
+            "it is removed", lambda: not harness.read_claim("c")["metadata"].get("finalizers"), LONG
+        )
 
 
 FAILS_TO_START = """
