@@ -31,6 +31,7 @@ from dra_core import times
 from dra_core.control.maintenance import (
     GROUP,
     KIND,
+    PART_OF,
     PATH,
     REASON_MAX,
     Maintenance,
@@ -146,8 +147,8 @@ def drain(
         if not (yes or begun or harmless or _is_confirmed(client, selected)):
             _warn("nothing was changed")
             return 1
-        for part, items in parts.items():
-            _apply(client, part, items, spec, deadline)
+        for part in parts:
+            _apply(client, part, parts, spec, deadline)
         return follow(client, parts, timeout) or _tell_of_cards(client, selectors)
 
 
@@ -183,11 +184,11 @@ def cordon(
             return 0
         if dry_run:
             return _preview(client, selectors, reason | {"evict": False}, None)
-        for part, items in parts.items():
+        for part in parts:
             drains = part in _draining(existing)
             if drains:
                 _warn(f"DeviceMaintenance {part} drains these devices already, and goes on")
-            _apply(client, part, items, reason | ({} if drains else {"evict": False}), None)
+            _apply(client, part, parts, reason | ({} if drains else {"evict": False}), None)
         return follow(client, parts, None, going_on=(Phase.PENDING,))
 
 
@@ -257,18 +258,19 @@ def _warn(text: str) -> None:
     terminal.notice(text)
 
 
-def _apply(
-    client: ApiClient, name: str, selectors: Sequence[Selector], spec: JSON, seconds: int | None
-) -> None:
+def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int | None) -> None:
     """Create or change the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
     metadata: JSON = {"name": name}
     deadline = _deadline(seconds, None)
     annotated = {"annotations": question() | ({_DURATION: str(seconds)} if deadline else {})}
+    first = next(iter(parts))
+    if name != first:
+        annotated["annotations"][PART_OF] = first
     try:
         body = {
             **KIND,
             "metadata": metadata | annotated,
-            "spec": _spec(selectors) | spec | deadline,
+            "spec": _spec(parts[name]) | spec | deadline,
         }
         stored, verb = client.request("POST", PATH, None, body), "created"
     except ApiConflict:

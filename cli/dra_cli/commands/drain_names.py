@@ -35,6 +35,20 @@ def assign(
     return {name: stored.selectors, **assign(rest, further, existing)}
 
 
+def is_part_of(maintenance: Maintenance, name: str) -> bool:
+    """Returns whether a repetition of the drain ``name`` has put devices into this maintenance."""
+    if maintenance.part_of == name:
+        return True
+    # dragoman 0.6.0 wrote no annotation, so only the derived name tells.
+    if not re.fullmatch(_stem(name) + "(-[0-9a-f]{6})+", maintenance.name):
+        return False
+    if maintenance.policy or maintenance.name == _default_name(maintenance.selectors):
+        return False
+    if _may_have_shrunk(maintenance):
+        return True
+    return maintenance.name.endswith(_digest(maintenance.selectors))
+
+
 def _name_for(selectors: Sequence[Selector], existing: Mapping[str, Maintenance]) -> str:
     """What is left of a larger drain keeps the name of that."""
     name = _default_name(selectors)
@@ -58,6 +72,13 @@ def _default_name(selectors: Sequence[Selector]) -> str:
 
 
 def _with_digest(words: str, selectors: Sequence[Selector]) -> str:
+    return f"{_stem(words)}-{_digest(selectors)}"
+
+
+def _stem(words: str) -> str:
+    return re.sub("[^a-z0-9]+", "-", words.lower())[:56].strip("-")
+
+
+def _digest(selectors: Sequence[Selector]) -> str:
     cards = "".join(item.uuid or item.address for item in selectors)
-    digest = hashlib.sha256(f"{list(selectors)!r}{cards}".encode()).hexdigest()[:6]
-    return f"{re.sub('[^a-z0-9]+', '-', words.lower())[:56].strip('-')}-{digest}"
+    return hashlib.sha256(f"{list(selectors)!r}{cards}".encode()).hexdigest()[:6]

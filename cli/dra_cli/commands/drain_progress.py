@@ -45,7 +45,8 @@ def follow(
 
     Raises ApiNotFound once a device has left its maintenance.
     """
-    commands = "; ".join(f"dra undrain --name {name}" for name in parts)
+    # The first comes last, since its undrain has status 1 while another part is left.
+    commands = "; ".join(f"dra undrain --name {name}" for name in reversed(list(parts)))
     stays = "" if dry_run else f"stays in effect until you run: {commands}"
     try:
         phases = _print_progress(client, parts, timeout, going_on)

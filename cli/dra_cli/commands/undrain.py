@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
+from dra_cli.commands.drain_names import is_part_of
 from dra_cli.commands.drain_setup import (
     api_errors,
     connect_and_tell,
@@ -52,6 +53,9 @@ def undrain(
     drained with them stay out, and their drain goes on. A drain of a whole node or card ends only
     as a whole. Only --name ends a repair.
 
+    Without DEVICE, --node and --driver undo only a drain or cordon with the same flags. Any other
+    DeviceMaintenance that holds one of the devices stays, and is listed.
+
     Exit status: 0 if the devices are in service, 1 if one is still under maintenance, 2 for invalid
     options.
     """
@@ -93,13 +97,16 @@ def _with_name(name: str, holdings: Holdings) -> set[str]:
 
 def _end_by_name(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> int:
     ended = _with_name(name, holdings)
-    if not ended:
+    # These are only listed: a separate cordon of a device can use the same maintenance.
+    parts = {item.name for item in holdings.maintenances.values() if is_part_of(item, name)}
+    wanted = holdings.held_by(ended | parts)
+    if not (ended or wanted):
         names = ", ".join(holdings.maintenances) or "none"
         raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
     for one in sorted(ended):
         _end(client, one, holdings, dry_run=dry_run)
     leaving = {one: holdings.held[one] for one in ended}
-    return _finish(client, holdings.held_by(ended), set(), leaving, holdings, dry_run=dry_run)
+    return _finish(client, wanted, set(), leaving, holdings, dry_run=dry_run)
 
 
 def _end(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> None:
@@ -111,7 +118,7 @@ def _end(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> 
 def _return(
     client: ApiClient, selectors: set[Selector], holdings: Holdings, *, dry_run: bool
 ) -> int:
-    wanted = holdings.devices.selected(selectors)
+    wanted = holdings.selected(selectors)
     holders = _holders(wanted, selectors, holdings)
     # What another command has returned keeps its rules for a moment.
     leaving = {name: holdings.released(name, ()) & wanted for name in holders}
@@ -203,7 +210,9 @@ def _advice_for_items(
 
 
 def _command_for(item: Selector) -> str:
-    """Returns the command that removes the item of a card, a node or a driver, or ""."""
+    """Returns the command that removes the item of a device, card, node or driver, or ""."""
+    if item.driver and item.pool and item.device and not item.expression:
+        return f"dra undrain {item.driver}/{item.pool}/{item.device}"
     if item.is_card:
         words = [item.address or item.uuid]
     elif item == Selector(item.driver, node=item.node):

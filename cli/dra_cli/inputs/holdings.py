@@ -63,6 +63,21 @@ class Holdings:
     def held_by(self, names: Collection[str]) -> set[DeviceId]:
         return {device for name in names for device in self.held.get(name, ())}
 
+    def selected(self, selectors: Collection[Selector]) -> set[DeviceId]:
+        """The node of a device that is not published is known from the item that holds it."""
+        found = self.devices.selected(selectors)
+        for selector in selectors:
+            if selector.node and selector == Selector(selector.driver, node=selector.node):
+                found.update(filter(selector.has_names_of, self._held_on(selector.node)))
+        return found
+
+    def _held_on(self, node: str) -> set[DeviceId]:
+        found: set[DeviceId] = set()
+        for name, maintenance in self.maintenances.items():
+            if items := [item for item in maintenance.selectors if item.node == node]:
+                found |= self.released(name, items)
+        return found
+
     def named(
         self, names: Sequence[str], node: str, driver: str
     ) -> tuple[set[Selector], list[str]]:
@@ -75,17 +90,9 @@ class Holdings:
         stored = [selector for selector in every if driver in ("", selector.driver)]
         if not names:
             whole = Selector(driver, node=node)
-            parts = {item for item in stored if node in ("", item.node or item.pool)}
-            if not (known.all or parts):
+            if not self.selected([whole]) and whole not in stored:
                 raise known.unknown_flags()
-            # Beside the drain of a node or driver, a device that was drained by itself stays out.
-            wide = self._wide_items()
-            if whole in wide:
-                return {whole}, []
-            if wide & parts or self.devices.selected(wide) & known.all:
-                return {whole, *(wide & parts)}, []
-            parts.update(item for item in every if self._is_other_name(item, known.all))
-            return {whole, *parts}, []
+            return {whole}, []
         # A card that was drained may not be published now.
         found, others = stored_cards(names, node, stored)
         out = known.among(self.held_by(self.held))
@@ -100,12 +107,6 @@ class Holdings:
         devices = known.selected(found)
         found.update(item for item in every if self._is_other_name(item, devices))
         return found, in_service
-
-    def _wide_items(self) -> set[Selector]:
-        """Returns the items that drain a whole node, pool or driver."""
-        drains = (item for item in self.maintenances.values() if not item.dry_run)
-        items = (item for drain in drains for item in drain.selectors)
-        return {item for item in items if not (item.device or item.is_card or item.expression)}
 
     def _mistaken_maintenance(self, text: str) -> InvalidValue | None:
         name = re.sub(r"(?i)^devicemaintenances?(\.[^/]+)?/", "", text)

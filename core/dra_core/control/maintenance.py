@@ -42,6 +42,8 @@ RULE_PREFIX: Final = "dragoman-maintenance-"
 POLICY_LABEL: Final = f"{GROUP}/repair-policy"
 #: The operator copies this annotation to ``status.answered``, which shows that it is running.
 ASKED: Final = f"{GROUP}/asked"
+#: If ``dra drain`` needs several maintenances, this annotation of the others names the first.
+PART_OF: Final = f"{GROUP}/part-of"
 #: Begins an item of ``status.details``.
 RULE_FAILED: Final = "failed to write a DeviceTaintRule"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
@@ -200,6 +202,7 @@ class Maintenance:
     #: The DeviceRepairPolicy that has created it, if one has.
     policy: str = ""
     asked: str = ""
+    part_of: str = ""
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
@@ -221,6 +224,7 @@ class Maintenance:
             reason=spec.get("reason", ""),
             policy=(metadata.get("labels") or {}).get(POLICY_LABEL, ""),
             asked=(metadata.get("annotations") or {}).get(ASKED, ""),
+            part_of=(metadata.get("annotations") or {}).get(PART_OF, ""),
         )
 
     def is_overdue(self, now: datetime) -> bool:

@@ -188,41 +188,90 @@ def test_the_marks_of_a_tool_on_a_copy_do_not_count(cluster):
     assert cluster.items("fans-3f9a1c") == [ZERO]
 
 
-def test_a_node_returns_the_devices_that_were_named(cluster):
-    cluster.maintain("fans", ZERO, {"device": "gpu-2"}, OTHER)
-    assert cluster.dra("undrain --node=node-2").status == 0
+def test_a_node_leaves_named_devices_out_and_says_how_to_return_them(cluster):
+    cluster.maintain("fans", ZERO, OTHER)
+    done = cluster.dra("undrain --node=node-2")
+    assert (done.status, cluster.items("fans")) == (1, [ZERO, OTHER])
+    assert cluster.dra(done.err.partition("run: dra ")[2]).status == 0
     assert cluster.items("fans") == [OTHER]
 
 
-def test_the_end_of_a_drain_of_a_node_leaves_its_broken_device_out(cluster):
+@pytest.mark.parametrize("manager", ["dra", "helm"])
+def test_the_end_of_a_drain_of_a_node_leaves_its_broken_device_out(cluster, manager):
     cluster.maintain("node", {"node": "node-2"})
-    cluster.maintain("broken", TWO)
-    assert cluster.dra("undrain --node=node-2").status == 1
-    assert cluster.maintenances() == ["broken"]
+    cluster.maintain("broken", TWO, manager=manager)
+    for _ in range(2):
+        done = cluster.dra("undrain --node=node-2")
+        assert (done.status, cluster.maintenances()) == (1, ["broken"])
+        assert "DeviceMaintenance broken still holds node-2/gpu-2; " in done.err
 
 
 @pytest.mark.parametrize(
-    ("item", "flags", "left"),
+    ("item", "flags"),
     [
-        ({"node": "node-2", "driver": GPU}, "--node=node-2", ["broken"]),
-        ({"node": "node-2", "driver": GPU}, f"--driver={GPU}", ["broken"]),
-        ({"pool": "node-2"}, "--node=node-2", ["broken"]),
-        ({"node": "node-2"}, f"--node=node-2 --driver={GPU}", ["broken", "wide"]),
-        ({"driver": GPU}, "--node=node-2", ["broken", "wide"]),
+        ({"node": "node-2", "driver": GPU}, "--node=node-2"),
+        ({"node": "node-2", "driver": GPU}, f"--driver={GPU}"),
+        ({"pool": "node-2"}, "--node=node-2"),
+        ({"node": "node-2"}, f"--node=node-2 --driver={GPU}"),
+        ({"driver": GPU}, "--node=node-2"),
     ],
 )
-def test_a_broken_device_also_stays_out_if_the_drain_had_other_flags(cluster, item, flags, left):
+def test_a_drain_with_other_flags_stays_and_is_listed(cluster, item, flags):
     cluster.maintain("wide", item)
     cluster.maintain("broken", TWO)
-    assert cluster.dra(f"undrain {flags}").status == 1
-    assert cluster.maintenances() == left
+    done = cluster.dra(f"undrain {flags}")
+    assert (done.status, cluster.maintenances()) == (1, ["broken", "wide"])
+    assert "dra undrain --name broken\n" in done.err
+    assert "dra undrain --name wide\n" in done.err
 
 
-def test_a_node_names_the_devices_that_it_has_returned(cluster):
-    cluster.maintain("other-node", {"node": "node-1"})
-    cluster.maintain("broken", TWO)
-    assert cluster.dra("undrain --node=node-2 --dry-run").rows[-1] == "would return node-2/gpu-2"
-    assert cluster.dra("undrain --node=node-2").rows[-1] == "returned node-2/gpu-2"
+def test_an_unpublished_device_is_listed_if_its_pool_is_not_named_after_its_node(cluster):
+    broken = cluster.maintain("broken", {"node": "node-3", "pool": "cards", "uuid": "GPU-C"})
+    cluster.taint(broken, GPU, "cards", "gpu-0")
+    done = cluster.dra("undrain --node=node-3")
+    assert (done.status, cluster.maintenances()) == (1, ["broken"])
+    assert "broken still holds cards/gpu-0" in done.err
+
+
+def test_a_node_names_the_devices_that_it_has_returned_despite_other_taints(cluster):
+    cluster.maintain("nodes", {"node": "node-1"}, {"node": "node-2"})
+    spec = {"deviceSelector": TWO, "taint": {"key": "a.io/hot", "effect": "NoSchedule"}}
+    rule = {"metadata": {"name": "hot"}, "spec": spec}
+    cluster.api.ok("POST", f"{RESOURCES}/devicetaintrules", rule)
+    for flag, verb in (("--dry-run", "would return"), ("", "returned")):
+        done = cluster.dra(f"undrain --node=node-2 {flag}")
+        assert (done.status, done.rows[-1]) == (0, f"{verb} node-2/gpu-0, node-2/gpu-2")
+    assert cluster.items("nodes") == [{"node": "node-1"}]
+
+
+@pytest.mark.parametrize(
+    ("flag", "is_from_0_6_0"), [("", False), ("--name=fans", False), ("--name=fans", True)]
+)
+def test_a_name_lists_what_a_repeated_drain_still_holds(cluster, monkeypatch, flag, is_from_0_6_0):
+    monkeypatch.setattr(drain, "follow", lambda *_: 0)  # no operator answers
+    command = f"drain node-1/gpu-0 node-2/gpu-0 gpu-2 {flag}"
+    cluster.dra(command)
+    (first,) = cluster.maintenances()
+    for returned in ("node-2/gpu-0 gpu-2", "gpu-2"):
+        cluster.dra(f"undrain {returned}")
+        cluster.dra(command)
+    further = [name for name in cluster.maintenances() if name != first]
+    assert len(further) == 2
+    if is_from_0_6_0:
+        for name in further:
+            cluster.change(f"{PATH}/{name}", lambda stored: stored["metadata"].pop("annotations"))
+
+    for _ in range(2):
+        done = cluster.dra(f"undrain --name={first}")
+        assert (done.status, cluster.maintenances()) == (1, further)
+        assert [line.partition("--name ")[2] for line in done.err.splitlines()] == further
+
+
+def test_a_name_ignores_a_maintenance_with_a_similar_name(cluster):
+    cluster.maintain("fans", ZERO)
+    cluster.maintain("fans-202601", TWO)
+    done = cluster.dra("undrain --name=fans")
+    assert (done.status, done.err, cluster.maintenances()) == (0, "", ["fans-202601"])
 
 
 def test_all_devices_end_what_a_tool_manages_with_a_warning(cluster):

@@ -710,6 +710,48 @@ def test_a_pod_with_a_returned_and_a_remaining_device_is_still_evicted(admin):
     assert [pod["metadata"]["name"] for pod in admin.pods()] == ["spared"]
 
 
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_a_retried_undrain_of_a_node_leaves_its_broken_device_out(admin):
+    admin.use_own_driver()
+    admin.slice("node-1", "a", "b")
+    admin.dra("cordon", "a", "--reason=memory errors")
+    (cordon,) = maintenances(admin)
+    admin.dra("drain", "--node=node-1", "--reason=firmware")
+    with never_free(admin, "a"):
+        for _ in range(2):
+            assert f"dra undrain --name {cordon}" in admin.dra("undrain", "--node=node-1", status=1)
+    assert admin.tainted() == ["a"]
+    admin.bare_pod("next")
+    assert admin.devices("next") == {"gpu": "b"}
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_a_retried_undrain_of_a_driver_leaves_the_drain_of_a_node(admin):
+    admin.slice("node-1", "a")
+    admin.slice("node-2", "b")
+    driver = f"--driver={admin.driver}"
+    admin.dra("drain", driver, "--node=node-1", "--name=fans")
+    admin.dra("drain", driver)
+    for _ in range(2):
+        assert "dra undrain --name fans" in admin.dra("undrain", driver, status=1)
+        assert admin.tainted() == ["a"]
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_the_end_of_a_repeated_drain_names_the_device_that_stays_out(admin):
+    admin.slice("node-1", "a", "b", "c")
+    admin.dra("drain", "a", "b", "c", "--name=fans")
+    admin.dra("undrain", "b")
+    admin.dra("drain", "a", "b", "c", "--name=fans")
+    said = admin.dra("undrain", "--name=fans", status=1)
+    assert "still holds node-1/b; " in said
+    admin.dra(*said.partition("run: dra ")[2].split())
+    assert (admin.tainted(), maintenances(admin)) == ([], {})
+
+
 def test_a_maintenance_of_helm_shrinks_with_its_chart(admin, tmp_path):
     def install(*names):
         spec = {"devices": [{"device": name} for name in names]}
@@ -723,6 +765,7 @@ def test_a_maintenance_of_helm_shrinks_with_its_chart(admin, tmp_path):
     admin.slice("node-1", "a", "b")
     install("a", "b")
     assert "Helm (release work) manages" in admin.dra("undrain", "a", status=1)
+    assert "remove it in Helm (release work)" in admin.dra("undrain", "--node=node-1", status=1)
     assert admin.tainted() == ["a", "b"]
     install("b")
 
