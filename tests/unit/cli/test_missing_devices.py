@@ -1,5 +1,8 @@
 """The commands speak of devices that a node lacks, and of those that a driver leaves out."""
 
+import copy
+import re
+
 import pytest
 import yaml
 
@@ -48,38 +51,78 @@ def test_an_idle_node_comes_before_those_that_a_device_plugin_has_filled():
     assert found["reasons"][0]["facts"] == {"nodes": 1, "names": ["b"]}
 
 
-VENDOR = {"feature.node.kubernetes.io/pci-10de.present": "true"}
-GROUP = {"kops.k8s.io/instancegroup": "training"}
-MEANT = {
-    "pci vendor": [*full(VENDOR), bare("b", VENDOR), bare("c"), pod("p")],
-    "node group": [*full(GROUP), bare("b", GROUP), bare("c"), pod("p")],
-    "instance type": [*full({TYPE: "p5"}), bare("b", {TYPE: "p5"}), bare("c"), pod("p")],
-    "selector": [
-        *full({"pool": "gpu"}),
-        bare("b", {"pool": "gpu"}),
-        pod("p", pod_spec(nodeSelector={"pool": "gpu"})),
-    ],
-    "other request": [
-        *full(),
-        *node("b", 1, driver=NIC),
-        template(request("gpu"), request("nic", NIC)),
-        pod("p"),
-    ],
-    "hardware": [
-        *full({"nvidia.com/gpu.present": "true"}),
-        bare("b", {"nvidia.com/gpu.present": "true"}),
-        pod("p"),
-    ],
-    "own label": [*full({"tier": "x"}), bare("b", {"tier": "x"}), bare("c"), pod("p")],
-    "event": [*full(), bare("b"), report("b", "DiscoveryFailed", "no module"), pod("p")],
+def peers(labels, without="b", types=None):
+    """Node a has a GPU and shares ``labels`` with the nodes ``without``. Node web has neither.
+
+    ``types`` has the instance type of node a, and that of the nodes ``without``.
+    """
+    own, other = [{TYPE: name} for name in types] if types else ({}, {})
+    others = [bare(name, labels | other) for name in without]
+    return [*labelled(node("a", 1), labels | own), *others, bare("web")]
+
+
+def everywhere(labels, without="b"):
+    return peers(labels, without)[:-1]
+
+
+def selecting(labels):
+    return pod("p", pod_spec(nodeSelector=labels))
+
+
+def also_needing(driver, nodes):
+    devices = [item for name in nodes for item in node(name, 1, driver=driver)[1:]]
+    return [*peers({}), *devices, template(request("gpu"), request("other", driver))]
+
+
+def also_needing_a_plugin():
+    resource = {"plugin.example.com/nic": "1"}
+    waiting = pod("p", pod_spec(resources={"limits": resource}))
+    return [*node("a", 1, allocatable=resource), node("b", allocatable=resource)[0], waiting]
+
+
+PRESENT = {"nvidia.com/gpu.present": "true"}
+POOL = {"pool": "gpu"}
+ROLE = {"node-role.kubernetes.io/worker": ""}
+NFD = "feature.node.kubernetes.io"
+#: The nodes that are to blame, and the cluster. A later object replaces one with the same name.
+CLUSTERS = {
+    "hardware": ("b", everywhere(PRESENT)),
+    "pci vendor": ("b", peers({f"{NFD}/pci-10de.present": "true"})),
+    "node group": ("b", peers({"kops.k8s.io/instancegroup": "training"})),
+    "instance type": ("b", peers({TYPE: "p5"})),
+    "selector": ("b", [*everywhere(POOL), selecting(POOL)]),
+    "selected alone": ("b", [*peers({}), selecting({"kubernetes.io/hostname": "b"})]),
+    "other request": ("b", also_needing(NIC, "ab")),
+    "device plugin": ("b", also_needing_a_plugin()),
+    "event": ("b", [*peers({}), report("b", "DiscoveryFailed", "no module")]),
+    "own label": ("b", peers({"tier": "x"})),
+    "no label": ("", peers({})),
+    "k3s": ("", peers({TYPE: "k3s", "beta.kubernetes.io/instance-type": "k3s"})),
+    "rke2": ("", everywhere({TYPE: "rke2"})),
+    "role": ("", [*peers(ROLE), selecting(ROLE)]),
+    "zone": ("", peers({"topology.kubernetes.io/zone": "z", "kubernetes.io/arch": "amd64"})),
+    "role as a value": ("", peers({"node-type": "worker"})),
+    "role of microk8s": ("", peers({"node.kubernetes.io/microk8s-worker": "microk8s-worker"})),
+    "role of minikube": ("", peers({"minikube.k8s.io/primary": "false"})),
+    "processor": ("", peers({f"{NFD}/cpu-cpuid.AVX2": "true"})),
+    "whole cluster": ("", everywhere({"cluster": "prod"})),
+    "half of the peers": ("", everywhere({TYPE: "n1"}, "bc")),
+    "other instance type": ("", peers({}, types=("p5", "m5"))),
+    "other machine": ("", [*peers({"spot": "no"}), bare("b", {"spot": "no", TYPE: "m5"})]),
+    "fuse": ("", also_needing("fuse.example.com", "ab")),
 }
 
 
-@pytest.mark.parametrize("sign", MEANT)
-def test_a_node_that_seems_meant_for_the_pod_is_the_cause(tmp_path, sign):
-    first, *others = explained(tmp_path, *MEANT[sign])
-    assert f"{IDLE} {GPU}" in "\n".join([first, *others[:1]])
-    assert "has room for the pod" in first
+def with_obstacle(case, obstacle="is in use"):
+    """Returns the cluster with a pod that cannot have the GPU of node a."""
+    publisher, gpus, *others = copy.deepcopy(CLUSTERS[case][1])
+    if obstacle == "is in use":
+        others += running("user", "a/gpu-0")
+    elif obstacle == "is tainted":
+        gpus["spec"]["devices"][0]["taints"] = [{"key": "a.io/hot", "effect": "NoSchedule"}]
+    else:
+        publisher["spec"]["unschedulable"] = True
+    return [template(), pod("p"), publisher, gpus, *others]
 
 
 def doctor_blames(tmp_path, *objects):
@@ -88,59 +131,39 @@ def doctor_blames(tmp_path, *objects):
 
 
 @pytest.mark.parametrize(
-    "sign", ["instance type", "selector", "hardware", "own label", "pci vendor", "node group"]
+    "obstacle",
+    [
+        "is in use",
+        pytest.param("is tainted", marks=pytest.mark.variation),
+        pytest.param("where the pod cannot run", marks=pytest.mark.variation),
+    ],
 )
-def test_doctor_names_that_node_while_a_pod_waits(tmp_path, sign):
-    *cluster, waiting = MEANT[sign]
-    assert doctor_blames(tmp_path, *cluster, waiting) == ["Node b"]
+@pytest.mark.parametrize("case", CLUSTERS)
+def test_a_node_is_blamed_only_on_evidence(tmp_path, case, obstacle):
+    blamed = CLUSTERS[case][0]
+    objects = with_obstacle(case, obstacle)
+    cause = explained(tmp_path, *objects)[0]
+    if blamed:
+        assert re.search(f"nodes? {', '.join(blamed)} ha(s|ve) room for the pod", cause)
+    else:
+        assert obstacle in cause
+    if case != "event":  # doctor has another code for it
+        assert doctor_blames(tmp_path, *objects) == [f"Node {name}" for name in blamed]
+
+
+def test_if_no_node_has_both_devices_each_is_blamed_for_the_one_that_it_lacks(tmp_path):
+    rows = explained(tmp_path, *also_needing(NIC, "b"), *running("user", "a/gpu-0"), pod("p"))
+    assert rows[0].endswith(f"node a has room for the pod, but no device of class {NIC}")
+    assert rows[1] == f"{IDLE} {GPU}"
+
+
+def test_doctor_blames_no_node_until_a_pod_has_waited(tmp_path):
+    cluster = *full(PRESENT), bare("b", PRESENT)
     assert doctor_blames(tmp_path, *cluster) == []
-    waiting = waiting | {
-        "metadata": waiting["metadata"] | {"creationTimestamp": "2999-01-01T00:00:00Z"}
-    }
+    waiting = pod("p")
+    assert doctor_blames(tmp_path, *cluster, waiting) == ["Node b"]
+    waiting["metadata"]["creationTimestamp"] = "2999-01-01T00:00:00Z"
     assert doctor_blames(tmp_path, *cluster, waiting) == []
-
-
-def with_obstacle(obstacle, labels):
-    if obstacle == "is in use":
-        return full(labels)
-    taints = [{"key": "a.io/hot", "effect": "NoSchedule"}] if obstacle == "is tainted" else []
-    objects = labelled(node("a", {"taints": taints}), labels)
-    objects[0]["spec"]["unschedulable"] = not taints
-    return [*objects, template()]
-
-
-ROLE, FUSE = {"node-role.kubernetes.io/worker": ""}, "fuse.example.com"
-#: The labels of nodes a and b, and further objects.
-NO_EVIDENCE = {
-    "k3s": ({TYPE: "k3s", "beta.kubernetes.io/instance-type": "k3s"}, [bare("c")]),
-    "rke2": ({TYPE: "rke2"}, []),
-    "role": (ROLE, [bare("c"), pod("p", pod_spec(nodeSelector=ROLE))]),
-    "zone": ({"topology.kubernetes.io/zone": "z", "kubernetes.io/arch": "amd64"}, [bare("c")]),
-    "role as a value": ({"node-type": "worker"}, [bare("c")]),
-    "role of microk8s": ({"node.kubernetes.io/microk8s-worker": "microk8s-worker"}, [bare("c")]),
-    "role of minikube": ({"minikube.k8s.io/primary": "false"}, [bare("c")]),
-    "processor": ({"feature.node.kubernetes.io/cpu-cpuid.AVX2": "true"}, [bare("c")]),
-    "whole cluster": ({"cluster": "prod"}, []),
-    "half of the peers": ({TYPE: "n1"}, [bare("c", {TYPE: "n1"})]),
-    "other machine": ({"spot": "no"}, [bare("b", {"spot": "no", TYPE: "m5"}), bare("c")]),
-    "fuse": (
-        {},
-        [
-            *node("a", 1, driver=FUSE)[1:],
-            *node("b", 1, driver=FUSE),
-            template(request("gpu"), request("other", FUSE)),
-        ],
-    ),
-}
-
-
-@pytest.mark.parametrize("obstacle", ["is in use", "is tainted", "where the pod cannot run"])
-@pytest.mark.parametrize("case", NO_EVIDENCE)
-def test_without_evidence_the_device_that_fits_comes_first(tmp_path, case, obstacle):
-    labels, more = NO_EVIDENCE[case]
-    objects = [*with_obstacle(obstacle, labels), bare("b", labels), pod("p"), *more]
-    assert obstacle in explained(tmp_path, *objects)[0]
-    assert doctor_blames(tmp_path, *objects) == []
 
 
 def test_any_other_node_without_such_devices_is_named_after_the_cause(tmp_path):
@@ -151,7 +174,7 @@ def test_any_other_node_without_such_devices_is_named_after_the_cause(tmp_path):
 
 def test_a_further_node_would_not_help_a_request_that_can_never_fit(tmp_path):
     many = template(request("gpu", count=2))
-    assert "can never fit" in explained(tmp_path, *MEANT["selector"], many)[0]
+    assert "can never fit" in explained(tmp_path, *with_obstacle("selector"), many)[0]
 
 
 @pytest.mark.parametrize("reason", ["DiscoveryFailed", "NotRegistered"])
