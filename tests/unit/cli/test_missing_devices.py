@@ -80,6 +80,23 @@ def also_needing_a_plugin():
     return [*node("a", 1, allocatable=resource), node("b", allocatable=resource)[0], waiting]
 
 
+def of_class(name):
+    return device_class(name, GPU), template(request("gpu", name))
+
+
+def with_another_model(nodes):
+    """The class has only the GPU of node a."""
+    model = device_class(GPU, GPU)
+    model["spec"]["selectors"].append({"cel": {"expression": "device.attributes['a.io'].large"}})
+    objects = []
+    for name in ("a", *nodes):
+        gpu = {"attributes": {"a.io/large": {"bool": name == "a"}}}
+        objects += labelled(node(name, gpu), PRESENT)
+    return [*objects, model]
+
+
+TEAM = {"team": "ml"}
+GROUP = {"eks.amazonaws.com/nodegroup": "training"}
 PRESENT = {"nvidia.com/gpu.present": "true"}
 POOL = {"pool": "gpu"}
 ROLE = {"node-role.kubernetes.io/worker": ""}
@@ -95,7 +112,41 @@ CLUSTERS = {
     "other request": ("b", also_needing(NIC, "ab")),
     "device plugin": ("b", also_needing_a_plugin()),
     "event": ("b", [*peers({}), report("b", "DiscoveryFailed", "no module")]),
-    "own label": ("b", peers({"tier": "x"})),
+    "most lack the driver": ("bcd", peers(PRESENT | {TYPE: "g5"}, "bcd")),
+    "all others lack it": ("bcd", everywhere(PRESENT, "bcd")),
+    "a new instance type lacks it": ("bcd", peers(PRESENT, "bcd", ("g5", "p5"))),
+    "accelerator": ("bcd", peers({"cloud.google.com/gke-accelerator": "l4"}, "bcd")),
+    "hardware as a value": ("bcd", peers({"hardware": "gpu"}, "bcd")),
+    "hardware as a role": ("b", peers({"node-role.kubernetes.io/gpu": ""})),
+    "value across instance types": ("b", peers(POOL, types=("g5", "p5"))),
+    "most of a selected pool": ("bcd", [*everywhere(POOL, "bcd"), selecting(POOL)]),
+    "partitions": ("b", [*peers(PRESENT), *of_class("mig.nvidia.com")]),
+    "node group of EKS": ("b", peers(GROUP)),
+    "node pool of GKE": ("b", peers({"cloud.google.com/gke-nodepool": "training"})),
+    "node pool of AKS": ("b", peers({"kubernetes.azure.com/agentpool": "training"})),
+    "most of a uniform group": ("bcd", peers(GROUP | {TYPE: "g5"}, "bcd")),
+    "selected label": ("b", [*peers(TEAM), selecting(TEAM)]),
+    "selected across instance types": ("", [*peers(TEAM, types=("p5", "m5")), selecting(TEAM)]),
+    "group across instance types": ("", peers(GROUP, types=("p5", "m5"))),
+    "most of a group on k3s": ("", peers({"pool": "default", TYPE: "k3s"}, "bcd")),
+    "own label": ("", peers({"tier": "x"})),
+    "storage": ("", peers({TYPE: "k3s", "node.longhorn.io/create-default-disk": "true"})),
+    "rack": ("", peers({"rack": "r1"})),
+    "upgrade plan": ("", peers({"plan.upgrade.cattle.io/agent-plan": "3f9a1c"})),
+    "name of the cluster": ("", peers({"cluster-name": "gpu-lab"}, "bcd")),
+    "value of all nodes": ("", everywhere({"env": "gpu-lab"}, "bcd")),
+    "turned off": ("", peers({"gpu-sharing": "false"}, "bcd")),
+    "vendor's domain": ("", [*peers({"acme.com/team": "ml"}), *of_class("gpu.acme.com")]),
+    "vendor's processor": (
+        "",
+        [*peers({f"{NFD}/cpu-model.vendor_id": "AMD"}), *of_class("gpu.amd.com")],
+    ),
+    "any USB device": (
+        "",
+        [*peers({f"{NFD}/usb-ff_0bda.present": "true"}, "bc"), *of_class("usb")],
+    ),
+    "another model": ("", with_another_model("b")),
+    "mostly another model": ("", with_another_model("bcd")),
     "no label": ("", peers({})),
     "k3s": ("", peers({TYPE: "k3s", "beta.kubernetes.io/instance-type": "k3s"})),
     "rke2": ("", everywhere({TYPE: "rke2"})),

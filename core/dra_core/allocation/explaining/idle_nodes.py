@@ -44,6 +44,7 @@ class _Wish:
 
     options: Sequence[Option]
     nodes: Collection[str]
+    drivers: Collection[str]
     #: Whether these devices belong to their nodes, and are not reached over a network.
     is_local: bool
     is_extended: bool
@@ -76,9 +77,13 @@ def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> 
         has_class = _has_class(wish, node, places)
         if has_class:
             what += f" that request {wish.options[0].name.partition('/')[0]} selects"
-        if name in troubled or (not has_class and evidence[wish].should_have(node)):
+        if name in troubled:
             suspect.setdefault(what, []).append(name)
-        elif not has_class:
+        elif has_class:
+            continue
+        elif evidence[wish].should_have(node, has_driver=_has_driver(wish, node, places)):
+            suspect.setdefault(what, []).append(name)
+        else:
             others.setdefault(what, []).append(name)
     return IdleNodes(_findings(suspect), _findings(others), suspect)
 
@@ -88,11 +93,12 @@ def _wishes(claims: Sequence[Claim], places: Places) -> Iterator[_Wish]:
     for claim in [*claims, extended.claim] if extended else claims:
         for request in claim.spec.devices.requests:
             found = options(claim, request, places.classes, places.devices.features)
-            nodes, is_local = _nodes_with(found, places)
-            yield _Wish(found, nodes, is_local, extended is not None and claim is extended.claim)
+            is_extended = extended is not None and claim is extended.claim
+            yield _wish(found, places, is_extended=is_extended)
 
 
-def _nodes_with(alternatives: Sequence[Option], places: Places) -> tuple[set[str], bool]:
+def _wish(alternatives: Sequence[Option], places: Places, *, is_extended: bool) -> _Wish:
+    drivers: set[str] = set()
     found: set[str] = set()
     is_local = True
     reaches: list[object] = []
@@ -102,6 +108,7 @@ def _nodes_with(alternatives: Sequence[Option], places: Places) -> tuple[set[str
             is_known = name in found if name else device.node_selection in reaches
             if is_known or not any(_selects(_selectors(o), device) for o in alternatives):
                 continue
+            drivers.add(device.id.driver)
             if name:
                 found.add(name)
                 continue
@@ -109,7 +116,7 @@ def _nodes_with(alternatives: Sequence[Option], places: Places) -> tuple[set[str
             reaches.append(device.node_selection)
             nodes = places.fleet.nodes.items()
             found.update(name for name, node in nodes if device.is_available_on(node))
-    return found, is_local
+    return _Wish(alternatives, found, drivers, is_local, is_extended)
 
 
 def _first_missing(wishes: Sequence[_Wish], node: JSON, places: Places) -> _Wish | None:
@@ -128,6 +135,11 @@ def _has_class(wish: _Wish, node: JSON, places: Places) -> bool:
         for device in pool.devices
         for option in wish.options
     )
+
+
+def _has_driver(wish: _Wish, node: JSON, places: Places) -> bool:
+    pools = places.devices.pools_for(node)
+    return any(device.id.driver in wish.drivers for pool in pools for device in pool.devices)
 
 
 def _selectors(option: Option) -> Iterable[DeviceSelector]:

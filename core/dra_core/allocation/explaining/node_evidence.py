@@ -18,20 +18,27 @@ from dra_core.wire import JSON
 _INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
 #: These give all nodes their own name as the instance type.
 _DISTRIBUTIONS: Final = ("k3s", "rke2")
-#: Keys of labels that nodes with and without devices have alike: system, place and role.
-_GENERAL: Final = re.compile(
-    r"kubernetes\.io/(os|arch)$|^topology\.|^failure-domain\.|(^|[./_-])roles?($|[./_-])"
-)
+#: Keys of labels that nodes with and without devices have alike: system and place.
+_GENERAL: Final = re.compile(r"kubernetes\.io/(os|arch)$|^topology\.|^failure-domain\.")
+_ROLE_KEY: Final = re.compile(r"(^|[./_-])roles?($|[./_-])")
 #: Values that name a role, under any key.
 _ROLES: Final = ("worker", "agent", "master", "control-plane")
-#: Keys of which Kubernetes and its add-ons give a node dozens, such as the flags of its processor.
-#: Not those for its cards and its node group.
-_OF_KUBERNETES: Final = re.compile(r"(^|\.)(kubernetes|k8s|x-k8s)\.io/(?!pci-|usb-|instancegroup)")
+#: Keys such as eks.amazonaws.com/nodegroup and cloud.google.com/gke-nodepool.
+_NODE_GROUP: Final = re.compile(
+    r"(?i)(pool|(^|/|node|instance|worker)[_-]?group|machine-?(set|deployment))([._-]?(name|id))?$"
+)
+#: The keys of Node Feature Discovery for cards.
+_CARD: Final = re.compile(r"/(pci|usb)-")
+#: Words in keys whose values name something else, as in cluster=gpu-lab or cpu-vendor=amd.
+_OTHER_SUBJECTS: Final = frozenset({"cluster", "rack", "cpu"})
+_ACCELERATORS: Final = frozenset({"gpu", "tpu", "npu"})
+_NEGATIONS: Final = ("false", "no", "none", "disabled")
 #: Words in the names of devices and resources that any Linux machine has.
 _ON_ANY_NODE: Final = frozenset({"fuse", "tun", "kvm", "vhost", "cpu", "memory"})
 #: Words in the name of a class that say nothing of its hardware.
 _FILLERS: Final = frozenset(
     {"com", "io", "org", "net", "example", "k8s", "kubernetes", "x", "default", "host"}
+    | {"compute", "domain", "node", "device"}
 )
 
 
@@ -55,6 +62,10 @@ class Evidence:
         self._of_publishers = _count_labels(publishers)
         self._selected = set(_selected_keys(pod))
         self._hardware = {"accelerator"}.union(*map(_words, class_names)) - _FILLERS
+        #: Without the vendor: "gpu" for gpu.nvidia.com.
+        self._kinds = _words(" ".join(name.partition(".")[0] for name in class_names)) - _FILLERS
+        if self._kinds & _ACCELERATORS:
+            self._kinds.add("accelerator")
         self._shuns_publishers = not any(_is_selected(pod, node) for node in publishers)
         self._with_companion: set[str] = set()
         for name, peers in companions.items():
@@ -63,30 +74,76 @@ class Evidence:
             if _ON_ANY_NODE.isdisjoint(_words(name)) and (not both or _is_most(both, len(peers))):
                 self._with_companion.update(peers)
 
-    def should_have(self, node: JSON) -> bool:
-        """``node`` publishes no such device."""
+    def should_have(self, node: JSON, *, has_driver: bool) -> bool:
+        """``node`` publishes no such device. With ``has_driver``, their driver publishes others.
+
+        These explain a label such as gpu=true, which is then no evidence.
+        """
         if node["metadata"]["name"] in self._with_companion:
             return True
-        return any(self._is_evidence(key, value, node) for key, value in labels_of(node).items())
+        for key, value in labels_of(node).items():
+            if _GENERAL.search(key) or value in _DISTRIBUTIONS or value in _ROLES:
+                continue
+            if not has_driver and self._promises_hardware(key, value, node):
+                return True
+            if not _ROLE_KEY.search(key) and self._marks_peers(key, value, node):
+                return True
+        return False
 
-    def _is_evidence(self, key: str, value: str, node: JSON) -> bool:
-        if _GENERAL.search(key) or value in _DISTRIBUTIONS or value in _ROLES:
+    def _promises_hardware(self, key: str, value: str, node: JSON) -> bool:
+        """One publisher with such a label can be enough: a driver may fail on most nodes."""
+        if not self._of_publishers[key, value] or value.lower() in _NEGATIONS:
             return False
+        if self._kinds & _words(key) and not _CARD.search(key):
+            return True
+        if _OTHER_SUBJECTS & _words(key.rpartition("/")[2]):
+            return False
+        if self._do_most_publish(key, value):
+            return self._mentions_hardware(key, value)
+        return self._is_one_publisher_enough(key, value, node)
+
+    def _is_one_publisher_enough(self, key: str, value: str, node: JSON) -> bool:
+        if self._is_other_machine(node):
+            return False
+        if self._is_everywhere(key, value) and key not in self._selected:
+            return False
+        if _NODE_GROUP.search(key) and _has_instance_type(node):
+            return True  # the same kind of machine, in the same group
+        return bool(self._kinds & _words(value))
+
+    def _mentions_hardware(self, key: str, value: str) -> bool:
+        """The vendor's domain alone is not enough: it is on a cloud's or a company's labels too."""
+        domain, _, name = key.rpartition("/")
+        if self._hardware & _words(f"{name} {value}"):
+            return True
+        return bool(self._hardware & _words(domain) and {"present", *_ACCELERATORS} & _words(name))
+
+    def _marks_peers(self, key: str, value: str, node: JSON) -> bool:
+        """Returns whether nodes with this label are meant to be alike, and to have the device."""
         if key in self._selected and self._shuns_publishers:
             return True  # the pod's author expects the device there
-        if not _is_most(self._of_publishers[key, value], self._of_all[key, value]):
+        if not self._do_most_publish(key, value) or self._is_other_machine(node):
             return False
         if key == _INSTANCE_TYPE or key in self._selected:
             return True
-        if self._hardware & _words(f"{key} {value}"):
-            return True
         # Where most nodes have devices, so have most of those with a label of the whole cluster.
-        is_everywhere = self._of_all[key, value] == self._total
-        return not (is_everywhere or _OF_KUBERNETES.search(key) or self._is_other_machine(node))
+        if self._is_everywhere(key, value):
+            return False
+        return bool(_NODE_GROUP.search(key) or _CARD.search(key))
+
+    def _do_most_publish(self, key: str, value: str) -> bool:
+        return _is_most(self._of_publishers[key, value], self._of_all[key, value])
+
+    def _is_everywhere(self, key: str, value: str) -> bool:
+        return self._of_all[key, value] == self._total
 
     def _is_other_machine(self, node: JSON) -> bool:
         kind = labels_of(node).get(_INSTANCE_TYPE)
         return kind is not None and not self._of_publishers[_INSTANCE_TYPE, kind]
+
+
+def _has_instance_type(node: JSON) -> bool:
+    return labels_of(node).get(_INSTANCE_TYPE) not in (None, *_DISTRIBUTIONS)
 
 
 def _is_most(publishing: int, peers: int) -> bool:
