@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -98,6 +99,10 @@ class Conformance:
             pytest.fail(f"{result.message}\n(the check {name!r})", pytrace=False)
         if result.outcome == "skipped":
             pytest.skip(f"{name} does not apply: {result.message}")
+        if result.message:
+            # The driver may be correct, so this must not fail where warnings are errors.
+            with warnings.catch_warnings(action="always"):
+                warnings.warn(result.message.removeprefix("warning: "), stacklevel=1)
 
     def test_its_slices_are_valid(self, _trial: Trial) -> None:
         """``slices``: no device is invalid, or needs a feature gate that is off."""

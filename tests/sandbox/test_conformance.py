@@ -116,13 +116,6 @@ def test_a_bug_fails_its_check(cards, variant, check, message):
 
 
 @pytest.mark.variation
-def test_setup_may_come_back_a_moment_after_a_restart(tmp_path):
-    (tmp_path / "variant").write_text("Good")
-    with trial_of_cards(tmp_path, planted_bugs.RestoredCards) as trial:
-        assert suite.run(trial, "restart") == Result("restart", "passed")
-
-
-@pytest.mark.large  # it waits for the whole timeout
 def test_setup_must_come_back_after_a_restart(tmp_path):
     (tmp_path / "variant").write_text("Good")
     with trial_of_cards(tmp_path, planted_bugs.VolatileCards) as trial:

@@ -35,6 +35,8 @@ def report(driver: str, results: Sequence[Result], error: str = "") -> bytes:
             ET.SubElement(case, "skipped", message=message)
         elif result.outcome == "waived":
             ET.SubElement(case, "skipped", message=f"waived: {message}")
+        elif message:
+            ET.SubElement(case, "system-out").text = message
     if error:
         case = ET.SubElement(suite, "testcase", classname=name, name="run", time="0")
         ET.SubElement(case, "error", message=_printable(error))

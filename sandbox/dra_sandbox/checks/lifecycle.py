@@ -10,7 +10,7 @@ from pathlib import Path
 from dra_core.errors import listed
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
-from dra_sandbox.checks import harm, prepared, sharing
+from dra_sandbox.checks import harm, prepared, sharing, wipes
 from dra_sandbox.checks.outcomes import Failed, NotApplicable
 from dra_sandbox.checks.prepared import Prepared
 from dra_sandbox.checks.trial import Trial
@@ -95,11 +95,8 @@ def restart(trial: Trial) -> None:
         with contextlib.suppress(NotApplicable):
             before = trial.prepare(trial.allocate(other=True))
             trial.unprepare(before.claim.reference)
-        with harm.unharmed(trial, "a restart of the driver", running, files=False):
-            set_up = trial.hardware()
-            trial.restart()
-            # Daemons end with the driver, which starts them again while it already serves.
-            trial.wait(lambda: set_up <= trial.hardware())
+        with harm.unharmed(trial, "a restart of the driver", running, files=False, hardware=False):
+            wipes.restart_and_watch(trial)
         if before:
             with harm.unharmed(trial, "another claim after a restart", running, files=False):
                 after = trial.prepare(before.claim, "prepare after a restart")

@@ -70,6 +70,8 @@ def run(trial: Trial, name: str, earlier: Iterable[Result] = ()) -> Result:
     try:
         with trial.running():
             CHECKS[name](trial)
+        if trial.warning:
+            result = Result(name, "passed", f"warning: {_message(trial.warning)}")
     except Failed as error:
         fault = error.fault if isinstance(error, CallFailed) else ""
         result = Result(name, "failed", _message(error), fault=fault)
@@ -80,7 +82,7 @@ def run(trial: Trial, name: str, earlier: Iterable[Result] = ()) -> Result:
     return replace(result, seconds=round(time.monotonic() - began, 3))
 
 
-def _message(error: Exception) -> str:
+def _message(error: Exception | str) -> str:
     """Returns one line, with paths as the driver knows them."""
     return re.sub(r"/proc/\d+/root(?=/)", "", " ".join(str(error).split()))
 

@@ -25,7 +25,7 @@ from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import Device, DeviceId
 from dra_core.schema import servers
 from dra_sandbox import containers, driver_commands, node_folders, processes
-from dra_sandbox.checks import prepared, slices, traces
+from dra_sandbox.checks import daemons, prepared, slices, traces
 from dra_sandbox.checks.claims import NODE, Claim, Claims, Request
 from dra_sandbox.checks.namespace import Namespace
 from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable, Refused
@@ -88,6 +88,8 @@ class Trial:
         self.mounted_at_start: Counter[Path] = Counter()
         #: Why the running check can fail, but not pass.
         self._incomplete = ""
+        #: What the running check has seen, but cannot judge.
+        self.warning = ""
         #: Why further checks would only repeat a failure: all of them, or those with claims.
         self._cannot_start = self._cannot_prepare = ""
         self._apply_node()
@@ -109,6 +111,7 @@ class Trial:
         if self._cannot_start:
             raise NotApplicable(self._cannot_start)
         clean = False
+        self.warning = ""
         self._incomplete = ""
         try:
             if self._process is None:
@@ -195,6 +198,9 @@ class Trial:
                 if os.getpgid(pid) != group:
                     os.kill(pid, signal.SIGKILL)
 
+    def daemons(self) -> daemons.Daemons:
+        return daemons.find(processes.with_variable(_RUN_VARIABLE, self._run_id), self.plugin.pid())
+
     def wait_for_devices(self) -> None:
         """No message says that a driver has published all pools, so it waits for a pause."""
         seen: object = None
@@ -249,7 +255,9 @@ class Trial:
             if item["spec"].get("nodeName"):
                 self.sandbox.delete("ResourceSlice", item["metadata"]["name"])
 
-    def restart(self, *, reboot: bool = False) -> None:
+    def restart(
+        self, *, reboot: bool = False, while_down: Callable[[], None] | None = None
+    ) -> None:
         """Crashes the driver or the node, and waits until the same devices are published again."""
         before, event = self.devices().keys(), "a reboot" if reboot else "a crash"
         self._kill()
@@ -260,6 +268,8 @@ class Trial:
             )
         if reboot:
             self._boot()
+        if while_down:
+            while_down()
         self._start(f"does not start after {event}")
         self.wait(lambda: (now := self.devices().keys()) == before or now - before)
         if changed := sorted(device.device for device in self.devices().keys() ^ before):
@@ -317,10 +327,15 @@ class Trial:
 
     def hardware(self) -> Counter[str]:
         """Returns how the hardware differs from that without claims; nothing if that is unknown."""
+        added, removed = self.hardware_changes()
+        return added or removed
+
+    def hardware_changes(self) -> tuple[Counter[str], Counter[str]]:
+        """Returns what claims have added to the hardware, and what they have removed."""
         if self._idle is None:
-            return Counter()
+            return Counter(), Counter()
         now = self._hardware()
-        return (now - self._idle) or Counter(f"no {item}" for item in (self._idle - now).elements())
+        return now - self._idle, Counter(f"no {item}" for item in (self._idle - now).elements())
 
     def edits(self, answer: Sequence[direct.Answer], request: str = "") -> Edits:
         """Returns what a container gets that names this request, or the whole claim.

@@ -6,6 +6,7 @@ import contextlib
 import os
 import queue
 import socket
+import struct
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -64,6 +65,18 @@ class Plugin:
         with _short_path(self.endpoint) as path, socket.socket(socket.AF_UNIX) as client:
             client.settimeout(_REGISTRATION_TIMEOUT)
             return client.connect_ex(path) == 0
+
+    def pid(self) -> int | None:
+        """Returns the process that listens, if the system tells it."""
+        if not hasattr(socket, "SO_PEERCRED"):
+            return None
+        with _short_path(self.endpoint) as path, socket.socket(socket.AF_UNIX) as client:
+            client.settimeout(_REGISTRATION_TIMEOUT)
+            if client.connect_ex(path):
+                return None
+            peer = client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+        pid, _uid, _gid = struct.unpack("3i", peer)
+        return int(pid) or None
 
     def prepare(self, claims: Sequence[ClaimReference], timeout: float) -> list[list[Answer]]:
         """Returns the devices of each claim. Raises PreparationFailed with the first error."""

@@ -331,20 +331,8 @@ class SerializedCards(Cards):
 
 
 class VolatileCards(Cards):
-    """Their slots end with the driver, as daemons do."""
+    """The driver clears all slots when it starts."""
 
     def __init__(self, context):
         super().__init__(context)
         reset_hardware(self._file.parent)
-
-
-class RestoredCards(VolatileCards):
-    """No bug: their slots are back a moment after the start."""
-
-    def __init__(self, context):
-        super().__init__(context)
-        context.edits_changed()
-
-    def prepare(self, claim, results):
-        time.sleep(1)
-        return super().prepare(claim, results)
