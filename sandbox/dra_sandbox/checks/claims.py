@@ -135,6 +135,8 @@ class Claims:
 
     def _request_json(self, request: Request) -> JSON:
         fields = {"deviceClassName": self._class_name, **self._request, **request.fields}
+        if "count" in request.fields:
+            fields["allocationMode"] = "ExactCount"
         if request.device:
             fields |= {"allocationMode": "ExactCount", "count": 1}
         if not request.first_available:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from dra_core.names import DeviceName
-from dra_sandbox.checks import harm, requests, traces
+from dra_sandbox.checks import counts, harm, requests, traces
 from dra_sandbox.checks.claims import Claim, Request
 from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable
 from dra_sandbox.checks.trial import Trial
@@ -38,6 +38,7 @@ def device_in_use(trial: Trial) -> None:
 
 def failed_prepare(trial: Trial) -> None:
     """The second request of a claim has a device that is gone, or invalid parameters."""
+    counts.need(trial, 1)
     sound = trial.prepare(trial.allocate({"count": 1}))
     trial.need_own_cdi_files(sound)
     trial.end(sound.claim)

@@ -16,7 +16,7 @@ from dra_core.errors import listed
 from dra_core.model.devices import DeviceId
 from dra_core.names import DeviceName, DriverName
 from dra_sandbox import containers
-from dra_sandbox.checks import harm, prepared, traces
+from dra_sandbox.checks import counts, harm, prepared, traces
 from dra_sandbox.checks.claims import SUBREQUEST, Claim, Request
 from dra_sandbox.checks.outcomes import Failed, NotApplicable, Refused
 from dra_sandbox.checks.prepared import Prepared
@@ -36,6 +36,7 @@ class Grant(NamedTuple):
 def answer(trial: Trial) -> None:
     _check_all_are_answered(trial, trial.allocate())
     with contextlib.suppress(NotApplicable):
+        counts.need(trial, 2)
         _check_all_are_answered(trial, trial.allocate({"count": 2}))
 
 
@@ -56,6 +57,8 @@ def _check_all_are_answered(trial: Trial, claim: Claim) -> None:
 
 def two_requests(trial: Trial) -> None:
     first, second = two_free_devices(trial)
+    counts.need(trial, 1)
+    counts.need(trial, 2)
     requests = [Request("r0", first), Request("r1", second)]
     alone: dict[str, set[Grant]] = {}
     for request in requests:
@@ -72,7 +75,7 @@ def two_requests(trial: Trial) -> None:
 
 
 def first_available(trial: Trial) -> None:
-    device = _free_device(trial)
+    device = _single_device(trial)
     usual = _usual_grants(trial, partial(trial.allocate, Request("r0", device)))["r0"]
     claim = trial.allocate(Request("r0", device, first_available=True))
     item = trial.prepare(claim, "prepare of a claim with firstAvailable")
@@ -88,7 +91,10 @@ def parameters(trial: Trial) -> None:
     if trial.settings.parameters is None:
         raise NotApplicable("it needs parameters; set --parameters or PARAMETERS")
     first, second = two_free_devices(trial)
-    _check_scopes(trial, [Request("r0", first), Request("r1", second)], ["r0", "r1"])
+    requests = [Request("r0", first), Request("r1", second)]
+    if not counts.accepts(trial, *requests):
+        raise NotApplicable("it needs two requests for one device each, which the driver refuses")
+    _check_scopes(trial, requests, ["r0", "r1"])
     with contextlib.suppress(NotApplicable):
         requests = [Request("r0", first), Request("r1", second, first_available=True)]
         _check_scopes(trial, requests, [f"r1/{SUBREQUEST}", "r1"])
@@ -122,7 +128,7 @@ def _check_scopes(trial: Trial, requests: list[Request], scopes: list[str]) -> N
 
 def other_driver(trial: Trial) -> None:
     device = _free_device(trial)
-    own = Request("r1", device)
+    own = Request("r1", _single_device(trial))
     usual = _usual_grants(trial, partial(trial.allocate, own))["r1"]
     opaque = {"driver": _OTHER_DRIVER, "parameters": {"kind": "OtherConfig"}}
     config = [*trial.claims.usual_config(trial.plugin.name), {"opaque": opaque}]
@@ -141,6 +147,7 @@ def other_driver(trial: Trial) -> None:
 
 
 def several_claims(trial: Trial) -> None:
+    counts.need(trial, 1)
     requests = [Request("r0", device) for device in two_free_devices(trial)]
     alone = [_usual_grants(trial, partial(trial.allocate, request))["r0"] for request in requests]
     claims = [trial.allocate(request) for request in requests]
@@ -158,6 +165,11 @@ def several_claims(trial: Trial) -> None:
         trial.unprepare_all([[claim.reference for claim in claims]], f"un{call}")
         for claim in claims:
             harm.check_no_file_is_left(trial, claim, f"un{call}")
+
+
+def _single_device(trial: Trial) -> DeviceId | None:
+    """Returns None if the driver refuses one alone. A request then keeps the user's number."""
+    return _free_device(trial) if counts.accepts(trial, {"count": 1}) else None
 
 
 def _free_device(trial: Trial) -> DeviceId:

@@ -13,7 +13,7 @@ from dra_core.errors import listed
 from dra_core.model.devices import Capacity, Device, DeviceId
 from dra_core.quantity import Quantity
 from dra_sandbox import containers
-from dra_sandbox.checks import harm, traces
+from dra_sandbox.checks import counts, harm, traces
 from dra_sandbox.checks.claims import Claim
 from dra_sandbox.checks.outcomes import Failed, NotApplicable
 from dra_sandbox.checks.prepared import Prepared
@@ -58,7 +58,8 @@ def exclusive_devices(trial: Trial) -> None:
 
 def two_devices(trial: Trial) -> None:
     try:
-        claim = trial.allocate({"count": 2})
+        request = {"count": 2} if counts.accepts(trial, {"count": 2}) else {}
+        claim = trial.allocate(request)
     except NotApplicable as error:
         raise NotApplicable(f"no claim can have two devices: {error}") from error
     both = trial.prepare(claim, "prepare of a claim with two devices")
@@ -66,8 +67,8 @@ def two_devices(trial: Trial) -> None:
     trial.unprepare(claim.reference)
     harm.check_hardware_is_idle(trial, "unprepare of a claim with two devices")
     trial.claims.delete(claim)
-    if len(set(claim.devices)) == 2:
-        alone = [trial.prepare(trial.allocate(only=[device])) for device in claim.devices]
+    if len(set(claim.devices)) == 2 and counts.accepts(trial, {"count": 1}):
+        alone = [trial.prepare(trial.allocate({"count": 1}, only=[d])) for d in claim.devices]
         for one, other in itertools.permutations(alone):
             lacks_node = len(_nodes(both)) < len(_nodes(one) | _nodes(other))
             if _given(both) == _given(one) != _given(other) or lacks_node:
@@ -95,8 +96,13 @@ def two_shares(trial: Trial) -> None:
 def _claim_with_two_shares(trial: Trial, shared: dict[DeviceId, Device]) -> tuple[Claim, Device]:
     """The shares differ if they can: of two equal variables, nobody sees that one is lost."""
     for (name, device), larger in itertools.product(shared.items(), (1, 0)):
-        with contextlib.suppress(NotApplicable):
-            return trial.allocate(_share(device, 0), _share(device, larger), only=[name]), device
+        shares = _share(device, 0), _share(device, larger)
+        try:
+            if counts.accepts(trial, shares[0], only=[name]):
+                return trial.allocate(*shares, only=[name]), device
+        except NotApplicable:
+            continue
+        raise NotApplicable("it needs a claim with a share of one device, which the driver refuses")
     raise NotApplicable("no device has room for two shares")
 
 
@@ -139,6 +145,8 @@ def admin_access(trial: Trial) -> None:
     if claim.results[0].share_id:  # admin access needs capacity, too
         trial.claims.delete(claim)
         request = _share(trial.devices()[claim.devices[0]], 0)
+        if not counts.accepts(trial, request, only=claim.devices):
+            del request["count"]
         claim = trial.allocate(request, only=claim.devices)
     trial.prepare(claim)
     trial.unprepare(claim.reference)  # the driver's files now show what a free device is like

@@ -302,6 +302,23 @@ class HealthUnknown(Good):
         return {f"card-{n}": api.Health("Unknown", "no sensor") for n in range(5)}
 
 
+class Together(Good):
+    """No bug: its cards are wired to each other."""
+
+    def pools(self):
+        (pool,) = super().pools()
+        return [replace(pool, devices=pool.devices[:4])]
+
+    def prepare(self, claim, results):
+        if len(results) != 4:
+            raise api.PreparationFailed("request all four cards")
+        return super().prepare(claim, results)
+
+
+class TogetherInOneVariable(Together, OneVariable):
+    pass
+
+
 class Cards:
     DRIVER_NAME, SUMMARY = "cards.example.com", "cards"
     OPTIONS = (api.Option("folder", "", "has the variant and the hardware"),)
