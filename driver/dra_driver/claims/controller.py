@@ -23,6 +23,7 @@ from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.repairs import Repairs
 from dra_driver.claims.status_refusals import StatusRefusals
+from dra_driver.claims.turns import Turns
 from dra_driver.claims.vendor_calls import VendorCalls
 from dra_driver.interfaces import Driver
 from dra_driver.linux import files
@@ -87,6 +88,7 @@ class ClaimController:
             boot_id=files.boot_id() if boot_id is None else boot_id,
             statuses=self._statuses,
             operations=operations,
+            turns=Turns(timeout),
             repeat_calls=repeat_calls,
         )
         self._repairs = repairs = Repairs(

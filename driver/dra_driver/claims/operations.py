@@ -51,6 +51,10 @@ class CallEnded(DraError):
     retryable = True
 
 
+class Superseded(CallEnded):
+    """Background work has made way for a newer operation on its claim."""
+
+
 @dataclass(frozen=True, slots=True)
 class ClaimResult(Generic[T]):
     """The result of an operation on one claim: a value or an error message."""
@@ -137,6 +141,12 @@ class ClaimOperations:
     def _check_waiting(self, operation: _Operation[Any]) -> None:
         if self._closed or operation.has_successor:
             raise CallEnded(f"stopped waiting for {operation.waits_for}")
+
+    def check_newest(self) -> None:
+        """Raises Superseded if an operation is queued behind this thread's, or the driver stops."""
+        operation: _Operation[Any] = self._thread.operation
+        if self._closed or not operation.is_newest:
+            raise Superseded("left to the next operation on the claim, or to the next driver")
 
     def check_serving(self) -> None:
         """Raises CallEnded if the driver stops."""
@@ -267,6 +277,8 @@ class _Operation(Generic[T]):
         self.began: float | None = None
         self.calls = [is_active]
         self.abandoned = False
+        self.is_newest = True
+        #: Whether the operation that is queued behind this one interrupts its waits.
         self.has_successor = False
         self.waits_for = ""
         #: Whether a call has got the result.
@@ -340,6 +352,7 @@ class _Queue:
         if newest is None:
             start(operation)
         else:
+            newest.is_newest = False
             newest.has_successor = interrupts
             newest.future.add_done_callback(lambda _: start(operation))
         return operation

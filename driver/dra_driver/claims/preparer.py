@@ -16,6 +16,7 @@ carries that out. Calls of the kubelet and the driver's own recovery both go thr
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -48,6 +49,7 @@ from dra_driver.claims.device_statuses import DeviceStatuses
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import CallEnded, Check, ClaimOperations, ClaimResult, IsActive
 from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.claims.turns import Turns
 from dra_driver.claims.vendor_calls import VendorCalls
 
 _log = structlog.get_logger(__name__)
@@ -162,6 +164,7 @@ class Preparer:
         boot_id: str,
         operations: ClaimOperations,
         statuses: DeviceStatuses,
+        turns: Turns,
         repeat_calls: bool = False,
     ) -> None:
         self._repeat_calls = repeat_calls
@@ -179,6 +182,7 @@ class Preparer:
         self._outdated: set[ClaimUID] = set()
         self._operations = operations
         self._statuses = statuses
+        self._turns = turns
         #: The claims that may have data in their status.
         self._with_status: set[ClaimUID] = set()
         #: The prepared claims that the kubelet has asked for since it last registered the driver.
@@ -235,7 +239,8 @@ class Preparer:
                     "the pod to have it scheduled again"
                 )
             self._check_wanted(claim)
-            prepared = self._set_up_after_ended_claims(claim)
+            with self._turns.urgent():
+                prepared = self._set_up_after_ended_claims(claim)
             answered.add(reference.uid)
             return prepared
 
@@ -327,11 +332,13 @@ class Preparer:
         unconfirmed: bool = False,
         again: bool = False,
         allocated_at: str | None = None,
+        in_background: bool = False,
     ) -> Prepared:
         """Prepare a claim, unless its record says that it is prepared.
 
         ``allocated_at`` is for calls of the kubelet alone. While it knows an earlier pod of the
         claim, it starts the next one without a call, and that pod runs on what the record has.
+        ``in_background`` says that no kubelet waits; such a call may raise Superseded.
         """
         reference = claim.reference
         record = self._prepared.read(reference.uid)
@@ -348,14 +355,15 @@ class Preparer:
             is_outdated=again or reference.uid in self._outdated,
             was_answered=reference.uid in self._answered,
         )
-        return self._carry_out(facts)
+        return self._carry_out(facts, in_background=in_background)
 
-    def _carry_out(self, facts: Facts) -> Prepared:
+    def _carry_out(self, facts: Facts, *, in_background: bool) -> Prepared:
         reference = facts.claim.reference
         match next_step(facts):
             case Step.UNDO_FIRST:
                 self.undo(reference)
-                return self._carry_out(replace(facts, record=None, has_other_devices=False))
+                undone = replace(facts, record=None, has_other_devices=False)
+                return self._carry_out(undone, in_background=in_background)
             case Step.ANSWER_FROM_RECORD:
                 return self._answer_from_record(facts)
             case Step.ANSWER_WITHOUT_DEVICES:
@@ -364,11 +372,11 @@ class Preparer:
                 return ()
             case Step.PREPARE_AFTER_REBOOT:
                 self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
-                return self._prepare_devices(facts)
+                return self._prepare_devices(facts, in_background=in_background)
             case Step.PREPARE:
-                return self._prepare_devices(facts)
+                return self._prepare_devices(facts, in_background=in_background)
 
-    def _prepare_devices(self, facts: Facts) -> Prepared:
+    def _prepare_devices(self, facts: Facts, *, in_background: bool) -> Prepared:
         reference = facts.claim.reference
         old = facts.record
         # A driver's prepare() may rely on what its pools() has found.
@@ -385,7 +393,8 @@ class Preparer:
             self._unprepared.pop(reference.uid, None)
         self._outdated.discard(reference.uid)
         try:
-            return self._call_driver(record, old.details if old else NO_DETAILS)
+            with self._turn(in_background=in_background):
+                return self._call_driver(record, old.details if old else NO_DETAILS)
         except BaseException as error:
             if is_new:
                 self._roll_back(reference, error)
@@ -394,6 +403,11 @@ class Preparer:
                 if isinstance(error, DeviceAbsent):
                     self._block(reference.uid, old)
             raise
+
+    def _turn(self, *, in_background: bool) -> contextlib.AbstractContextManager[None]:
+        if in_background and self._driver.is_serialized:
+            return self._turns.repeat(self._operations.check_newest)
+        return contextlib.nullcontext()
 
     def _roll_back(self, reference: ClaimReference, error: BaseException) -> None:
         if isinstance(error, CallEnded):  # the driver was not called
@@ -466,7 +480,10 @@ class Preparer:
                 self._operations.check_serving()
 
         self._prepared.mark_unprepared(reference.uid)
-        self._driver.unprepare(reference, lambda: self._prepared.results_of(reference.uid), check)
+        with self._turns.urgent():
+            self._driver.unprepare(
+                reference, lambda: self._prepared.results_of(reference.uid), check
+            )
         self._prepared.remove(reference.uid)
         self._answered.discard(reference.uid)
         if reference.uid in self._with_status:

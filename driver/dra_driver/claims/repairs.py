@@ -19,7 +19,7 @@ from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.node_hardware import NodeHardware
-from dra_driver.claims.operations import Check, ClaimOperations
+from dra_driver.claims.operations import Check, ClaimOperations, Superseded
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
 
@@ -101,7 +101,13 @@ class Repairs:
             elif record.unconfirmed:
                 record = replace(record, unconfirmed=False)
                 self._prepared.update(record)
-        self.preparer.set_up(record.claim, unconfirmed=record.unconfirmed)
+        self._set_up(record.claim, unconfirmed=record.unconfirmed)
+
+    def _set_up(self, claim: Claim, *, unconfirmed: bool = False) -> None:
+        try:
+            self.preparer.set_up(claim, unconfirmed=unconfirmed, in_background=True)
+        except Superseded as error:
+            _log.info("claim not prepared again", reason=str(error))
 
     def _mark_unconfirmed(self, record: ClaimRecord) -> ClaimRecord:
         if not record.unconfirmed:
@@ -138,7 +144,7 @@ class Repairs:
             or self.preparer.is_on_node(claim)
             or self._hardware.are_local(devices)
         ):
-            self.preparer.set_up(claim)
+            self._set_up(claim)
             return
         # Pods on any node can have these devices; only the kubelet knows whether one runs here.
         if held is None:

@@ -48,7 +48,7 @@ class VendorCalls:
         self._config = config
         self._metadata = metadata
         self._lock_file = lock_file
-        self._is_serialized = bool(getattr(driver, "SERIALIZE_CALLS", False))
+        self.is_serialized = bool(getattr(driver, "SERIALIZE_CALLS", False))
         self._wants_results = False
         with contextlib.suppress(TypeError, ValueError):  # a function in C may have no signature
             self._wants_results = "results" in inspect.signature(driver.unprepare).parameters
@@ -59,7 +59,7 @@ class VendorCalls:
 
         ``check`` can end a call that has waited for its turn.
         """
-        if not self._is_serialized:
+        if not self.is_serialized:
             yield
             return
         descriptor = os.open(self._lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)

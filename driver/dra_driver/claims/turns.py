@@ -1,0 +1,53 @@
+"""Lets the kubelet's calls overtake the claims that the driver prepares again by itself.
+
+With ``SERIALIZE_CALLS``, all calls wait for one file lock, which has no order. So only one repeat
+at a time may wait for it, and only after the calls that waited during the previous repeat. A new
+pod thus waits for at most one repeat, and a stream of new pods does not starve the repeats.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from dra_driver.claims.operations import Check
+
+#: Seconds between the checks of a waiting repeat.
+_POLL: Final = 0.05
+
+
+class Turns:
+    """Thread-safe. Work keeps its priority for ``limit`` seconds, as long as the kubelet waits."""
+
+    def __init__(self, limit: float) -> None:
+        self._limit = limit
+        self._repeating = threading.Lock()
+        #: Each event is set when its work ends. The value is the time at which its priority ends.
+        self._urgent: dict[threading.Event, float] = {}
+
+    @contextlib.contextmanager
+    def urgent(self) -> Iterator[None]:
+        """The next repeat waits for this block, which may call the vendor several times."""
+        done = threading.Event()
+        self._urgent[done] = time.monotonic() + self._limit
+        try:
+            yield
+        finally:
+            del self._urgent[done]
+            done.set()
+
+    @contextlib.contextmanager
+    def repeat(self, check: Check) -> Iterator[None]:
+        """Wait for the turn of a repeat. ``check`` can end the wait."""
+        while not self._repeating.acquire(timeout=_POLL):
+            check()
+        try:
+            for done, deadline in self._urgent.copy().items():
+                while time.monotonic() < deadline and not done.wait(_POLL):
+                    check()
+            yield
+        finally:
+            self._repeating.release()
