@@ -8,6 +8,10 @@ dra-driver:
     type: Warning
     object: Node
     meaning: The record of a [prepared claim](claim-rules.md#files) was damaged and is being replaced.
+  ClaimRecoveryFailed:
+    type: Warning
+    object: Node
+    meaning: The driver could not [prepare a claim again](claim-rules.md#when-claims-are-prepared-again), so the claim's pods may be running without working devices. The driver keeps trying.
   DeviceStatusFailed:
     type: Warning
     object: Node

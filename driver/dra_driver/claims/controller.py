@@ -21,6 +21,7 @@ from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
+from dra_driver.claims.recovery_failures import RecoveryFailures
 from dra_driver.claims.repairs import Repairs
 from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.claims.turns import Turns
@@ -99,6 +100,7 @@ class ClaimController:
             hardware=self.hardware,
             locks=self._locks,
             operations=operations,
+            failures=RecoveryFailures(report),
         )
         self._recovery = Recovery(repairs, self.prepared, self.hardware, claims, edits_changed)
         self.orphans = Orphans(repairs, self.prepared, orphans, metrics)

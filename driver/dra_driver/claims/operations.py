@@ -165,6 +165,10 @@ class ClaimOperations:
         if operation.has_successor or not will_be_repeated():
             self._queue.check(operation)
 
+    @property
+    def is_stopping(self) -> bool:
+        return self._closed
+
     def is_busy(self, claim: ClaimUID) -> bool:
         return self._queue.has(claim)
 

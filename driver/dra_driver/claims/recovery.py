@@ -66,7 +66,8 @@ class Recovery:
                     self._repairs.preparer.mark_outdated()
                     self._attempts.clear()
                 self._recover(self._due(choose()))
-                choose = self._unfinished
+                choose = self._repairs.unfinished
+                self._repairs.renew_events()
             except StorageError as error:
                 _log.warning("failed to list prepared claims", error=str(error))
                 time.sleep(INTERVAL)
@@ -75,9 +76,6 @@ class Recovery:
     def stop(self) -> None:
         self._stopping.set()
         self._edits_changed.set()
-
-    def _unfinished(self) -> frozenset[ClaimUID]:
-        return self._prepared.incomplete() | self._repairs.preparer.outdated()
 
     def _due(self, claims: Collection[ClaimUID]) -> list[ClaimUID]:
         now = time.monotonic()

@@ -13,15 +13,16 @@ import structlog
 
 from dra_core.claims import records
 from dra_core.claims.records import ClaimRecord
-from dra_core.errors import ApiError, ClaimGone, DeviceInUse, InvalidObject
+from dra_core.errors import ApiError, ClaimGone, DeviceAbsent, DeviceInUse, InvalidObject
 from dra_core.model.claims import Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.node_hardware import NodeHardware
-from dra_driver.claims.operations import Check, ClaimOperations, Superseded
+from dra_driver.claims.operations import CallEnded, Check, ClaimOperations, Superseded
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
+from dra_driver.claims.recovery_failures import RecoveryFailures
 
 _log = structlog.get_logger(__name__)
 
@@ -39,6 +40,7 @@ class Repairs:
         hardware: NodeHardware,
         locks: ClaimLocks,
         operations: ClaimOperations,
+        failures: RecoveryFailures,
     ) -> None:
         self.preparer = preparer
         self._name = name
@@ -47,6 +49,7 @@ class Repairs:
         self._hardware = hardware
         self._locks = locks
         self._operations = operations
+        self._failures = failures
         self._lacked_cdi_file: set[ClaimUID] = set()
         self._abandoned: frozenset[ClaimUID] = frozenset()
 
@@ -108,6 +111,22 @@ class Repairs:
             self.preparer.set_up(claim, unconfirmed=unconfirmed, in_background=True)
         except Superseded as error:
             _log.info("claim not prepared again", reason=str(error))
+        except DeviceAbsent:
+            self._failures.remove(claim.reference.uid)
+            raise
+        except BaseException as error:
+            if not (isinstance(error, CallEnded) or self._operations.is_stopping):
+                self._failures.add(claim.reference, error)
+            raise
+        else:
+            self._failures.remove(claim.reference.uid)
+
+    def unfinished(self) -> frozenset[ClaimUID]:
+        """Returns the claims that need a repair."""
+        return self._prepared.incomplete() | self.preparer.outdated()
+
+    def renew_events(self) -> None:
+        self._failures.renew(lambda uid: self._operations.is_busy(uid) or uid in self.unfinished())
 
     def _mark_unconfirmed(self, record: ClaimRecord) -> ClaimRecord:
         if not record.unconfirmed:

@@ -28,7 +28,7 @@ from typing import Any, Final
 from dra_core.errors import ApiError
 from dra_core.model.slices import Pool
 from dra_core.names import NodeName, PoolName
-from dra_driver.publishing.events import EventRecorder
+from dra_driver.process.event_recorder import EventRecorder
 from dra_service.process.retries import Again
 
 #: Seconds until a publisher reads the pool names of other nodes again. On a node without a conflict

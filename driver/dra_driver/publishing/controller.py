@@ -19,11 +19,11 @@ from dra_core.model.slices import Nodes, Pool
 from dra_core.names import NodeName
 from dra_driver.interfaces import PoolSource
 from dra_driver.process.config import Settings
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.event_sender import EventSender
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock

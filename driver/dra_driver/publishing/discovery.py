@@ -21,7 +21,7 @@ from dra_core.model.field_types import wrong_type
 from dra_core.model.slices import Pool
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.schema.servers import GATES, Server
-from dra_driver.publishing.events import EventRecorder
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.rate_limits import BACKOFF
 from dra_driver.publishing.rules import copies
 from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool

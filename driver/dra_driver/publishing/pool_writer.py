@@ -28,9 +28,9 @@ import structlog
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable, counted
 from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import DeviceName, PoolName
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.discovery import all_rejected
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
 from dra_driver.publishing.retention import Retention
 from dra_driver.publishing.rules import layout, planner, steps, taint_times

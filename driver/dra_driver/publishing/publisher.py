@@ -24,10 +24,10 @@ import structlog
 from dra_core.errors import DraError
 from dra_core.model.slices import Nodes
 from dra_core.names import DriverName, NodeName, PoolName
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
 from dra_driver.publishing.discovery import SLOW, DesiredPools, DiscoveryResult
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.pool_writer import PoolWriter
 from dra_driver.publishing.rate_limits import (
     BURST,

@@ -25,7 +25,7 @@ import structlog
 from dra_core.errors import ApiForbidden, ApiInvalid, ApiNotFound
 from dra_core.model.slices import PublishedSlice
 from dra_core.schema.servers import newer_notice
-from dra_driver.publishing.events import EventRecorder
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.rules import features
 from dra_driver.publishing.rules.pool_validator import NEWEST
 from dra_service.process.retries import Again

@@ -24,9 +24,9 @@ from dra_core.errors import (
 from dra_core.model.slices import PublishedSlice
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.wire import dropped_fields
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import MARK, PublisherConflicts
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import NotPublishing
 from dra_driver.publishing.rules import planner, taint_times
 from dra_driver.publishing.slice_client import SliceClient

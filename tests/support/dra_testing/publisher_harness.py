@@ -12,9 +12,9 @@ from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver.process import metrics
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.retention import PublishedRecord, Retention
 from dra_driver.publishing.slice_client import Relisted, SliceClient

@@ -18,11 +18,11 @@ from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver import api
 from dra_driver.process import config, metrics
 from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.profiles.cpu import CpuProfile
 from dra_driver.profiles.gpu import GpuProfile
 from dra_driver.profiles.ports import PortsProfile
 from dra_driver.publishing.conflicts import MARK, NAMES_INTERVAL, PoolNames
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher_lock import LeaseLock, NodeLock
 from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord

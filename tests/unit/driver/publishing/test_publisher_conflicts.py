@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from dra_core.names import NodeName
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.conflicts import (
     ANSWER_TIMEOUT,
     MARK,
@@ -16,7 +17,6 @@ from dra_driver.publishing.conflicts import (
     PublisherConflicts,
     names_in_use,
 )
-from dra_driver.publishing.events import EventRecorder
 
 A, B = NodeName("a"), NodeName("b")
 

@@ -8,8 +8,8 @@ import pytest
 
 from dra_core.errors import ApiUnavailable
 from dra_core.model.taints import DeviceTaint
+from dra_driver.process.event_recorder import BURST, INTERVAL
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_driver.publishing.events import BURST, INTERVAL
 from dra_driver.publishing.server_features import RETRY_DROPPED
 from dra_service.kube.watch import WatchEvent
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool

@@ -11,7 +11,7 @@ from dra_core.model.devices import Device, NodeAllocatable
 from dra_core.model.slices import PublishedSlice
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, PoolName
-from dra_driver.publishing.events import EventRecorder
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.rules import features
 from dra_driver.publishing.server_features import RETRY_DROPPED, RETRY_REJECTED, ServerFeatures
 

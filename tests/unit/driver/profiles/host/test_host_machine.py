@@ -26,10 +26,10 @@ from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.controller import ClaimController
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.process import metrics
+from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.profiles.host import HostProfile
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery
-from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.retention import PublishedRecord, Retention
 from dra_driver.publishing.slice_client import Relisted

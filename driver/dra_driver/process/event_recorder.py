@@ -1,4 +1,4 @@
-"""Reports problems with the published pools, as Events and log messages that do not repeat.
+"""Reports lasting problems as Events and log messages that do not repeat.
 
 The Events are about the Node, or with ``--no-node`` about the pod of the driver.
 """
