@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dra_cli.doctor import programs, reboots
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View, writes
-from dra_core.cluster import driver_pods, health, repair_phases, terminating
+from dra_core.cluster import driver_pods, failed_recoveries, health, repair_phases, terminating
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
@@ -168,6 +168,18 @@ def preparation(view: View) -> Iterator[Finding]:
             where = f"its devices are not prepared on {pod['spec'].get('nodeName')}"
             text = f"{where}: {event.get('message')}"
             yield Finding(Code.PREPARE_FAILED, f"Pod {namespace}/{name}", text)
+
+
+def recovery(view: View) -> Iterator[Finding]:
+    """Reports allocated claims that their driver could not prepare again."""
+    events = failed_recoveries.last_events(view.cluster)
+    for key, claim in view.cluster.objects.get("ResourceClaim", {}).items():
+        event = events.get(claim["metadata"].get("uid"))
+        if event and (claim.get("status") or {}).get("allocation"):
+            node = (event.get("involvedObject") or {}).get("name")
+            driver = f"driver {event.get('reportingComponent')} on {node}"
+            text = f"{driver} reported at {event.get('eventTime')}: {event.get('message')}"
+            yield Finding(Code.RECOVERY_FAILED, f"ResourceClaim {'/'.join(key)}", text)
 
 
 def overdue(view: View) -> Iterator[Finding]:

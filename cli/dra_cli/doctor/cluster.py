@@ -70,6 +70,7 @@ CHECKS: Final = (
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.unhealthy, "unhealthy devices", ("Pod",)),
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
+    Check(claims.recovery, "claims that cannot be prepared again"),
     Check(claims.former_plugins, "pods that a removed device plugin blocks", ("Pod",)),
     Check(updates.hanging, "updates that hang", ("Pod",)),
 )

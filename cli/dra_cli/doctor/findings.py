@@ -117,6 +117,9 @@ class Code(enum.StrEnum):
     TAINTED_IN_USE = "tainted-in-use"
     #: A pod waits on its node, because the driver cannot prepare its devices.
     PREPARE_FAILED = "prepare-failed"
+    #: A driver could not prepare a claim in use again, for example after its restart. The finding
+    #: lasts as long as the Event, even if a later attempt has succeeded.
+    RECOVERY_FAILED = "recovery-failed"
     #: A deleted pod still has its devices after its grace period.
     POD_OVERDUE = "pod-overdue"
     #: A container cannot start, because the kubelet still takes its extended resource for one of a
@@ -211,6 +214,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
+    Code.RECOVERY_FAILED: (_WARNING, "see in the driver's log whether its retries still fail"),
     Code.POD_OVERDUE: (_ERROR, "start the driver and the kubelet of that node, or see their logs"),
     Code.FORMER_PLUGIN: (_ERROR, "delete the pods that got the resource from the plugin"),
     Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its folder with --kubelet-root"),

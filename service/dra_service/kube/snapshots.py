@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
-from dra_core.cluster import refused_writes, rejections
+from dra_core.cluster import failed_recoveries, refused_writes, rejections
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.inventory import is_noted
@@ -52,7 +52,12 @@ _OF_CLUSTER: Final = {
     "Namespace": f"{CORE}/namespaces",
 }
 #: The Events of drivers and of the operator that ``dra doctor`` reads.
-DRIVER_EVENTS: Final = (*rejections.REASONS, *rejections.DROPPED_FIELDS, *refused_writes.REASONS)
+DRIVER_EVENTS: Final = (
+    *rejections.REASONS,
+    *rejections.DROPPED_FIELDS,
+    *refused_writes.REASONS,
+    failed_recoveries.REASON,
+)
 #: The path and query of each of dragoman's own kinds.
 _OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "DeviceMaintenance": (maintenance.PATH, {}),
