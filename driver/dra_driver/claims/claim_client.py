@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Collection, Sequence
 from typing import Final
 from urllib.parse import quote
@@ -21,6 +22,12 @@ class ClaimClient:
 
     def __init__(self, api: ApiClient) -> None:
         self._api = api
+
+    def with_timeout(self, seconds: float) -> ClaimClient:
+        """Returns a client that shares the connections of this one."""
+        api = copy.copy(self._api)
+        api.timeout = seconds
+        return ClaimClient(api)
 
     def read(self, reference: ClaimReference) -> Claim:
         """Get the claim from the API server. Raises ClaimGone if it was deleted or replaced."""

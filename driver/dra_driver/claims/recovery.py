@@ -56,6 +56,7 @@ class Recovery:
     def run(self) -> None:
         choose = self._prepared.claims
         while not self._stopping.is_set():
+            was_scanned = self._hardware.scanned.is_set()
             try:
                 self._hardware.read_published()
                 self._prepared.load()
@@ -65,6 +66,8 @@ class Recovery:
                         return
                     self._repairs.preparer.mark_outdated()
                     self._attempts.clear()
+                if was_scanned:  # the constructor and the first pools() have had their say
+                    self._repairs.end_startup()
                 self._recover(self._due(choose()))
                 choose = self._repairs.unfinished
                 self._repairs.renew_events()

@@ -8,6 +8,7 @@ them: a pod that was deleted by force keeps running until the kubelet notices.
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
 import structlog
 
@@ -25,6 +26,9 @@ from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.recovery_failures import RecoveryFailures
 
 _log = structlog.get_logger(__name__)
+
+#: Seconds for reading a claim after a start. Its pod may lack a daemon meanwhile.
+_READ_TIMEOUT: Final = 2.0
 
 
 class Repairs:
@@ -52,6 +56,10 @@ class Repairs:
         self._failures = failures
         self._lacked_cdi_file: set[ClaimUID] = set()
         self._abandoned: frozenset[ClaimUID] = frozenset()
+        #: Claims from before the start, which are read before they are prepared again.
+        self._inherited: set[ClaimUID] = set()
+        #: Those that had ended when they were last read.
+        self._ended: set[ClaimUID] = set()
 
     def open(self, *, folder_is_new: bool) -> None:
         """Note what happened to the files while the driver did not run.
@@ -63,6 +71,11 @@ class Repairs:
         """
         self._lacked_cdi_file = set(self._prepared.without_cdi_file())
         self._abandoned = self._prepared.with_lost_record() if folder_is_new else frozenset()
+        self._inherited = set(self._prepared.with_devices())
+
+    def end_startup(self) -> None:
+        """Claims that become outdated from now on, as by hotplug, are prepared without a read."""
+        self._inherited &= self.preparer.outdated()
 
     def recover(self, reference: ClaimReference) -> None:
         """Start to repair a claim, unless the driver is working on it.
@@ -104,7 +117,32 @@ class Repairs:
             elif record.unconfirmed:
                 record = replace(record, unconfirmed=False)
                 self._prepared.update(record)
+        elif self._is_first_repeat(record) and self._read_whether_ended(record):
+            # It stays outdated, because it can get the same devices for another pod.
+            self._prepared.restore_cdi_file(record)
+            _log.info("claim not prepared again", reason="it has lost its allocation")
+            return
+        if reference.uid in self.preparer.outdated():
+            self._inherited.discard(reference.uid)
         self._set_up(record.claim, unconfirmed=record.unconfirmed)
+
+    def _is_first_repeat(self, record: ClaimRecord) -> bool:
+        uid = record.claim.reference.uid
+        return uid in self._inherited and uid in self.preparer.outdated()
+
+    def _read_whether_ended(self, record: ClaimRecord) -> bool:
+        """If the API server does not answer, its previous answer holds. At first, that is no."""
+        reference = record.claim.reference
+        try:
+            claim = self._claims.with_timeout(_READ_TIMEOUT).read(reference)
+        except ClaimGone:
+            claim = None
+        except (ApiError, InvalidObject):
+            return reference.uid in self._ended
+        if claim is not None and records.has_allocation(record, claim, self._name):
+            return False
+        self._ended.add(reference.uid)
+        return True
 
     def _set_up(self, claim: Claim, *, unconfirmed: bool = False) -> None:
         try:

@@ -137,6 +137,27 @@ def test_changed_edits_are_tried_until_they_are_prepared(node):
     assert "unprepare a" not in node.vendor.calls
 
 
+def test_edits_that_first_change_after_the_start_are_prepared_without_a_read(node):
+    node.start()
+    until(lambda: 'operation="recover"' in node.metrics.text())
+    node.server.requests.clear()
+    node.edits_changed.set()
+    until(lambda: len(node.vendor.calls) == 2)
+    assert node.server.requests == []
+
+
+def test_a_claim_that_fails_anew_is_reported_anew(node):
+    node.vendor.failing = {"prepare a"}
+    node.edits_changed.set()
+    until(lambda: node.reasons == ["ClaimRecoveryFailed"])
+    node.vendor.details = {"data": {"port": 1}}
+    node.vendor.failing = set()
+    until(lambda: node.status("a"))
+    node.vendor.failing = {"prepare a"}
+    node.edits_changed.set()
+    until(lambda: node.reasons == ["ClaimRecoveryFailed"] * 2)
+
+
 def test_recovery_goes_on_after_a_folder_could_not_be_read(node):
     with patch.object(node.controller.prepared, "load", side_effect=StorageError("I/O")) as load:
         until(lambda: load.called)
