@@ -307,6 +307,35 @@ def test_the_only_device_moves_to_another_node_once_it_is_detached(operator, fab
     assert [item.node for item in fabric.attachments()] == ["node-b"]
 
 
+def test_both_replicas_of_a_plain_deployment_get_a_shareable_device(
+    cluster, operator, fabric, harness
+):
+    """The scheduler spreads them over the nodes, and gives both the first device."""
+    harness.slice(2, allowMultipleAllocations=True)
+    named, labels = {"metadata": {"name": "app"}}, {"app": "a"}
+    claim = pods.claim("app", pods.request("r", DRIVER))
+    templates = f"{GROUP}/namespaces/{harness.name}/resourceclaimtemplates"
+    cluster.api("POST", templates, named | {"spec": {"spec": claim["spec"]}})
+    pod = pod_spec("") | {"resourceClaims": [{"name": "x", "resourceClaimTemplateName": "app"}]}
+    spec = {"replicas": 2, "selector": {"matchLabels": labels}}
+    spec["template"] = {"metadata": {"labels": labels}, "spec": pod}
+    apps = f"/apis/apps/v1/namespaces/{harness.name}"
+    cluster.api("POST", f"{apps}/deployments", named | {"spec": spec})
+
+    def nodes():
+        items = cluster.api("GET", f"/api/v1/namespaces/{harness.name}/pods")["items"]
+        return [item["spec"]["nodeName"] for item in items if "nodeName" in item["spec"]]
+
+    try:
+        wait_for("both are bound", lambda: len(nodes()) == 2, timeout=60)
+        assert {item.node for item in fabric.attachments()} == set(nodes())
+    finally:
+        cluster.api("DELETE", f"{apps}/deployments/app")
+        wait_for(
+            "no pod is replaced", lambda: not cluster.api("GET", f"{apps}/replicasets")["items"], 60
+        )
+
+
 def test_a_device_that_is_not_attached_in_time_is_replaced(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
