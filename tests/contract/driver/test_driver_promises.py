@@ -9,6 +9,7 @@ import random
 
 import pytest
 
+from dra_core.model.taints import UNREGISTERED_KEY
 from dra_testing import soak
 from dra_testing.driver_harness import VENDOR
 from dra_testing.prepared_claims import Node
@@ -55,8 +56,13 @@ def node(short_path, control_plane, start_driver):
 @pytest.mark.parametrize("number", range(soak.cases(4, 5)))
 def test_the_driver_keeps_its_promises(node, number):
     seed = os.environ["DRAGOMAN_SEED"]
-    # Twenty numbers in a row have every combination.
-    mode = Mode(serialized=number % 4 in (1, 2), shared=number % 2 == 0, skip=SKIPS[number % 5])
+    # Sixty numbers in a row have every combination.
+    mode = Mode(
+        serialized=number % 4 in (1, 2),
+        shared=number % 2 == 0,
+        skip=SKIPS[number % 5],
+        repeats=number % 3 != 0,
+    )
     with contextlib.closing(TroubledNode(node, mode, random.Random(f"{seed} {number}"))) as world:
         try:
             run(world, random.Random(f"events {seed} {number}"))
@@ -142,6 +148,8 @@ def check_history(world):
                 running.add(claim)
             case ["ended", claim]:
                 running.discard(claim)
+            case ["overlap", _]:
+                raise AssertionError("two serialized calls run at the same time")
             case ["rebooted", _]:
                 held, running = {}, set()
     return held
@@ -153,26 +161,58 @@ def published_taints(world):
 
 
 def check_taints(world):
-    def match():
-        published = published_taints(world)
-        for device in in_use:
-            if device not in published and "no-kubelet" in world.troubles:
-                continue  # deleted slices come back once the driver is registered
-            taints = published[device]
-            has_vanished = f"vanished-{device}" in world.troubles
-            assert (f"{VENDOR}/removed" in taints) == has_vanished, device
-            if not has_vanished:
-                has_failed = f"failed-{device}" in world.troubles
-                assert (f"{VENDOR}/unhealthy" in taints) == has_failed, device
-        return True
-
     for driver in world.drivers.values():
         assert driver.process.poll() is None, driver.records()[-3:]
+    if not world.drivers or "no-server" in world.troubles:
+        return
+    wait_for("the taints of scanned devices match their health", lambda: follow_health(world))
+    # Without a scan, the driver cannot know which devices there are.
+    if world.troubles.isdisjoint({"broken", "scanning"}):
+        wait_for("the taints of devices in use match their health", lambda: match_use(world))
+        if "full" in world.troubles:
+            wait_for("a node with a full disk offers no device", lambda: offers_nothing(world))
+
+
+def follow_health(world):
+    """This holds also while ``pools()`` fails or hangs."""
+    published = published_taints(world)
+    for device in world.scanned_devices() & published.keys():
+        has_failed = f"failed-{device}" in world.troubles
+        assert (f"{VENDOR}/unhealthy" in published[device]) == has_failed, device
+    return True
+
+
+def match_use(world):
     running = [w for w in world.workloads if w.is_running and w.is_allocated]
     in_use = {r.device for workload in running for r in workload.results if not r.admin}
-    # Without a scan, the driver cannot know which devices there are.
-    if world.drivers and world.troubles.isdisjoint({"no-server", "broken", "scanning"}):
-        wait_for("the taints of devices in use match their health", match)
+    published = published_taints(world)
+    for device in in_use:
+        if device not in published and may_be_unpublished(world, device):
+            continue
+        taints = published[device]
+        has_vanished = f"vanished-{device}" in world.troubles
+        assert (f"{VENDOR}/removed" in taints) == has_vanished, device
+        if not has_vanished:
+            has_failed = f"failed-{device}" in world.troubles
+            assert (f"{VENDOR}/unhealthy" in taints) == has_failed, device
+    return True
+
+
+def may_be_unpublished(world, device):
+    if "no-kubelet" in world.troubles:
+        return True  # deleted slices come back once the driver is registered
+    # A pool that skips all calls has no records of claims, so only this file knows its devices.
+    file = world.node.harness.plugin_dir / "published.json"
+    is_recorded = file.exists() and f'"{device}"' in file.read_text()
+    if "*" not in world.mode.skip or is_recorded:
+        return False
+    return not world.troubles.isdisjoint({"full", f"vanished-{device}"})
+
+
+def offers_nothing(world):
+    for device, taints in published_taints(world).items():
+        assert taints & {UNREGISTERED_KEY, f"{VENDOR}/removed"}, device
+    return True
 
 
 def check_orphans(world):

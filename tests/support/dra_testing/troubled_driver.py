@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import sys
 import time
@@ -24,16 +25,27 @@ _TIMERS = {
     "dra_driver.claims.recovery.INTERVAL": 0.3,
     "dra_driver.claims.recovery._LONGEST_PAUSE": 0.6,
     "dra_driver.process.lifetime._REPAIR_INTERVAL": 0.05,
+    "dra_driver.publishing.discovery._TAINTS_WAIT": 0.1,
     "dra_driver.publishing.usage.CHECK_INTERVAL": 0.3,
 }
 
 
 class TroubledDriver(VendorDriver):
-    OPTIONS = (*VendorDriver.OPTIONS, api.Option("skip", "", "the calls that the kubelet skips"))
+    OPTIONS = (
+        *VendorDriver.OPTIONS,
+        api.Option("skip", "", "the calls that the kubelet skips"),
+        api.Option("repeats", "False", "whether starts and hotplug have claims prepared again"),
+    )
+    _devices = None
 
     def pools(self):
         (pool,) = super().pools()
         devices = tuple(d for d in pool.devices if not self._is(f"vanished-{d.name}"))
+        if devices != self._devices:
+            self._devices = devices
+            self._record("scanned", " ".join([str(os.getpid()), *(d.name for d in devices)]))
+            if self._context.options()["repeats"] == "True":
+                self._context.edits_changed()
         skip = tuple(self._context.options()["skip"].split())
         return [replace(pool, devices=devices, skip_node_operations=skip)]
 
@@ -67,6 +79,14 @@ class TroubledDriver(VendorDriver):
 
 class SerializedDriver(TroubledDriver):
     SERIALIZE_CALLS = True
+
+    def _work(self):
+        with (self._folder / "working").open("a") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                self._record("overlap", str(os.getpid()))
+            super()._work()
 
 
 def refuse_new_files(event, arguments):

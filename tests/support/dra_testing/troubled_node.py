@@ -29,6 +29,8 @@ class Mode:
     serialized: bool
     shared: bool
     skip: tuple[str, ...]
+    #: Whether the driver calls ``edits_changed``.
+    repeats: bool
 
 
 @dataclass(eq=False)
@@ -84,6 +86,14 @@ class TroubledNode:
     def slices(self):
         ours = slices_of(self.node.cluster, VENDOR)
         return [item for item in ours if item["spec"].get("nodeName") == self.node.harness.node]
+
+    def scanned_devices(self):
+        """Returns the devices that are in the last successful scan of every instance."""
+        last = {}
+        for verb, subject, *devices in map(str.split, self.node.harness.calls()):
+            if verb == "scanned":
+                last[int(subject)] = devices
+        return set(self.devices).intersection(*(last.get(d.pid, ()) for d in self.drivers.values()))
 
     def _delete_slices(self):
         query = f"fieldSelector=spec.nodeName={self.node.harness.node}"
@@ -265,6 +275,7 @@ class TroubledNode:
             f"--option=count={len(_EXCLUSIVE)}",
             f"--option=shared={f'{_SHARES}Gi' if self.mode.shared else ''}",
             f"--option=skip={' '.join(self.mode.skip)}",
+            f"--option=repeats={self.mode.repeats}",
             *("--health-interval=0.1", "--health-recovery=0", "--rescan-interval=0.2"),
             *("--claim-timeout=0.4", "--orphan-interval=0.5", "--registration-timeout=0.5"),
             program=troubled_driver.PROGRAM,
