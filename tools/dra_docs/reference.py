@@ -34,7 +34,7 @@ def pages() -> dict[str, str]:
         "commands.md": ("Commands", _commands()),
         "driver-settings.md": ("Settings of the driver", _settings("dra-driver", _profiles())),
         "operator-settings.md": ("Settings of the operator", _settings("dra-operator")),
-        "chart-values.md": ("Values of the chart", _chart_values()),
+        "chart-values.md": ("Helm values", _chart_values()),
         "metrics.md": ("Metrics", _metrics()),
         "events.md": ("Events", _events()),
         "codes.md": ("Codes of lint, explain and doctor", _codes()),

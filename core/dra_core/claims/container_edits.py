@@ -41,8 +41,8 @@ class DeviceNode:
     permissions: str = "rw"
     #: The mode of the node in the container. By default any user can open it.
     file_mode: int = 0o666
-    #: If set, the runtime reads the numbers from this file, which must not be a symbolic link. Use
-    #: it if the numbers can change.
+    #: If set, the runtime reads the numbers from this file, which must not be a symbolic link.
+    #: containerd caches them. If they can change, set them yourself and call ``edits_changed``.
     host_path: str = ""
 
 

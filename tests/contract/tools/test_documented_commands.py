@@ -153,3 +153,17 @@ def test_the_readme_stops_if_a_program_is_missing_or_fails(section, missing, cal
 def test_the_readme_reaches_no_other_cluster_if_kind_has_not_started():
     script = "\n".join(step.command for step in readme_section("Quick start with kind"))
     assert set(re.findall(r"kubectl (\S+ \S+)", script)) == {"--context kind-dragoman"}
+
+
+@pytest.mark.parametrize(
+    "page", [page for page in [*PAGES[1:], KOPF] if sections_with_kubectl(page)]
+)
+def test_without_dra_a_tutorial_does_not_reach_the_cluster_of_the_shell(page, short_path):
+    with sessions.shell(short_path) as shell:
+        shell.run("export KUBECONFIG=production PATH=/missing")
+        for step in sessions.steps(ROOT / page):
+            if "kubectl" in step.command:
+                break
+            if "activate" not in step.command:  # the step that readers forget
+                shell.run(step.command)
+        assert shell.run("echo $KUBECONFIG") == (0, "/dev/null\n")
