@@ -1,6 +1,7 @@
 """The driver: each CPU is a device. `prepare` marks its containers, and pinning.py pins them."""
 
 import json
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -31,7 +32,8 @@ class CpusDriver:
         self.context = context
         options = context.options()
         #: A link to /dev that exists only while the plugin is connected; see `edits`.
-        self.connected = context.plugin_dir / "nri-plugin-is-connected"
+        self.link = context.plugin_dir / "nri-plugin-is-connected"
+        self.connected = threading.Event()
         self.set_connected(False)
         check_cpu_manager(Path(options["cpu-manager-state"]))
 
@@ -42,20 +44,22 @@ class CpusDriver:
             raise api.InvalidValue(f"{options['sysfs']} lists no CPUs; mount sysfs there")
         self.offered = {f"cpu-{cpu}": cpu for cpu in cpus[int(options["reserved"]) :]}
 
-        client = nri.Client(Path(options["nri-socket"]), context.driver_name, context.stopping)
-        plugin = pinning.Pinning(cpus, context.is_prepared, client.resync)
-        context.start_thread("nri", lambda: client.serve(plugin, self.set_connected))
-        context.start_thread("nri-resync", lambda: client.serve_resyncs(plugin))
+        plugin = pinning.Pinning(cpus, context.is_prepared)
+        socket = Path(options["nri-socket"])
+        client = nri.Client(socket, context.driver_name, plugin, context.stopping)
+        context.start_thread("nri", lambda: client.serve(self.set_connected))
 
     def set_connected(self, connected: bool) -> None:
         if not connected:
-            self.connected.unlink(missing_ok=True)
-        elif not self.connected.is_symlink():
-            self.connected.symlink_to("/dev")
+            self.connected.clear()
+            self.link.unlink(missing_ok=True)
+        elif not self.link.is_symlink():
+            self.link.symlink_to("/dev")
+            self.connected.set()
             self.context.pools_changed()
 
     def pools(self) -> Sequence[api.Pool]:
-        if not self.connected.is_symlink():  # a node without NRI must attract no pods
+        if not self.connected.wait(10):  # a node without NRI must attract no pods
             raise api.PreparationFailed(
                 f"not connected to {self.context.options()['nri-socket']} yet; if this lasts, "
                 "enable NRI in the container runtime"
@@ -86,7 +90,7 @@ class CpusDriver:
         # The runtime goes on without a plugin that is down. The hook then fails the container's
         # start, which ends a pod with restartPolicy Never. A missing device file fails earlier, at
         # its creation, and the kubelet retries that for every pod.
-        null = api.DeviceNode("/dev/null", "c", 1, 3, host_path=str(self.connected / "null"))
+        null = api.DeviceNode("/dev/null", "c", 1, 3, host_path=str(self.link / "null"))
         return api.ContainerEdits(hooks=(hook,), device_nodes=(null,))
 
     def unprepare(self, claim: api.ClaimReference) -> None:

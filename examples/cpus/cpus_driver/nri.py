@@ -8,7 +8,6 @@ import logging
 import socket
 import struct
 import threading
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -34,6 +33,11 @@ _INDEX = "50"
 _EVENTS = (pb.CREATE_CONTAINER, pb.POST_START_CONTAINER, pb.STOP_CONTAINER)
 _POLL_SECONDS = 0.5
 _FRAME_BYTES = 4096
+_FAILED_PRECONDITION = 9
+
+
+class Rejected(Exception):
+    """Fails the creation of one container. The kubelet shows the message, and tries again."""
 
 
 class Plugin(Protocol):
@@ -50,55 +54,30 @@ class Plugin(Protocol):
 
 
 class Client:
-    """Run `serve` and `serve_resyncs`, each in a thread. They return once `stopping` is set."""
+    """Run `serve` in a thread. It returns once `stopping` is set."""
 
-    def __init__(self, path: Path, name: str, stopping: threading.Event) -> None:
+    def __init__(self, path: Path, name: str, plugin: Plugin, stopping: threading.Event) -> None:
         self._path = path
         self._name = name
+        self._plugin = plugin
         self._stopping = stopping
-        self._resync_wanted = threading.Event()
-        self._plugin_lock = threading.Lock()
 
-    def serve(self, plugin: Plugin, set_connected: Callable[[bool], None]) -> None:
+    def serve(self, set_connected: Callable[[bool], None]) -> None:
         """Stay connected: the runtime can restart, and it drops a plugin that was slow."""
         while not self._stopping.is_set():
             try:
-                for synchronized in self._connect(self._name, _Service(plugin, _EVENTS)):
-                    set_connected(synchronized)
+                self._connect(set_connected)
             except OSError as error:
                 log.warning("no connection to NRI at %s: %s", self._path, error)
             finally:
                 set_connected(False)
             self._stopping.wait(1)
 
-    def resync(self) -> None:
-        """Have `synchronize` called soon, to update containers outside of an answer.
-
-        NRI's own call for that, UpdateContainers, can deadlock older runtimes, and can arrive after
-        a newer answer. A second, short connection has neither problem.
-        """
-        self._resync_wanted.set()
-
-    def serve_resyncs(self, plugin: Plugin) -> None:
-        while not self._stopping.is_set():
-            if not self._resync_wanted.wait(_POLL_SECONDS):
-                continue
-            self._resync_wanted.clear()
-            # No event at all would mean every event, so name one that is ignored.
-            service = _Service(plugin, [pb.REMOVE_POD_SANDBOX])
-            try:
-                for synchronized in self._connect(f"{self._name}-resync", service):
-                    if synchronized:
-                        time.sleep(1)  # after a hang-up, the runtime may drop the unread answer
-                        break
-            except OSError as error:
-                log.warning("failed to synchronize with NRI at %s: %s", self._path, error)
-                self._stopping.wait(1)
-                self.resync()
-
-    def _connect(self, name: str, service: "_Service") -> Iterator[bool]:
-        """Register and answer calls. After each, yield whether the plugin is synchronized."""
-        plugin = pb.RegisterPluginRequest(plugin_name=name, plugin_idx=_INDEX)
+    def _connect(self, set_connected: Callable[[bool], None]) -> None:
+        """Register rarely: containerd then starts no container until all stopping ones end."""
+        self._containers: list[pb.Container] = []
+        self._synchronized = False
+        plugin = pb.RegisterPluginRequest(plugin_name=self._name, plugin_idx=_INDEX)
         registration = pb.Request(
             service="nri.pkg.api.v1alpha1.Runtime",
             method="RegisterPlugin",
@@ -110,32 +89,24 @@ class Client:
             _send(link, RUNTIME_CHANNEL, 1, REQUEST, registration)
             for channel, stream, body in _messages(link, self._stopping):
                 if channel == PLUGIN_CHANNEL:
-                    with self._plugin_lock:
-                        answer = service.answer(pb.Request.FromString(body))
-                    response = pb.Response(status=pb.Status(), payload=answer.SerializeToString())
+                    response = self._respond(pb.Request.FromString(body))
                     _send(link, PLUGIN_CHANNEL, stream, RESPONSE, response)
-                    yield service.synchronized
+                    set_connected(self._synchronized)
                 elif (status := pb.Response.FromString(body).status).code:
                     raise ConnectionError(f"the runtime refuses the plugin: {status.message}")
 
+    def _respond(self, request: pb.Request) -> pb.Response:
+        """Other errors end the connection. As answers, they would fail every new container."""
+        try:
+            answer = self._answer(request)
+        except Rejected as error:
+            return pb.Response(status=pb.Status(code=_FAILED_PRECONDITION, message=str(error)))
+        return pb.Response(status=pb.Status(), payload=answer.SerializeToString())
 
-class _Service:
-    """Answers the calls of one connection.
-
-    An exception of the plugin ends the connection. As an answer, it would keep every container of
-    the node from starting, even that of a corrected driver.
-    """
-
-    def __init__(self, plugin: Plugin, events: Sequence[int]) -> None:
-        self._plugin = plugin
-        self._events = events
-        self._containers: list[pb.Container] = []
-        self.synchronized = False
-
-    def answer(self, request: pb.Request) -> Message:
+    def _answer(self, request: pb.Request) -> Message:
         match request.method:
             case "Configure":
-                return pb.ConfigureResponse(events=sum(1 << (event - 1) for event in self._events))
+                return pb.ConfigureResponse(events=sum(1 << (event - 1) for event in _EVENTS))
             case "Synchronize":
                 return self._synchronize(pb.SynchronizeRequest.FromString(request.payload))
             case "CreateContainer":
@@ -157,7 +128,7 @@ class _Service:
         self._containers += request.containers
         if request.more:  # a long list comes in parts
             return pb.SynchronizeResponse(more=True)
-        self.synchronized = True
+        self._synchronized = True
         return pb.SynchronizeResponse(update=self._plugin.synchronize(self._containers))
 
 

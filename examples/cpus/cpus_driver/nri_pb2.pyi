@@ -31,7 +31,6 @@ class _Event:
 class _EventEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Event.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     UNKNOWN: _Event.ValueType  # 0
-    REMOVE_POD_SANDBOX: _Event.ValueType  # 3
     CREATE_CONTAINER: _Event.ValueType  # 4
     POST_START_CONTAINER: _Event.ValueType  # 7
     STOP_CONTAINER: _Event.ValueType  # 10
@@ -39,7 +38,6 @@ class _EventEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Event.ValueType
 class Event(_Event, metaclass=_EventEnumTypeWrapper): ...
 
 UNKNOWN: Event.ValueType  # 0
-REMOVE_POD_SANDBOX: Event.ValueType  # 3
 CREATE_CONTAINER: Event.ValueType  # 4
 POST_START_CONTAINER: Event.ValueType  # 7
 STOP_CONTAINER: Event.ValueType  # 10

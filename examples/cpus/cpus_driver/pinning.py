@@ -1,11 +1,16 @@
 """The NRI plugin: a container runs on its claimed CPUs, or else on those that nobody has."""
 
+import time
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
 
 from dra_driver import api
 
+from . import nri
 from . import nri_pb2 as pb
 
+#: Seconds for which a claimant waits for a neighbour's start. A failed start may go unreported.
+_START_SECONDS = 10
 #: The plugin gives this annotation to each container that it has pinned.
 PINNED = "cpus.example.com/pinned"
 #: The hook's input is the state of the container, with its annotations.
@@ -25,74 +30,92 @@ def hook(claim_uid: str, cpu: int) -> api.Hook:
     return api.Hook("createRuntime", "/bin/sh", ("sh", "-c", _CHECK), env, timeout=30)
 
 
+@dataclass
+class _Container:
+    #: Its claimed CPUs, each with the UID of the claim. Most containers have none.
+    claimed: set[tuple[int, str]]
+    #: containerd can lose the update of a container that it is still creating or starting.
+    starting_since: float | None = None
+    was_updated: bool = False
+    #: What the runtime was last told.
+    cpuset: str = ""
+
+
 class Pinning:
     """Needs no files: on each connection the runtime lists the containers with their hooks."""
 
-    def __init__(
-        self,
-        cpus: Collection[int],
-        is_prepared: Callable[[str], bool],
-        resync: Callable[[], None],
-    ) -> None:
+    def __init__(self, cpus: Collection[int], is_prepared: Callable[[str], bool]) -> None:
         self._cpus = set(cpus)
         self._is_prepared = is_prepared
-        self._resync = resync
-        #: The claimed CPUs of each container, by its ID. Most have none.
-        self._claimed: dict[str, set[int]] = {}
-        #: containerd can lose the update of a container that it is still creating or starting.
-        self._starting: set[str] = set()
-        self._updated_while_starting: set[str] = set()
+        self._containers: dict[str, _Container] = {}
+        #: Since when neighbours stay off each claimed CPU. A rejected claimant keeps its entry.
+        self._taken: dict[tuple[int, str], float] = {}
 
     def synchronize(self, containers: Sequence[pb.Container]) -> Sequence[pb.ContainerUpdate]:
-        alive = [each for each in containers if each.state != pb.CONTAINER_STOPPED]
-        self._claimed = {each.id: self._claimed_cpus(each) for each in alive}
-        self._starting = {each.id for each in alive if each.state == pb.CONTAINER_CREATED}
-        self._updated_while_starting.clear()
-        return self._update(self._claimed)
+        self._containers.clear()
+        self._taken.clear()
+        now = time.monotonic()
+        for each in containers:
+            if each.state != pb.CONTAINER_STOPPED:
+                starting_since = now if each.state == pb.CONTAINER_CREATED else None
+                self._containers[each.id] = _Container(self._take_cpus(each), starting_since)
+        return self._updates()
 
     def create_container(self, container: pb.Container) -> pb.CreateContainerResponse:
-        neighbours = self._without_claim()
-        self._claimed[container.id] = self._claimed_cpus(container)
-        self._starting.add(container.id)
-        response = pb.CreateContainerResponse()
-        response.adjust.linux.resources.cpu.cpus = self._cpuset(container.id)
-        if self._claimed[container.id]:
+        new = _Container(self._take_cpus(container), time.monotonic())
+        if new.claimed:
+            self._check_neighbours(max(self._taken[key] for key in new.claimed))
+        response = pb.CreateContainerResponse(update=self._updates())
+        response.adjust.linux.resources.cpu.cpus = new.cpuset = self._cpuset(new)
+        if new.claimed:
             response.adjust.annotations[PINNED] = "true"
-            response.update.extend(self._update(neighbours))
+        self._containers[container.id] = new
         return response
 
     def post_start_container(self, container: pb.Container) -> None:
-        self._starting.discard(container.id)
-        if container.id in self._updated_while_starting:
-            self._resync()
+        if started := self._containers.get(container.id):
+            started.starting_since = None
+            if started.was_updated:
+                started.cpuset = ""  # the next answer repeats the update
 
     def stop_container(self, container: pb.Container) -> Sequence[pb.ContainerUpdate]:
-        self._starting.discard(container.id)
-        self._updated_while_starting.discard(container.id)
-        released = self._claimed.pop(container.id, None)
-        return self._update(self._without_claim()) if released else []
+        if stopped := self._containers.pop(container.id, None):
+            for key in stopped.claimed.difference(*(c.claimed for c in self._containers.values())):
+                self._taken.pop(key, None)
+        return self._updates()
 
-    def _claimed_cpus(self, container: pb.Container) -> set[int]:
-        cpus = set()
+    def _take_cpus(self, container: pb.Container) -> set[tuple[int, str]]:
+        claimed = set()
         for each in container.hooks.create_runtime:
             env = dict(variable.split("=", 1) for variable in each.env if "=" in variable)
             if env.keys() >= {"CLAIM_UID", "CLAIMED_CPU"} and self._is_prepared(env["CLAIM_UID"]):
-                cpus.add(int(env["CLAIMED_CPU"]))
-        return cpus
+                claimed.add((int(env["CLAIMED_CPU"]), env["CLAIM_UID"]))
+        self._taken = dict.fromkeys(claimed, time.monotonic()) | self._taken
+        return claimed
 
-    def _without_claim(self) -> list[str]:
-        return [container_id for container_id, cpus in self._claimed.items() if not cpus]
+    def _check_neighbours(self, taken_at: float) -> None:
+        """Neighbours from after `taken_at` never had the CPUs, so a busy node starves nobody."""
+        overdue = time.monotonic() - _START_SECONDS
+        for other in self._containers.values():
+            since = other.starting_since
+            if since is not None and overdue < since < taken_at and not other.claimed:
+                raise nri.Rejected("waiting for a container that is starting on the claimed CPUs")
 
-    def _cpuset(self, container_id: str) -> str:
-        cpus = self._claimed[container_id] or self._cpus.difference(*self._claimed.values())
-        return ",".join(map(str, sorted(cpus)))
+    def _cpuset(self, container: _Container) -> str:
+        shared = self._cpus - {cpu for cpu, _ in self._taken}
+        own = {cpu for cpu, _ in container.claimed}
+        return ",".join(map(str, sorted(own or shared)))
 
-    def _update(self, container_ids: Collection[str]) -> list[pb.ContainerUpdate]:
-        self._updated_while_starting |= self._starting.intersection(container_ids)
+    def _updates(self) -> list[pb.ContainerUpdate]:
+        for cpu, claim in list(self._taken):
+            if not self._is_prepared(claim):  # its container was rejected, or failed to start
+                del self._taken[cpu, claim]
         updates = []
-        for container_id in container_ids:
-            # It may have ended meanwhile.
-            update = pb.ContainerUpdate(container_id=container_id, ignore_failure=True)
-            update.linux.resources.cpu.cpus = self._cpuset(container_id)
-            updates.append(update)
+        for container_id, container in self._containers.items():
+            if container.cpuset != (cpuset := self._cpuset(container)):
+                # It may have ended meanwhile.
+                update = pb.ContainerUpdate(container_id=container_id, ignore_failure=True)
+                update.linux.resources.cpu.cpus = container.cpuset = cpuset
+                container.was_updated = True
+                updates.append(update)
         return updates

@@ -4,6 +4,7 @@ import contextlib
 import queue
 import socket
 import threading
+import time
 from pathlib import Path
 
 from google.protobuf.message import Message
@@ -24,7 +25,10 @@ class Connection:
         body = pb.Request(method=method, payload=message.SerializeToString()).SerializeToString()
         for frame in (nri.MESSAGE_HEADER.pack(len(body), 1, nri.REQUEST, 0), body):
             self._link.sendall(nri.FRAME_HEADER.pack(nri.PLUGIN_CHANNEL, len(frame)) + frame)
-        return pb.Response.FromString(self.receive()).payload
+        response = pb.Response.FromString(self.receive())
+        if response.status.code:
+            raise RuntimeError(response.status.message)
+        return response.payload
 
     def receive(self) -> bytes:
         data = self._frame()
@@ -51,7 +55,10 @@ class Runtime:
         self.containers: dict[str, pb.Container] = {}
         #: The CPUs of each container.
         self.cpus: dict[str, str] = {}
-        self._connections: list[Connection] = []
+        self.registration_seconds = 0
+        #: As in containerd, these containers lose their updates.
+        self._starting: set[str] = set()
+        self.connections: list[Connection] = []
         self._synchronized: queue.Queue[Connection] = queue.Queue()
         self._listener = socket.create_server(str(path), family=socket.AF_UNIX)
         self._thread = threading.Thread(target=self._accept)
@@ -66,7 +73,20 @@ class Runtime:
         self._apply(*response.update)
         self.containers[container.id] = container
         self.cpus[container.id] = response.adjust.linux.resources.cpu.cpus
+        self._starting.add(container.id)
         return response.adjust
+
+    def start(self, container: pb.Container, method: str = "PostStartContainer") -> None:
+        self._starting.remove(container.id)
+        requests = {
+            "PostStartContainer": pb.PostStartContainerRequest(container=container),
+            "StateChange": pb.StateChangeEvent(event=pb.POST_START_CONTAINER, container=container),
+        }
+        self.plugin.call(method, requests[method])
+
+    def run(self, container: pb.Container) -> None:
+        self.create(container)
+        self.start(container)
 
     def stop(self, name: str) -> None:
         request = pb.StopContainerRequest(container=self.containers.pop(name))
@@ -78,19 +98,20 @@ class Runtime:
         self._listener.shutdown(socket.SHUT_RDWR)
         self._thread.join()
         self._listener.close()
-        for connection in self._connections:
+        for connection in self.connections:
             connection.close()
 
     def _accept(self) -> None:
         with contextlib.suppress(OSError):  # after `close`
             while True:
                 connection = Connection(self._listener.accept()[0])
-                self._connections.append(connection)
+                self.connections.append(connection)
                 with contextlib.suppress(ConnectionError):  # a test has killed the driver
                     self._synchronize(connection)
 
     def _synchronize(self, connection: Connection) -> None:
         assert pb.Request.FromString(connection.receive()).method == "RegisterPlugin"
+        time.sleep(self.registration_seconds)
         connection.call("Configure", pb.Empty())
         for container in self.containers.values():
             connection.call("Synchronize", pb.SynchronizeRequest(containers=[container], more=True))
@@ -100,4 +121,5 @@ class Runtime:
 
     def _apply(self, *updates: pb.ContainerUpdate) -> None:
         for update in updates:
-            self.cpus[update.container_id] = update.linux.resources.cpu.cpus
+            if update.container_id not in self._starting:
+                self.cpus[update.container_id] = update.linux.resources.cpu.cpus

@@ -62,10 +62,10 @@ class TestConformance(Conformance):
 
 
 def test_a_pod_gets_a_cpu_which_others_leave(runtime: Runtime, claimant: pb.Container) -> None:
-    runtime.create(OTHER)
+    runtime.run(OTHER)
     assert runtime.cpus == {"other": "0,1,2,3"}
-    runtime.create(claimant)
-    runtime.create(pb.Container(id="later"))
+    runtime.run(claimant)
+    runtime.run(pb.Container(id="later"))
     assert runtime.cpus == {"claimant": "1", "other": "0,2,3", "later": "0,2,3"}
     runtime.stop("claimant")
     assert runtime.cpus == {"other": "0,1,2,3", "later": "0,1,2,3"}
@@ -115,19 +115,65 @@ def test_the_plugin_connects_again(runtime: Runtime, claimant: pb.Container) -> 
 
 
 @pytest.mark.parametrize("method", ["PostStartContainer", "StateChange"])
-def test_an_update_that_a_starting_container_has_missed_is_repeated(
+def test_a_claimant_waits_only_for_neighbours_that_came_before_it(
     runtime: Runtime, claimant: pb.Container, method: str
 ) -> None:
     runtime.create(OTHER)
+    with pytest.raises(RuntimeError, match="starting on the claimed CPUs"):
+        runtime.create(claimant)
+    runtime.create(pb.Container(id="later"))
+    runtime.start(OTHER, method)
     runtime.create(claimant)
-    runtime.cpus["other"] = "0,1,2,3"
-    requests = {
-        "PostStartContainer": pb.PostStartContainerRequest(container=OTHER),
-        "StateChange": pb.StateChangeEvent(event=pb.POST_START_CONTAINER, container=OTHER),
-    }
-    runtime.plugin.call(method, requests[method])
-    runtime.wait_for_plugin()
+    assert runtime.cpus == {"claimant": "1", "other": "0,2,3", "later": "0,2,3"}
+    assert len(runtime.connections) == 1, "a registration can stall the node"
+
+
+def test_a_neighbour_that_starts_too_slowly_is_moved_by_the_next_answer(
+    dra_sandbox: Sandbox, runtime: Runtime, claimant: pb.Container
+) -> None:
+    def is_created() -> bool:
+        with contextlib.suppress(RuntimeError):
+            runtime.create(claimant)
+        return "claimant" in runtime.cpus
+
+    runtime.create(OTHER)
+    dra_sandbox.wait("the claimant waits no longer", is_created)
+    runtime.start(OTHER)
+    assert runtime.cpus["other"] == "0,1,2,3"
+    runtime.create(pb.Container(id="later"))
     assert runtime.cpus["other"] == "0,2,3"
+    assert len(runtime.connections) == 1
+
+
+def test_the_cpu_of_a_claimant_that_never_ran_is_shared_again(
+    dra_sandbox: Sandbox, runtime: Runtime, claimant: pb.Container
+) -> None:
+    runtime.run(OTHER)
+    runtime.create(claimant)
+    dra_sandbox.delete("Pod", "cpus-user")
+    runtime.create(pb.Container(id="later"))
+    assert runtime.cpus["other"] == runtime.cpus["later"] == "0,1,2,3"
+
+
+def test_a_cpu_stays_exclusive_until_its_last_container_stops(
+    runtime: Runtime, claimant: pb.Container
+) -> None:
+    runtime.run(claimant)
+    runtime.create(OTHER)
+    runtime.run(pb.Container(id="second", hooks=claimant.hooks))
+    runtime.start(OTHER)
+    runtime.stop("claimant")
+    assert runtime.cpus == {"second": "1", "other": "0,2,3"}
+
+
+def test_a_runtime_that_answers_late_causes_no_warning(
+    dra_sandbox: Sandbox, options: dict[str, str], runtime: Runtime
+) -> None:
+    runtime.registration_seconds = 2
+    dra_sandbox.run_driver("node-1", CpusDriver, options)
+    dra_sandbox.apply(CLASS, EXAMPLE)
+    dra_sandbox.container("cpus-user")
+    assert "DiscoveryFailed" not in [event["reason"] for event in dra_sandbox.objects("Event")]
 
 
 @pytest.mark.parametrize(
