@@ -140,7 +140,8 @@ disabled_plugins = [
 [plugins."io.containerd.internal.v1.opt"]
   path = {quoted(layout.containerd / "opt")}
 [plugins."io.containerd.nri.v1.nri"]
-  disable = true
+  socket_path = {quoted(layout.nri_socket)}
+  plugin_path = {quoted(layout.containerd / "nri-plugins")}
 [plugins."io.containerd.cri.v1.images".pinned_images]
   sandbox = "{images.PAUSE}"
 [plugins."io.containerd.cri.v1.runtime"]

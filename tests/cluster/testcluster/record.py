@@ -142,6 +142,7 @@ class Layout:
         self.cdi = run / "cdi"
         self.containerd = run / "containerd"
         self.containerd_socket = self.containerd / "c.sock"
+        self.nri_socket = self.containerd / "n.sock"
 
     def pid_file(self, component: str) -> Path:
         return self.pids / component
