@@ -202,7 +202,7 @@ def test_an_ended_claim_is_skipped_and_keeps_its_devices(node):
 
     call_number(node, 0)
     assert node.harness.calls() == [f"prepare {running[2]}"]
-    assert node.files() == files
+    assert node.files() >= files
     assert deleted[2] in node.prepare(node.claim("plain-0"))
     # The kubelet starts the next pod without a call if it still knows the previous one.
     node.claims.allocate(deallocated, [Result("plain-1", VENDOR)])

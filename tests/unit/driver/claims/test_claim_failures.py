@@ -139,7 +139,8 @@ def test_changed_edits_are_tried_until_they_are_prepared(node):
 
 def test_edits_that_first_change_after_the_start_are_prepared_without_a_read(node):
     node.start()
-    until(lambda: 'operation="recover"' in node.metrics.text())
+    node.cdi_file("a").unlink()
+    until(node.cdi_file("a").exists)  # so the first check has run
     node.server.requests.clear()
     node.edits_changed.set()
     until(lambda: len(node.vendor.calls) == 2)
