@@ -95,6 +95,18 @@ def with_another_model(nodes):
     return [*objects, model]
 
 
+def still_on_a_plugin(nodes):
+    offering = [node(name, allocatable={"nvidia.com/gpu": "4"}) for name in nodes]
+    return [*peers(PRESENT, ""), *(labelled(item, PRESENT)[0] for item in offering)]
+
+
+def with_another_vendor(nodes):
+    key = "karpenter.k8s.aws/instance-gpu"
+    own = {f"{key}-count": "1", f"{key}-manufacturer": "nvidia"}
+    others = [bare(name, own | {f"{key}-manufacturer": "amd"}) for name in nodes]
+    return [*peers(own, ""), *others, *of_class("gpu.nvidia.com")]
+
+
 TEAM = {"team": "ml"}
 GROUP = {"eks.amazonaws.com/nodegroup": "training"}
 PRESENT = {"nvidia.com/gpu.present": "true"}
@@ -121,6 +133,21 @@ CLUSTERS = {
     "value across instance types": ("b", peers(POOL, types=("g5", "p5"))),
     "most of a selected pool": ("bcd", [*everywhere(POOL, "bcd"), selecting(POOL)]),
     "partitions": ("b", [*peers(PRESENT), *of_class("mig.nvidia.com")]),
+    "class of a model": ("bcd", [*peers(PRESENT, "bcd"), *of_class("a100")]),
+    "model of the class": ("bcd", [*peers({"card": "a100"}, "bcd"), *of_class("gpu-a100")]),
+    "model as a value": ("b", peers({"node-type": "h100"})),
+    "hardware within a word": ("b", peers({"hasGPU": "true"})),
+    "rack named like a model": ("", peers({"rack": "a10"})),
+    "adjective of the class": (
+        "",
+        [*peers({f"{NFD}/memory-numa": "true"}, "bcd"), *of_class("high-memory-gpu")],
+    ),
+    "integrated graphics": (
+        "",
+        [*peers({f"intel.{NFD}/gpu": "true"}, "bcd"), *of_class("gpu.nvidia.com")],
+    ),
+    "mostly another vendor": ("", with_another_vendor("bcd")),
+    "mostly a device plugin": ("", still_on_a_plugin("bcd")),
     "node group of EKS": ("b", peers(GROUP)),
     "node pool of GKE": ("b", peers({"cloud.google.com/gke-nodepool": "training"})),
     "node pool of AKS": ("b", peers({"kubernetes.azure.com/agentpool": "training"})),

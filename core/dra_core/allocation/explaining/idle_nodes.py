@@ -163,7 +163,7 @@ def _evidence(pod: JSON, wish: _Wish, wishes: Sequence[_Wish], places: Places) -
     for resource in requests(pod):
         if "/" in resource:
             companions[resource].update(name for name in nodes if offered(nodes[name], resource))
-    return Evidence(pod, nodes, wish.class_names, wish.nodes, companions)
+    return Evidence(pod, nodes, wish.class_names, wish.nodes, companions, drivers=wish.drivers)
 
 
 def _findings(lacking: dict[str, list[str]]) -> list[Finding]:

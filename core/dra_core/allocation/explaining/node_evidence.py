@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of
-from dra_core.allocation.placement.nodes import has_affinity
+from dra_core.allocation.placement.nodes import has_affinity, offered
 from dra_core.wire import JSON
 
 _INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
@@ -32,6 +32,9 @@ _CARD: Final = re.compile(r"/(pci|usb)-")
 #: Words in keys whose values name something else, as in cluster=gpu-lab or cpu-vendor=amd.
 _OTHER_SUBJECTS: Final = frozenset({"cluster", "rack", "cpu"})
 _ACCELERATORS: Final = frozenset({"gpu", "tpu", "npu"})
+_VENDORS: Final = frozenset({"nvidia", "amd", "intel"})
+#: A word such as "gpunode", or the name of a common model.
+_GPU_WORD: Final = re.compile(r".*gpu.*|(a|b|h|v|gb|gh|mi)\d00x?|a10g?|t4|l4|l40s?|rtx\d*")
 _NEGATIONS: Final = ("false", "no", "none", "disabled")
 #: Words in the names of devices and resources that any Linux machine has.
 _ON_ANY_NODE: Final = frozenset({"fuse", "tun", "kvm", "vhost", "cpu", "memory"})
@@ -55,6 +58,8 @@ class Evidence:
         class_names: Collection[str],
         having: Collection[str],
         companions: Mapping[str, Collection[str]],
+        *,
+        drivers: Collection[str],
     ) -> None:
         publishers = [nodes[name] for name in having if name in nodes]
         self._total = len(nodes)
@@ -62,10 +67,8 @@ class Evidence:
         self._of_publishers = _count_labels(publishers)
         self._selected = set(_selected_keys(pod))
         self._hardware = {"accelerator"}.union(*map(_words, class_names)) - _FILLERS
-        #: Without the vendor: "gpu" for gpu.nvidia.com.
-        self._kinds = _words(" ".join(name.partition(".")[0] for name in class_names)) - _FILLERS
-        if self._kinds & _ACCELERATORS:
-            self._kinds.add("accelerator")
+        self._kinds = _kinds(class_names, drivers)
+        self._vendors = _VENDORS & _words(" ".join([*class_names, *drivers]))
         self._shuns_publishers = not any(_is_selected(pod, node) for node in publishers)
         self._with_companion: set[str] = set()
         for name, peers in companions.items():
@@ -95,11 +98,11 @@ class Evidence:
         if not self._of_publishers[key, value] or value.lower() in _NEGATIONS:
             return False
         if self._kinds & _words(key) and not _CARD.search(key):
-            return True
+            return self._do_most_publish(key, value) or not self._needs_no_driver(node)
         if _OTHER_SUBJECTS & _words(key.rpartition("/")[2]):
             return False
         if self._do_most_publish(key, value):
-            return self._mentions_hardware(key, value)
+            return self._mentions_hardware(key, value) or self._hints_at_gpu(key, value, node)
         return self._is_one_publisher_enough(key, value, node)
 
     def _is_one_publisher_enough(self, key: str, value: str, node: JSON) -> bool:
@@ -107,9 +110,21 @@ class Evidence:
             return False
         if self._is_everywhere(key, value) and key not in self._selected:
             return False
-        if _NODE_GROUP.search(key) and _has_instance_type(node):
-            return True  # the same kind of machine, in the same group
-        return bool(self._kinds & _words(value))
+        is_uniform_group = _NODE_GROUP.search(key) and _has_instance_type(node)
+        if is_uniform_group or self._kinds & _words(value):
+            return not self._needs_no_driver(node)
+        return False
+
+    def _needs_no_driver(self, node: JSON) -> bool:
+        """Returns whether a device plugin serves the node's hardware, or it is another vendor's."""
+        for resource in (node.get("status") or {}).get("allocatable") or ():
+            if "/" in resource and self._kinds & _words(resource) and offered(node, resource):
+                return True
+        vendors: set[str] = set()
+        for key, value in labels_of(node).items():
+            if self._kinds & _words(key):
+                vendors |= _VENDORS & _words(f"{key} {value}")
+        return bool(vendors and self._vendors) and vendors.isdisjoint(self._vendors)
 
     def _mentions_hardware(self, key: str, value: str) -> bool:
         """The vendor's domain alone is not enough: it is on a cloud's or a company's labels too."""
@@ -117,6 +132,11 @@ class Evidence:
         if self._hardware & _words(f"{name} {value}"):
             return True
         return bool(self._hardware & _words(domain) and {"present", *_ACCELERATORS} & _words(name))
+
+    def _hints_at_gpu(self, key: str, value: str, node: JSON) -> bool:
+        if self._is_everywhere(key, value) or self._is_other_machine(node):
+            return False
+        return "gpu" in self._kinds and any(map(_GPU_WORD.fullmatch, _words(f"{key} {value}")))
 
     def _marks_peers(self, key: str, value: str, node: JSON) -> bool:
         """Returns whether nodes with this label are meant to be alike, and to have the device."""
@@ -140,6 +160,16 @@ class Evidence:
     def _is_other_machine(self, node: JSON) -> bool:
         kind = labels_of(node).get(_INSTANCE_TYPE)
         return kind is not None and not self._of_publishers[_INSTANCE_TYPE, kind]
+
+
+def _kinds(class_names: Collection[str], drivers: Collection[str]) -> set[str]:
+    """Returns the words for the hardware, without the vendor: "gpu" for gpu.nvidia.com."""
+    words = _words(" ".join(name.partition(".")[0] for name in class_names)) - _FILLERS
+    accelerators = _ACCELERATORS & words.union(*map(_words, drivers))
+    if not accelerators:
+        return words
+    # The other words of a class such as high-memory-gpu are in unrelated labels, too.
+    return {"accelerator", *accelerators, *filter(_GPU_WORD.fullmatch, words)}
 
 
 def _has_instance_type(node: JSON) -> bool:
