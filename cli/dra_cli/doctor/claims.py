@@ -15,7 +15,7 @@ from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import REMOVED_ATTRIBUTE
-from dra_core.model.taints import UNREGISTERED_KEY, Effect
+from dra_core.model.taints import HELD_RULE_PREFIX, UNREGISTERED_KEY, Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
@@ -120,7 +120,9 @@ def tainted(view: View) -> Iterator[Finding]:
     taints = {device.id: own for device in view.devices() if (own := list(taints_of(device)))}
     found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view) if taints else ():
-        for taint, _ in taints.get(result.device_id, ()):
+        for taint, rule in taints.get(result.device_id, ()):
+            if rule.startswith(HELD_RULE_PREFIX):
+                continue  # the device is tainted because it is in use
             tolerated = any(tolerates(toleration, taint) for toleration in result.tolerations)
             needs_reboot = taint.key == reboots.LOST_TAINT  # that has a finding of its own
             if taint.known_effect is not Effect.NONE and not tolerated and not needs_reboot:

@@ -14,6 +14,7 @@ from typing import Final
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Metadata
 from dra_core.model.taints import (
+    HELD_RULE_PREFIX,
     DeviceTaint,
     DeviceTaintRule,
     DeviceTaintSelector,
@@ -23,9 +24,7 @@ from dra_core.model.taints import (
 from dra_core.pools.taints import single_device
 
 _NAME_PREFIX: Final = "dragoman-attach-failed-"
-#: Every release deletes expired rules with this prefix, so a rollback leaves none behind.
-_HELD_PREFIX: Final = "dragoman-hold-"
-NAME_PREFIXES: Final = (_NAME_PREFIX, _HELD_PREFIX)
+NAME_PREFIXES: Final = (_NAME_PREFIX, HELD_RULE_PREFIX)
 _TAINT_KEY: Final = "dragoman-attach-failed"
 #: Without colons, which taint values must not contain.
 _TIME_FORMAT: Final = "%Y-%m-%dT%H.%M.%SZ"
@@ -42,7 +41,7 @@ class TemporaryTaint:
 
     @property
     def name(self) -> str:
-        prefix = _HELD_PREFIX if self.is_held else _NAME_PREFIX
+        prefix = HELD_RULE_PREFIX if self.is_held else _NAME_PREFIX
         return prefix + hashlib.sha256("\0".join(self.device).encode()).hexdigest()[:16]
 
 
@@ -65,5 +64,5 @@ def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
         until = datetime.strptime(taint.value, _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:
         return None
-    found = TemporaryTaint(device, until, is_held=rule.metadata.name.startswith(_HELD_PREFIX))
+    found = TemporaryTaint(device, until, is_held=rule.metadata.name.startswith(HELD_RULE_PREFIX))
     return found if rule.metadata.name == found.name else None

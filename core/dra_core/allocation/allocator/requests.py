@@ -20,7 +20,7 @@ from dra_core.model.requests import (
     DeviceSelector,
     ExactRequest,
 )
-from dra_core.model.taints import DeviceTaint, DeviceToleration, Effect
+from dra_core.model.taints import HELD_RULE_PREFIX, DeviceTaint, DeviceToleration, Effect
 from dra_core.pools.taints import tolerates
 from dra_core.quantity import Quantity
 
@@ -151,6 +151,8 @@ def taints(request: ExactRequest, published: PublishedDevice, devices: Devices) 
         summary = f"untolerated taint {taint.key}:{taint.effect}"
         # A name with a slash is that of a rule which a simulation has made up.
         source = f" of DeviceTaintRule {rule}" if rule and "/" not in rule else ""
+        if rule.startswith(HELD_RULE_PREFIX):
+            source += " (the device is attached to one node, and a pod on another has asked for it)"
         facts = {"key": taint.key, "value": taint.value, "effect": taint.effect, "rule": rule}
         yield Reason(Code.TAINT, summary, f"untolerated taint {taint}{source}", facts=facts)
 

@@ -441,6 +441,19 @@ def test_a_replacement_is_tested_before_it_returns():
     assert world.repair()["uuid"] == new.uuid
 
 
+@pytest.mark.parametrize(
+    ("name", "is_fault"), [("dragoman-attach-failed-1", True), ("dragoman-hold-1", False)]
+)
+def test_a_policy_for_failed_attachments_leaves_a_held_card_alone(name, is_fault):
+    key = "dragoman-attach-failed"
+    world = CardWorld("plain", when={"taints": [{"key": key}], "for": "0s"})
+    taint = {"key": key, "effect": "NoSchedule"}
+    spec = {"deviceSelector": {"pool": "node", "device": "gpu-0"}, "taint": taint}
+    world.rules[name] = resource("DeviceTaintRule", name, spec, uid=name)
+    world.run(10)
+    assert bool(world.drains) is is_fault
+
+
 def test_the_test_tolerates_the_rule_of_an_admin():
     world = CardWorld("plain")
     taint = {"key": "example.com/later", "effect": "NoExecute"}
