@@ -40,6 +40,7 @@ def skipping(settings: kopf.OperatorSettings) -> Iterator[None]:
     discovery = _Discovery(settings)
     with (
         wrapped(scanning, "_read_version", discovery.read_api),
+        wrapped(scanning, "scan_resources", discovery.scan),
         wrapped(observation, "revise_resources", discovery.revise),
     ):
         yield
@@ -49,6 +50,7 @@ class _Discovery:
     def __init__(self, settings: kopf.OperatorSettings) -> None:
         self._settings = settings
         self._groups: set[str] = set()
+        self._failed_groups: set[str] = set()
         #: By name of an APIService: its last answer. An outage must not end running watches.
         self._resources: dict[str, Resources] = {}
         #: By name of an APIService that is down: repeats the request.
@@ -66,6 +68,7 @@ class _Discovery:
         try:
             self._resources[name] = await read(**arguments)
         except REQUEST_ERRORS as error:
+            self._failed_groups.add(group)
             if name not in self._unavailable:
                 _log.warning(
                     "API is unavailable to handlers",
@@ -76,6 +79,30 @@ class _Discovery:
                 )
             self._unavailable[name] = partial(read, **arguments)
         return self._resources.get(name, ())
+
+    async def scan(self, scan: Read, **arguments: Any) -> Resources:
+        """kopf waits only for the indexes whose resources its first scan has found."""
+        resources = await scan(**arguments)
+        is_first = self._task is None
+        if is_first and (indexes := self._blocked_indexes(resources)):
+            _log.warning("handlers wait for the API of an index", indexes=indexes)
+            while self._blocked_indexes(resources):
+                await asyncio.sleep(_PERIOD)
+                self._failed_groups.clear()
+                resources = await scan(**arguments)
+        return resources
+
+    def _blocked_indexes(self, resources: Resources) -> list[str]:
+        """Returns the indexes whose resource may belong to an API that is down."""
+        if not self._failed_groups:
+            return []
+        blocked = []
+        for index in kopf.get_default_registry()._indexing.get_all_handlers():  # noqa: SLF001
+            if index.selector is None or index.selector.select(resources):
+                continue
+            if index.selector.group is None or index.selector.group in self._failed_groups:
+                blocked.append(str(index.id))
+        return blocked
 
     def revise(self, revise: Callable[..., None], **arguments: Any) -> None:
         """The first call comes from the task that observes resources until kopf stops."""

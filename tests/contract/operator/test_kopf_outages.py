@@ -32,6 +32,17 @@ import kopf
 def report(resource, namespace, **_):
     print(f"saw {resource.plural} in {namespace}.")
 """
+INDEXING = """
+import kopf
+
+@kopf.index(RESOURCE)
+def deployments(namespace, name, **_):
+    return {namespace: name}
+
+@kopf.on.event("resourceclaims")
+def report(namespace, deployments, **_):
+    print(f"indexed in {namespace}: {list(deployments.get(namespace, ()))}")
+"""
 each_way = pytest.mark.parametrize(
     ("way", "login"), [("flag", ""), ("embedded", LOGIN)], ids=["flag", "own-login"]
 )
@@ -130,6 +141,27 @@ def test_a_handler_starts_once_its_api_returns(harness, proxy, way, login):
         replica.wait_printed(f"saw deployments in {harness.name}.")
         assert replica.stop(LONG) == 0
     assert [it["api"] for it in replica.events(UNAVAILABLE)] == ["v1.apps"]
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+@pytest.mark.parametrize("resource", ["deployments", "deployments.apps"])
+def test_handlers_wait_for_the_api_of_an_index_and_for_no_other(harness, proxy, resource):
+    is_down = True
+    down = proxy.add(lambda call: is_down and call.path == "/apis/apps/v1", status=503)
+    unrelated = proxy.add(lambda call: call.path == "/apis/events.k8s.io/v1", status=503)
+    harness.pod_with("dev-0", "victim")
+    source = INDEXING.replace("RESOURCE", repr(resource))
+    with Replica(harness, source, KUBECONFIG=str(proxy.kubeconfig)) as replica:
+        harness.rule("broken")
+        wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
+        wait_for("it asks again", lambda: down.used > 1, LONG)
+        assert not replica.count("indexed in")
+        is_down = False
+        replica.wait_printed(f"indexed in {harness.name}: ['a']")
+        assert replica.stop(LONG) == 0
+    assert not replica.count(f"indexed in {harness.name}: []")
+    assert unrelated.used
 
 
 @pytest.mark.sandbox
