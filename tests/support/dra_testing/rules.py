@@ -187,13 +187,17 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
     config = terminalreporter.config
     run = config.stash[_WHOLE]
     if run.not_run and config.getoption("--suite"):  # otherwise pytest's own summary is enough
         terminalreporter.section(f"not run: {len(run.not_run)}")
         for name, why in sorted(run.not_run.items()):
             terminalreporter.line(f"{name}: {why}")
+    if config.getoption("--suite") == "gate" and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+        # Workers do not pass on which argument they have not found.
+        hint = "a test in tests/gate may have been renamed; run with WORKERS=0 to see which"
+        terminalreporter.line(hint, red=True)
     if config.getoption("--seconds-by-file"):
         terminalreporter.section("seconds by file (of one worker)")
         for name, seconds in sorted(run.seconds.items(), key=lambda entry: -entry[1]):

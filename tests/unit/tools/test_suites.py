@@ -92,6 +92,14 @@ def test_a_suite_that_leaves_out_a_test_says_so(arguments, text, tmp_path):
     assert done.returncode == (1 if rules.full_machine() else 0)
 
 
+@pytest.mark.variation
+def test_a_renamed_case_fails_the_gate_also_with_workers(tmp_path):
+    tests = "test_a.py::test_long test_a.py::test_table[old]"
+    done = run_pytest(tmp_path, f"-p xdist.plugin -n1 --suite=gate {tests}")
+    assert done.returncode != 0
+    assert "run with WORKERS=0 to see which" in done.stdout
+
+
 def test_the_gate_names_only_tests_that_exist():
     assert len(gate.entries()) > 50
     assert [entry for entry in gate.entries() if not gate.is_defined(entry)] == []
