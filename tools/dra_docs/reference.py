@@ -159,7 +159,7 @@ def _metrics() -> str:
 
 
 def _chart_values() -> str:
-    intro = "These are the defaults. [Install](../start/install.md) says how to change them."
+    intro = "These are the defaults. You can [change them with Helm](../start/install.md)."
     values = (ROOT / "manifests" / "chart" / "values.yaml").read_text()
     return blocks(intro, fence(values.rstrip(), "yaml"))
 
