@@ -30,7 +30,8 @@ import kopf
 @kopf.on.event("resourceclaims")
 @kopf.on.event("deployments")
 def report(resource, namespace, **_):
-    print(f"saw {resource.plural} in {namespace}.")
+    # One write, or a log line of the operator could come before the newline.
+    print(f"saw {resource.plural} in {namespace}.\\n", end="")
 """
 INDEXING = """
 import kopf
