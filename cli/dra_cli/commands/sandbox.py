@@ -141,7 +141,7 @@ def _print_settings(found: Sandbox) -> None:
         _print_export(name, value)
 
 
-def _print_export(name: str, value: str | Path) -> None:
+def _print_export(name: str, value: object) -> None:
     terminal.line(f"export {name}={shlex.quote(str(value))}")
 
 
