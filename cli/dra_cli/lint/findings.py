@@ -123,7 +123,7 @@ def find(
     invalid = {finding.index for finding in findings if finding.level == "error"}
     findings += (
         finding
-        for finding in _warnings(data, sources, values, clock)
+        for finding in _warnings(data, sources, values, clock, target.server.minor)
         if finding.type != Code.UNUSED_CLAIM or finding.index not in invalid
     )
     return sorted(dict.fromkeys(findings), key=lambda finding: finding.index)
@@ -172,9 +172,10 @@ def _warnings(
     sources: Sequence[Source],
     by_index: Mapping[int, wire.AnyObject],
     clock: Callable[[], float],
+    minor: int,
 ) -> Iterator[Finding]:
     values, indices = list(by_index.values()), {id(v): index for index, v in by_index.items()}
-    tree = Tree(values, [sources[index] for index in by_index])
+    tree = Tree(values, [sources[index] for index in by_index], minor)
     found = list(rules.warnings(values, tree))
     until = clock() + _SELECTOR_SECONDS
     for w in (*found, *device_selectors.warnings(values, lambda: Deadline(clock, until), tree)):

@@ -199,7 +199,7 @@ def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterato
                 "1.37 does not check this",
             )
         for index, toleration in enumerate(request.tolerations):
-            yield from _toleration(f"{place}.tolerations[{index}]", toleration, taints)
+            yield from _toleration(f"{place}.tolerations[{index}]", toleration, taints, tree.minor)
         for index, derived in enumerate(request.derived_attributes):
             if derived.name in tree.examples(source).attributes:
                 yield Remark(
@@ -235,9 +235,11 @@ def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactReque
 
 
 def _toleration(
-    where: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint]
+    where: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint], minor: int
 ) -> Iterator[Remark]:
-    if toleration.toleration_seconds is not None and toleration.effect != "NoExecute":
+    # From 1.38 on, kube-controller-manager applies a toleration without an effect to NoExecute.
+    delays_eviction = toleration.effect == "NoExecute" or (minor >= 38 and not toleration.effect)
+    if toleration.toleration_seconds is not None and not delays_eviction:
         field = f"{where}.tolerationSeconds"
         yield Remark(Code.IGNORED_SECONDS, field, "has no meaning without effect NoExecute")
     if toleration.effect == Effect.NONE.value:

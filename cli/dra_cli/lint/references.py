@@ -1,6 +1,6 @@
 """Warnings about the claims of pods: names that do not exist, and resources requested twice.
 
-A device may need cpu, memory or hugepages of its node (``nodeAllocatableResources``). The scheduler
+A device may need resources of its node, such as cpu (``nodeAllocatableResources``). The scheduler
 adds this need to the requests of the containers. A workload that moves to such devices but keeps
 its old requests reserves the same CPUs twice. That is found only if the input has the driver's
 ResourceSlices, and a DeviceClass whose selector tests nothing but the driver name.
@@ -179,6 +179,8 @@ class References:
         """Returns the resources of the node, such as cpu, that the devices of a claim need."""
         by_driver, found = self._tree.examples(source).node_resources, set[str]()
         for _, request in requests_of("", devices_of(claim)[2]):
+            if request.admin_access and self._tree.minor >= 38:
+                continue
             device_class = self._tree.device_class(request.device_class_name, source)
             for selector in device_class.spec.selectors if device_class else ():
                 if match := DRIVER_ONLY.fullmatch(selector.expression or ""):

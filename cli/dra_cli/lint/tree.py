@@ -16,6 +16,7 @@ from typing import Generic, TypeVar
 from dra_core.model.requests import DeviceClass
 from dra_core.model.slices import ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule
+from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import AnyObject
 
 T = TypeVar("T")
@@ -92,8 +93,15 @@ class Published:
 
 
 class Tree:
-    def __init__(self, objects: Sequence[AnyObject], sources: Sequence[Source] = ()) -> None:
+    def __init__(
+        self,
+        objects: Sequence[AnyObject],
+        sources: Sequence[Source] = (),
+        minor: int = DEFAULT_MINOR,
+    ) -> None:
         """Without ``sources``, all objects are in one file."""
+        #: The version of Kubernetes for which the objects are meant.
+        self.minor = minor
         self._sources = dict(zip(map(id, objects), sources, strict=False))
         self._classes, self._slices = Nearest[DeviceClass](), Nearest[ResourceSlice]()
         #: The names of all classes, and of those read from a cluster by :attr:`Source.group`.

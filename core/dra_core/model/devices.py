@@ -130,7 +130,7 @@ class CounterConsumption:
 
 @dataclass(frozen=True, slots=True)
 class AllocatableMapping:
-    """The rule for computing how much node cpu, memory or hugepages a device consumes.
+    """The rule for computing how much of a node's resource, such as cpu, a device consumes.
 
     Set either ``device_multiplier``, or both ``capacity_key`` and ``capacity_multiplier``.
     """
@@ -146,7 +146,7 @@ class AllocatableMapping:
 
 @dataclass(frozen=True, slots=True)
 class AllocatableOverhead:
-    """Extra cpu, memory or hugepages for each pod and each container that uses the device."""
+    """An extra amount of a node's resource for each pod and each container that uses the device."""
 
     #: Added once for each pod that uses the claim.
     per_pod: Quantity | None = None
@@ -157,7 +157,7 @@ class AllocatableOverhead:
 
 @dataclass(frozen=True, slots=True)
 class NodeAllocatable:
-    """The node cpu, memory or hugepages that a device consumes (Kubernetes 1.37)."""
+    """What a device consumes of a node's resource, such as cpu (Kubernetes 1.37 and later)."""
 
     #: For a device that is a part of the resource, such as a CPU core.
     mapping: AllocatableMapping | None = None
@@ -210,7 +210,8 @@ class Device:
     binding_failure_conditions: tuple[str, ...] = ()
     #: True lets several requests share the device, until its capacity is used up.
     allow_multiple_allocations: bool | None = None
-    #: What the device takes of its node, by resource: ``cpu``, ``memory``, ``hugepages-SIZE``.
+    #: What the device takes of its node, by resource: ``cpu``, ``memory``, ``hugepages-SIZE``,
+    #: and from Kubernetes 1.38 on ``ephemeral-storage``.
     node_allocatable: Mapping[str, NodeAllocatable] = empty_map()
     #: The same for Kubernetes 1.36. The framework derives it from ``node_allocatable``.
     node_allocatable_136: Mapping[str, NodeAllocatableMapping136] = empty_map()

@@ -19,7 +19,15 @@ from dra_core.schema import types
 from dra_core.schema.servers import Server
 from dra_core.schema.shapes import JSON
 from dra_core.validation import capacity as capacities
-from dra_core.validation import counters, device_parts, gates, names, node_selectors, version_134
+from dra_core.validation import (
+    counters,
+    device_parts,
+    gates,
+    names,
+    node_selectors,
+    version_134,
+    version_138,
+)
 from dra_core.validation.problems import (
     ErrorType,
     Path,
@@ -67,7 +75,7 @@ def device(
         rule = "can be set only if perDeviceNodeSelection is true in the spec"
         yield invalid(path, ", ".join(chosen), rule)
     yield from device_parts.binding_conditions(value, path)
-    yield from _node_allocatable(value, path)
+    yield from _node_allocatable(value, path, server)
 
 
 def declared_device(value: JSON, path: Path) -> Problems:
@@ -149,14 +157,14 @@ def _capacity(value: JSON, path: Path, server: Server) -> Problems:
         yield from capacities.capacity(one, where, shared=shared, server=server)
 
 
-def _node_allocatable(value: JSON, path: Path) -> Problems:
+def _node_allocatable(value: JSON, path: Path, server: Server) -> Problems:
     capacity = value.get("capacity", {})
     where = path.child("nodeAllocatableResourceMappings")
     for key, mapping in value.get("nodeAllocatableResourceMappings", {}).items():
         yield from _mapping_36(key, mapping, capacity, where.key(key))
     where = path.child("nodeAllocatableResources")
     for key, resource in value.get("nodeAllocatableResources", {}).items():
-        yield from _resource_37(key, resource, capacity, where.key(key))
+        yield from _resource_37(key, resource, capacity, where.key(key), server)
 
 
 def _mapping_36(key: str, mapping: JSON, capacity: JSON, path: Path) -> Problems:
@@ -167,21 +175,30 @@ def _mapping_36(key: str, mapping: JSON, capacity: JSON, path: Path) -> Problems
     yield from _capacity_key(mapping.get("capacityKey"), capacity, path.child("capacityKey"))
 
 
-def _resource_37(key: str, resource: JSON, capacity: JSON, path: Path) -> Problems:
-    if key not in ("cpu", "memory") and not key.startswith("hugepages-"):
-        yield invalid(path, key, "is not supported: use cpu, memory or hugepages-<size>")
+def _resource_37(key: str, resource: JSON, capacity: JSON, path: Path, server: Server) -> Problems:
+    supported = ["cpu", "memory"]
+    if version_138.applies(server):
+        supported.append("ephemeral-storage")
+    if key not in supported and not key.startswith("hugepages-"):
+        yield invalid(
+            path, key, f"is not supported: use {', '.join(supported)} or hugepages-<size>"
+        )
     mapping, overhead = resource.get("mapping"), resource.get("overhead")
     if mapping is None and overhead is None:
         yield required(path, "needs mapping or overhead or both")
     if mapping is not None:
-        yield from _mapping_37(mapping, capacity, path.child("mapping"))
+        yield from _mapping_37(mapping, capacity, path.child("mapping"), server)
     if overhead is not None:
         yield from _overhead(overhead, path.child("overhead"))
 
 
-def _mapping_37(mapping: JSON, capacity: JSON, path: Path) -> Problems:
+def _mapping_37(mapping: JSON, capacity: JSON, path: Path, server: Server) -> Problems:
     key, factor = mapping.get("capacityKey"), mapping.get("capacityMultiplier")
-    yield from _capacity_key(key, capacity, path.child("capacityKey"))
+    where = path.child("capacityKey")
+    malformed: list[Problem] = []
+    if key and version_138.applies(server):
+        malformed += version_138.capacity_name(key, where)
+    yield from malformed or _capacity_key(key, capacity, where)
     where = path.child("capacityMultiplier")
     if key is not None:
         yield from _positive(factor, where)

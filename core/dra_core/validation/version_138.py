@@ -72,7 +72,7 @@ def _requirement(counter: Object, path: Path) -> Problems:
     yield from _not_negative(counter.get("value", "0"), path.child("value"))
     if "valueFrom" in counter:
         name, at = counter["valueFrom"]["capacityName"], path.child("valueFrom", "capacityName")
-        yield from _capacity_name(name, at) if name else [required(at, "must name a capacity")]
+        yield from capacity_name(name, at) if name else [required(at, "must name a capacity")]
 
 
 def counter_sets(sets: Iterable[Object], path: Path, server: Server) -> Problems:
@@ -112,11 +112,11 @@ def _amounts(amounts: Mapping[str, str], path: Path) -> Problems:
     if len(amounts) > CAPACITIES_MAX:
         yield too_many(path, len(amounts), CAPACITIES_MAX)
     for key, text in amounts.items():
-        yield from _capacity_name(key, path)
+        yield from capacity_name(key, path)
         yield from _not_negative(text, path.key(key))
 
 
-def _capacity_name(name: str, path: Path) -> Problems:
+def capacity_name(name: str, path: Path) -> Problems:
     yield from names.qualified_name(name, path)
     yield from one_slash([name], path)
 

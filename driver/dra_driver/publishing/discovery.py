@@ -189,6 +189,15 @@ class DesiredPools:
         self.last_error = ""
         #: Why no device is valid; empty if one is, or if the driver has none. None before a report.
         self.none_valid: str | None = None
+        self._last_report: DiscoveryResult | None = None
+
+    def follow_version(self, server_minor: int) -> None:
+        """Validate the last report again if the server has other rules than were applied to it.
+
+        The first report comes before the server's version is known.
+        """
+        if self._last_report and self._validator.server.minor != _rules_for(server_minor):
+            self.update(self._last_report, server_minor)
 
     def update(self, found: DiscoveryResult, server_minor: int) -> None:
         self.last_error = found.error
@@ -196,8 +205,10 @@ class DesiredPools:
         self._events.record("DiscoveryFailed", "", note)
         if found.error and not found.pools:
             self.none_valid = ""
+            self._last_report = None
             return
-        minor = min(max(server_minor, _OLDEST_RULES), max(GATES))
+        self._last_report = found
+        minor = _rules_for(server_minor)
         self._validator.server = Server(minor, dict.fromkeys(GATES[minor], True))
         results: dict[str, ValidatedPool | str] = dict(found.pool_errors)
         for pool in found.pools:
@@ -233,6 +244,10 @@ class DesiredPools:
             return str(error)
         except Exception as error:  # noqa: BLE001 - a vendor's pool must not end publishing
             return _not_valid(pool, error)
+
+
+def _rules_for(server_minor: int) -> int:
+    return min(max(server_minor, _OLDEST_RULES), max(GATES))
 
 
 def all_rejected(reasons: Iterable[str]) -> str:

@@ -294,6 +294,7 @@ class Publisher:
         self._writer.forget_owner()
         self.features.expire()
         self.features.read_version(self._api.minor_version)
+        self._desired.follow_version(self.features.minor or NEWEST.minor)
         valid = self._collect_pools(is_withholding=is_withholding)
         if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):
             self._store.require(Scope.SHARED)

@@ -16,11 +16,17 @@ from dra_core.schema.servers import server
 from dra_core.validation.claims import validate_template_update
 from dra_core.validation.objects import validate_create
 from dra_service.kube import snapshots
+from dra_testing import command_line
 from dra_testing.pods import claim, device_class, pod, request
 from dra_testing.verdicts import path_of
 
 DRIVER = "gpu.example.com"
-ALPHA = {"DRASharedConsumableCapacity": True, "DRAExtendedResourceCapacity": True}
+SLICES = "/apis/resource.k8s.io/v1/resourceslices"
+GATES = {
+    "DRASharedConsumableCapacity": True,
+    "DRAExtendedResourceCapacity": True,
+    "DRANodeAllocatableResources": True,
+}
 FROM_REQUEST = {"valueFrom": {"capacityName": "memory"}}
 POLICY = {"default": "1", "validRange": {"min": "1"}}
 
@@ -50,6 +56,10 @@ def consuming(counter):
 
 def counters(**counter):
     return a_slice("counters", 2, sharedCounters=[{"name": "c", "counters": {"memory": counter}}])
+
+
+def needing(resource, **need):
+    return with_device(nodeAllocatableResources={resource: need})
 
 
 def extended(**amounts):
@@ -85,8 +95,13 @@ NO_LONGER_COSTLY = {
     "type": selecting('type(device.attributes["a.io"].x) == string'),
     "part of a URL": selecting('url("https://a.io/b").getEscapedPath().matches("b+")'),
 }
+STORAGE = {
+    "storage as overhead": needing("ephemeral-storage", overhead={"perPod": "1Gi"}),
+    "mapped storage": needing("ephemeral-storage", mapping={"deviceMultiplier": "1Gi"}),
+}
 VALID = {
     **NO_LONGER_COSTLY,
+    **STORAGE,
     "all": rule(all=True),
     "valueFrom": consuming(FROM_REQUEST),
     "consumptionPolicy": counters(value="8", consumptionPolicy=POLICY),
@@ -94,6 +109,8 @@ VALID = {
     "18 digits": with_device(attributes={"v": {"version": f"1.0.{'9' * 18}+{'9' * 20}"}}),
 }
 INVALID = {
+    "other resource": needing("storage", overhead={"perPod": "1Gi"}),
+    "name in a mapping": needing("cpu", mapping={"capacityKey": "a-b", "capacityMultiplier": "1"}),
     "all is false": rule(all=False),
     "all and driver": rule(all=True, driver=DRIVER),
     "value and valueFrom": consuming({"value": "1", **FROM_REQUEST}),
@@ -112,7 +129,7 @@ INVALID = {
 
 
 def causes(obj):
-    return {(p.field, p.type.value) for p in validate_create(obj, server("1.38", ALPHA))}
+    return {(p.field, p.type.value) for p in validate_create(obj, server("1.38", GATES))}
 
 
 def test_the_new_rules():
@@ -123,6 +140,48 @@ def test_the_new_rules():
 def test_expressions_that_cost_too_much_before(name):
     (problem,) = validate_create(NO_LONGER_COSTLY[name], server("1.37"))
     assert "the limit is 1000000" in problem.detail
+
+
+@pytest.mark.parametrize("name", STORAGE)
+def test_storage_is_refused_before(name):
+    (problem,) = validate_create(
+        STORAGE[name], server("1.37", {"DRANodeAllocatableResources": True})
+    )
+    assert problem.detail.endswith("use cpu, memory or hugepages-<size>")
+
+
+def test_the_api_server_of_137_refuses_storage(control_plane):
+    for obj in STORAGE.values():
+        answer = control_plane.client.call("POST", SLICES, obj, dryRun="All")
+        (cause,) = answer.body["details"]["causes"]
+        assert cause["field"].endswith("nodeAllocatableResources[ephemeral-storage]")
+
+
+def test_a_malformed_capacity_key_is_not_looked_up():
+    ((_, reason),) = causes(INVALID["name in a mapping"])
+    assert reason == "FieldValueInvalid"
+
+
+@pytest.mark.parametrize(("version", "warns"), [("1.37", True), ("1.38", False)])
+def test_warnings_that_no_longer_apply(tmp_path, version, warns):
+    toleration = {"key": "broken", "operator": "Exists", "tolerationSeconds": 60}
+    monitor = claim("c", request("r", adminAccess=True, tolerations=[toleration]))
+    resources = {"claims": [{"name": "c"}], "requests": {"cpu": "1"}}
+    spec = {
+        "containers": [{"name": "main", "image": "none", "resources": resources}],
+        "resourceClaims": [{"name": "c", "resourceClaimName": "c"}],
+    }
+    file = command_line.write(
+        tmp_path / "a.yaml",
+        needing("cpu", mapping={"deviceMultiplier": "1"}),
+        device_class(DRIVER, DRIVER),
+        monitor,
+        command_line.resource("Pod", "p", spec, "v1"),
+    )
+    gates = "--feature-gates=DRANodeAllocatableResources=true"
+    printed = command_line.dra("lint", "-f", file, "--kubernetes-version", version, gates).out
+    assert ("no meaning without effect NoExecute" in printed) == warns
+    assert ("already requests cpu" in printed) == warns
 
 
 def test_a_template_from_before_the_new_rules_can_be_labelled():
@@ -138,6 +197,8 @@ def test_the_api_server_has_the_same_rules(make_control_plane, version):
     cluster = make_control_plane(
         version=version, without=("kube-scheduler", "kube-controller-manager")
     )
+    status = {"declaredFeatures": ["DRAExtraNodeAllocatableResources"]}
+    cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": "n"}, "status": status})
     theirs = {}
     for name, obj in (VALID | INVALID).items():
         path = path_of(obj).removesuffix(f"/{obj['metadata']['name']}")

@@ -305,6 +305,17 @@ def test_node_resources_have_the_shape_of_the_server(harness: PublisherHarness, 
     assert ("nodeAllocatableResourceMappings" in found) == (minor == 36)
 
 
+@pytest.mark.parametrize(("minor", "names"), [(37, ["y"]), (38, ["x", "y"])])
+def test_storage_is_a_node_resource_from_138_on(
+    harness: PublisherHarness, minor: int, names: list[str]
+) -> None:
+    """Also in the first report, which comes before the version of the server is known."""
+    harness.api.minor = minor
+    storage = NodeAllocatable(AllocatableMapping(device_multiplier=Quantity.parse("1Gi")))
+    harness.publish(pool("a", device("x", node_allocatable={"ephemeral-storage": storage}), "y"))
+    assert harness.api.names("a") == names
+
+
 def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: PublisherHarness) -> None:
     harness.publish(pool("a", "x", "y"))
     harness.api.dropped, harness.prepared = {"allNodes"}, {"y"}
