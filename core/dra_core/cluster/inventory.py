@@ -275,7 +275,7 @@ def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[s
     """Returns what is left of each capacity of a shared device: a text, and the amount * 10^9."""
     if not devices.has_shares(published):
         return []
-    consumed, found = devices.consumed(published.id), []
+    consumed, found = devices.consumed(published), []
     for name, capacity in published.device.capacity.items():
         left = max(0, capacity.value.nanos - consumed[name])
         found.append((f"{name} {of_nanos(left, capacity.value)} of {capacity.value}", left))

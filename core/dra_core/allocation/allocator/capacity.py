@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -106,11 +106,26 @@ def qualified(request: ExactRequest, device: Device, driver: str) -> ExactReques
     """
     if request.capacity is None:
         return request
-    names = {name.removeprefix(f"{driver}/"): name for name in device.capacity}
-    amounts = {names.get(n.removeprefix(f"{driver}/"), n): v for n, v in wanted(request).items()}
+    amounts = {name_in(device.capacity, n, driver): v for n, v in wanted(request).items()}
     if len(amounts) < len(wanted(request)):
         raise Aborted("a capacity is requested both with and without the driver domain")
+    if amounts.keys() <= device.capacity.keys():
+        # A requestPolicy does not round such an amount up.
+        for amount in amounts.values():
+            if amount.sign() < 0:
+                raise Aborted(f"capacity value {amount} is negative")
     return replace(request, capacity=replace(request.capacity, requests=amounts))
+
+
+def name_in(known: Container[str], name: str, driver: str) -> str:
+    """Returns ``name`` in the form that ``known`` has: with or without the driver's domain."""
+    short = name.removeprefix(f"{driver}/")
+    return next((form for form in (name, short, f"{driver}/{short}") if form in known), name)
+
+
+def without_policies(device: Device) -> Device:
+    capacities = {name: Capacity(item.value) for name, item in device.capacity.items()}
+    return replace(device, capacity=capacities)
 
 
 def total_refusals(

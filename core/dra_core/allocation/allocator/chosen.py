@@ -24,6 +24,8 @@ class Chosen:
         self.choices: list[tuple[Wish, Offer]] = []
         #: By place: the claims for which the device is chosen.
         self.holders: dict[int, list[int]] = {}
+        #: By place: how many of these choices consume the device. See ``Option.consumes``.
+        self._consumers: dict[int, int] = {}
         #: By claim: the number of its devices.
         self.counts: dict[int, int] = {}
         #: By rule: the common values, or all values if they must be distinct. By counter set: the
@@ -41,13 +43,18 @@ class Chosen:
         """Returns whether the device can be added. Raises Aborted where the scheduler fails."""
         self.checks += 1
         holders = self.holders.get(offer.place)
-        if holders and not offer.shared and (not wish.admin or wish.claim in holders):
+        is_taken = self._consumers.get(offer.place)
+        if (
+            holders
+            and not offer.shared
+            and (wish.claim in holders or (is_taken and not wish.admin))
+        ):
             return False
         if offer.error:
             raise offer.error
         if offer.barred or (offer.amounts and not wish.needs_all and self._lacks(offer.amounts)):
             return False
-        consumes = (offer.counters or offer.groups) and not (holders and offer.shared)
+        consumes = (offer.counters or offer.groups) and not (is_taken and offer.shared)
         if consumes and (self._lacks(offer.counters) or self._is_incompatible(offer)):
             return False
         for rule, values in zip(wish.rules, offer.values, strict=True):
@@ -85,7 +92,8 @@ class Chosen:
         holders = self.holders.setdefault(offer.place, [])
         spent = list(offer.amounts) if offer.shared else []
         before: list[tuple[Hashable, Values | None]] = []
-        if not (holders and offer.shared):
+        consumers = self._consumers.get(offer.place, 0)
+        if not (consumers and offer.shared):
             spent += offer.counters
             for key, groups in offer.groups:
                 before.append((key, self.values.get(key)))
@@ -100,6 +108,7 @@ class Chosen:
         for budget, amount in spent:
             self._spent[budget] = self._spent.get(budget, 0) + amount
         holders.append(wish.claim)
+        self._consumers[offer.place] = consumers + wish.option.consumes
         self.counts[wish.claim] = self.counts.get(wish.claim, 0) + 1
         self.choices.append((wish, offer))
         self._undo.append((spent, before))
@@ -111,6 +120,7 @@ class Chosen:
             self._spent[budget] -= amount
         self.values.update(reversed(before))
         self.counts[wish.claim] -= 1
+        self._consumers[offer.place] -= wish.option.consumes
         self.holders[offer.place].pop()
         if not self.holders[offer.place]:
             del self.holders[offer.place]
@@ -121,6 +131,8 @@ class Chosen:
         if not holders:
             return ()
         device = self._problem.devices[place][1].device
+        consumers = self._consumers[place]
         if device.allow_multiple_allocations and self._problem.features.capacity:
-            return (0, *(self._spent.get((place, "", n), 0) for n in sorted(device.capacity)))
-        return len(holders), claim in holders
+            spent = (self._spent.get((place, "", name), 0) for name in sorted(device.capacity))
+            return (consumers > 0, *spent)
+        return consumers, claim in holders

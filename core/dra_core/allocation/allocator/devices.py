@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation.allocator import gates
+from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.counters import PoolCounters
 from dra_core.allocation.allocator.published import (
     NodePool,
@@ -207,6 +207,15 @@ class Devices:
             self._shares.get(published.id)
         )
 
+    def has_former_shares(self, published: PublishedDevice) -> bool:
+        """Returns whether shares block a device that no longer allows multiple allocations.
+
+        A scheduler before 1.38 overlooks them.
+        """
+        if self.minor < 38 or published.device.allow_multiple_allocations:
+            return False
+        return published.id in self._shares
+
     def claims(self, device: DeviceId) -> list[str]:
         if device not in self._in_use and device not in self._shares:
             return []
@@ -219,9 +228,19 @@ class Devices:
     def users(self, device: DeviceId) -> list[str]:
         return [self.describe_user(claim) for claim in self.claims(device)]
 
-    def consumed(self, device: DeviceId) -> Counter[str]:
-        """Returns the consumed capacity of a shared device, in units of 10^-9."""
-        return self._consumed.get(device) or _NOTHING
+    def consumed(self, published: PublishedDevice) -> Counter[str]:
+        """Returns the consumed capacity of a shared device, in units of 10^-9.
+
+        From 1.38 on, a share also counts if only one of the two names has the driver's domain.
+        """
+        amounts = self._consumed.get(published.id) or _NOTHING
+        if self.minor < 38 or not amounts:
+            return amounts
+        renamed: Counter[str] = Counter()
+        for name, amount in amounts.items():
+            own_name = capacity.name_in(published.device.capacity, name, published.id.driver)
+            renamed[own_name] += amount
+        return renamed
 
     def counters(self, pool: PublishedPool | NodePool) -> PoolCounters:
         known = self._counters.setdefault(pool.id, {})
@@ -253,7 +272,7 @@ class Devices:
     def pool(self, pool: PoolId) -> PublishedPool:
         found = self._pools.get(pool)
         if found is None:
-            found = self._pools[pool] = whole_pool(pool, self._slices[pool], self.gates_off)
+            found = self._pools[pool] = whole_pool(pool, self._slices[pool], self.features)
         return found
 
     def slices(self, pool: PoolId) -> list[ResourceSlice]:

@@ -53,7 +53,8 @@ class Features:
     """What the allocator of a scheduler supports.
 
     kube-scheduler has three allocators, and runs the oldest that supports all enabled gates. An
-    older one ignores some fields that a newer one refuses while their gate is off.
+    older one ignores some fields that a newer one refuses while their gate is off. In 1.38, all
+    three treat such fields as the newest does.
     """
 
     off: frozenset[str]
@@ -69,7 +70,7 @@ class Features:
 @functools.lru_cache(maxsize=64)
 def features(off: frozenset[str] = DEFAULT_OFF, minor: int = DEFAULT_MINOR) -> Features:
     binding, capacity = off.isdisjoint({BINDING, STATUS}), CAPACITY not in off
-    experimental = not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
+    experimental = minor >= 38 or not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
     stable = not (experimental or binding or capacity or FRACTIONS not in off)
     return Features(off, minor, binding, capacity, PARTITIONS not in off, stable, experimental)
 

@@ -19,7 +19,7 @@ from dra_core.allocation.reasons import Aborted, AllocatorFailed, SelectorFailed
 from dra_core.cel import CelError
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import DEVICES_MAX, Claim
-from dra_core.model.devices import AttributeValue, RawAttribute
+from dra_core.model.devices import AttributeValue, RawAttribute, Scalar, Version
 from dra_core.model.requests import DeviceClass, DeviceConstraint
 from dra_core.wire import JSON
 
@@ -29,7 +29,8 @@ KnownOptions = dict[tuple[int, int], list[Option]]
 #: A shared counter (pool, counter set, name), or a capacity of a shared device (place, "", name).
 Budget = tuple[Hashable, str, str]
 
-#: The value of a list while DRAListTypeAttributes is off: only a constraint's first device has it.
+#: Before 1.38, the value of a list while DRAListTypeAttributes is off: only a constraint's first
+#: device has it.
 FIRST_ONLY: Final[Values] = frozenset({"first only"})
 _NO_GROUP: Final[Values] = frozenset({""})
 
@@ -197,12 +198,14 @@ class Problem:
             return None
         offer = Offer(place, published, self._is_shared(published))
         offer.barred = in_use or self._is_barred(wish, published)
-        if published.device.consumes_counters:
+        if wish.option.consumes and self._devices.has_former_shares(published):
+            offer.barred = True
+        if published.device.consumes_counters and wish.option.consumes:
             self._add_counters(offer, pool)
         if offer.barred and not wish.needs_all:
             return None
-        consumed = self._devices.consumed(published.id)
-        if amounts and (offer.shared or consumed):
+        consumed = self._devices.consumed(published)
+        if amounts and wish.option.consumes and (offer.shared or consumed):
             offer.amounts = tuple(((place, "", name), amount) for name, amount in amounts.items())
             for name, total in published.device.capacity.items():
                 self.left[place, "", name] = total.value.nanos - consumed[name]
@@ -228,7 +231,8 @@ class Problem:
             request, found = wish.option.request_for(published), None
             if capacity.wanted(request).keys() <= known.keys():
                 fractions = wish.option.counts_fractions
-                amounts = capacity.consumption(request, published.device, fractions=fractions)
+                device = wish.option.device_for(published)
+                amounts = capacity.consumption(request, device, fractions=fractions)
                 found = {n: a.nanos for n, a in amounts.items() if a and not known[n].value < a}
             wish.option.last_amounts = (
                 key,
@@ -238,6 +242,8 @@ class Problem:
 
     def _is_barred(self, wish: Wish, published: PublishedDevice) -> bool:
         gate, features = gates.NODE_OPERATIONS, self.features
+        if published.device.consumes_counters and not features.partitions:
+            return True
         needs_gate = published.slice.skip_node_operations and features.experimental
         if needs_gate and (gate in features.off or not declares(self._node, gate)):
             return True
@@ -245,7 +251,6 @@ class Problem:
 
     def _add_counters(self, offer: Offer, pool: NodePool) -> None:
         if not self.features.partitions:
-            offer.barred = True
             return
         if offer.shared and self._devices.has_shares(offer.published):
             return  # the first share has consumed the counters
@@ -278,13 +283,29 @@ class Problem:
         except CelError as error:
             return wish.fails(error, SelectorFailed)
         if isinstance(value, tuple | RawAttribute) and gates.LISTS in self.features.off:
-            return FIRST_ONLY
-        return items(value)
+            if self.features.minor < 38:
+                return FIRST_ONLY
+            return wish.fails(
+                f"device {published.id}: a constraint on the list {rule.attribute} needs the "
+                f"feature gate {gates.LISTS}, which is off"
+            )
+        return items(value, self.features.minor)
 
 
-def items(value: AttributeValue | None) -> Values:
-    """Converts an attribute to a set of (type, value) pairs, so that 1 and True are not equal."""
+def items(value: AttributeValue | None, minor: int) -> Values:
+    """Converts an attribute to a set of (type, value) pairs, so that 1 and True are not equal.
+
+    From Kubernetes 1.38 on, versions that differ only in their build metadata are equal.
+    """
     if value is None or isinstance(value, RawAttribute):
         return frozenset()
-    found = value if isinstance(value, tuple) else (value,)
+    found: tuple[Scalar, ...] = value if isinstance(value, tuple) else (value,)
+    if minor >= 38:
+        found = tuple(map(_without_build, found))
     return frozenset((type(item), item) for item in found)
+
+
+def _without_build(value: Scalar) -> Scalar:
+    if isinstance(value, Version):
+        return Version(value.text.partition("+")[0])
+    return value

@@ -137,14 +137,16 @@ class PublishedPool:
 
 
 def whole_pool(
-    pool: PoolId, slices: Mapping[str, PublishedSlice], gates_off: frozenset[str]
+    pool: PoolId, slices: Mapping[str, PublishedSlice], features: gates.Features
 ) -> PublishedPool:
     (state,) = pool_state.pool_states(item.whole for item in slices.values())
     newest = [slices[item.metadata.name] for item in state.slices]
     problems = () if state.usable else state.problems
-    if gates.COMPATIBILITY in gates_off and any(item.has_groups for item in newest):
+    if gates.COMPATIBILITY in features.off and any(item.has_groups for item in newest):
         problems = (*problems, gates.NO_COMPATIBILITY_GROUPS)
     devices = tuple(device for item in newest for device in item.devices)
+    if features.minor >= 38 and not problems and (negative := _negative_counter(newest)):
+        return PublishedPool(pool, devices, (negative,), state.slices, invalid=True)
     return PublishedPool(pool, devices, problems, state.slices, state.invalid)
 
 
@@ -234,4 +236,19 @@ def _invalid(
     for device in (device for item in known for device in item.spec.devices):
         for problem in pool_state.unknown_counters(device, sets):
             return f"invalid: device {device.name!r} {problem}"
+    if features.minor >= 38 and (negative := _negative_counter(known)):
+        return f"invalid: {negative}"
+    return ""
+
+
+def _negative_counter(slices: Sequence[PublishedSlice]) -> str:
+    """Only an API server before 1.38 has accepted such a slice."""
+    for item in slices:
+        for counter_set in item.spec.shared_counters:
+            for name, counter in counter_set.counters.items():
+                if counter.value.sign() < 0:
+                    return f"counter {name!r} of counter set {counter_set.name!r} is negative"
+        for published in item.devices:
+            if any(amount < 0 for amount in published.counters.values()):
+                return f"device {published.id.device!r} consumes a negative amount of a counter"
     return ""

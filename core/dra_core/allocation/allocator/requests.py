@@ -13,6 +13,7 @@ from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.reasons import Aborted, Code, InvalidRequest, Reason
 from dra_core.cel import CelError, DerivedAttributes
 from dra_core.model.claims import Claim
+from dra_core.model.devices import Device
 from dra_core.model.requests import (
     AllocationMode,
     DeviceClass,
@@ -52,6 +53,14 @@ class Option:
     def counts_fractions(self) -> bool:
         return gates.FRACTIONS not in self.features.off
 
+    @property
+    def consumes(self) -> bool:
+        """False for admin access from Kubernetes 1.38 on, which takes nothing from other requests.
+
+        It then needs no free capacity, counters or compatibility group, and gets no share.
+        """
+        return not self.request.admin_access or self.features.minor < 38
+
     def is_in(self, requests: Sequence[str]) -> bool:
         """Returns whether a constraint or configuration for ``requests`` applies to this request.
 
@@ -64,8 +73,16 @@ class Option:
             return self.request
         return capacity.qualified(self.request, published.device, published.id.driver)
 
+    def device_for(self, published: PublishedDevice) -> Device:
+        """A requestPolicy does not apply to a request that consumes nothing."""
+        if self.consumes:
+            return published.device
+        return capacity.without_policies(published.device)
+
     def consumption(self, published: PublishedDevice) -> dict[str, Quantity]:
         """Returns how much of each capacity the request consumes. The device must fit."""
+        if not self.consumes:
+            return {}
         amounts = capacity.consumption(
             self.request_for(published), published.device, fractions=self.counts_fractions
         )
@@ -78,7 +95,7 @@ class Option:
 
         The last result is cached, because consecutive devices usually have the same capacity.
         """
-        device, fractions = published.device, self.counts_fractions
+        device, fractions = self.device_for(published), self.counts_fractions
         key = published.id.driver, device.capacity, dict(consumed)
         if key != self._last_total[0]:
             request = self.request_for(published)
@@ -113,18 +130,19 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
         yield Reason(Code.SELECTOR, "not selected by the request", "not selected by the request")
     yield from gates.refusals(published.device, published.slice, option.features)
     fractions = option.counts_fractions
-    consumed = devices.consumed(published.id)
+    consumed = devices.consumed(published) if option.consumes else Counter[str]()
     if option.features.capacity:
         yield from option.total_refusals(published, consumed)
-    if is_taken:
+    is_blocked = option.consumes and devices.has_former_shares(published)
+    if is_taken or is_blocked:
         yield _in_use(published, devices, option.request)
     yield from taints(option.request, published, devices)
-    if consumed and option.features.capacity:
+    if consumed and option.features.capacity and not is_blocked:
         for reason in capacity.left_refusals(
             option.request_for(published), published.device, consumed, fractions=fractions
         ):
             yield replace(reason, value=", ".join(devices.users(published.id)))
-    if not is_taken:
+    if option.consumes and not (is_taken or is_blocked):
         yield from _counters(published, devices)
 
 

@@ -29,7 +29,7 @@ def allocation_of(
 def _result(choice: Choice, share_id: Callable[[], object]) -> AllocationResult:
     option, published = choice
     device, features = published.device, option.features
-    shared = features.capacity and device.allow_multiple_allocations
+    shared = features.capacity and device.allow_multiple_allocations and option.consumes
     return AllocationResult(
         option.name,
         *published.id,

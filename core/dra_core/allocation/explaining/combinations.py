@@ -265,7 +265,7 @@ def _by_value(
     for option, found in fitting.items():
         for device in found:
             for node in itertools.islice(trials.places.of(device), _POD_NODES):
-                for value in items(_value(attribute, option, device)):
+                for value in items(_value(attribute, option, device), option.features.minor):
                     by_value = nodes.setdefault(node["metadata"]["name"], {})
                     by_value.setdefault(value, {}).setdefault(option, []).append(device)
     return nodes

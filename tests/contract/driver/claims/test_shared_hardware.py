@@ -84,6 +84,17 @@ def test_admin_access_takes_no_counters_and_shares_take_them_once(node):
     assert "counter 'slots'" in node.prepare(node.claim("part-quarter"))
 
 
+def test_admin_access_without_a_share_leaves_a_shared_device_open(node):
+    """Kubernetes 1.38 gives admin access no share, also if a claim has the device twice."""
+    node.start(CARD)
+    labels = {"resource.kubernetes.io/admin-access": "true"}
+    node.cluster.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": labels}})
+    admin = Result("part-shared", VENDOR, admin=True)
+    assert node.prepare(node.claim(share("part-shared", 0))) == ""
+    assert node.prepare(node.claim(admin, admin)) == ""
+    assert node.prepare(node.claim(admin, share("part-shared", 1))) == ""
+
+
 def test_two_instances_do_not_overrun_a_counter(node):
     for pod in ("old", "new"):
         node.start(CARD, f"--pod-uid={pod}")
