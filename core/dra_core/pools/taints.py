@@ -50,7 +50,7 @@ class TolerationSemantics:
     """Chooses whether a toleration without an ``effect`` tolerates NoExecute taints.
 
     If ``empty_effect`` is true, it does, as the API documentation says. In the eviction controller
-    of Kubernetes 1.36 and 1.37 it does not.
+    of Kubernetes before 1.38 it does not.
     """
 
     empty_effect: bool = True

@@ -234,7 +234,7 @@ def claim(
         "deviceClassName": tested.device_class,
         **({"count": len(tested.devices)} if tested.devices[1:] else {}),
         "selectors": [{"cel": {"expression": " && ".join(terms)}}],
-        # kube-controller-manager does not take a toleration without an effect for NoExecute.
+        # Before 1.38, Kubernetes does not take a toleration without an effect for NoExecute.
         "tolerations": [{"operator": "Exists", "effect": e} for e in ("NoSchedule", "NoExecute")],
     }
     spec = {"devices": {"requests": [{"name": _CLAIM, "exactly": request}]}}

@@ -154,7 +154,7 @@ def _parameters() -> list[click.Parameter]:
             "--empty-effect",
             ("matches-all", "in-tree"),
             "matches-all: a toleration without an effect tolerates NoExecute, as the API reference "
-            "says; in-tree: it does not, as in kube-controller-manager.",
+            "says; in-tree: it does not, as in kube-controller-manager before 1.38.",
         ),
         number(
             "--resync-interval",
