@@ -103,7 +103,8 @@ class Code(enum.StrEnum):
     #: The devices of the requests do not have the values that this constraint needs.
     #: Fix: correct its attribute, or leave it out.
     CONSTRAINT = "constraint"
-    #: The devices need more cpu, memory or hugepages of their node than it has left.
+    #: The devices need more cpu, memory, hugepages or storage of their node than it has left, or
+    #: its kubelet does not support such devices.
     #: Fix: request less of the device; the containers need not request the same amount again.
     NODE_RESOURCES = "node-resources"
     #: There are too many combinations to try.

@@ -225,7 +225,7 @@ class ClusterSnapshot:
         return [unknown_node(name) for name in self.devices.node_names() or ["any-node"]]
 
     def nodes_with_needed_resources(self) -> list[str]:
-        """Returns the names of nodes that have a device that needs cpu, memory or hugepages."""
+        """Returns the names of nodes that have a device that needs resources, such as cpu."""
         needing = (
             pool.slices[0].spec.node_name
             for pool in self.devices.pools()

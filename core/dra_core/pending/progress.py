@@ -134,6 +134,8 @@ def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -
     if room and not room[0]:
         return [room[1]]
     found = list(_pending(claims, cluster))
+    if not cause_of(found) and (full := claims.quota_refusal_of_devices(cluster, exists=exists)):
+        return [full]
     if any(
         item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME) for item in found
     ):

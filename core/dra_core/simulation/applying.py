@@ -9,6 +9,7 @@ from typing import Final
 
 from dra_core.allocation.explaining.explanation import slow_search
 from dra_core.allocation.placement.neighbours import required_terms
+from dra_core.allocation.placement.nodes import parts_requests
 from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, without_advice
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
@@ -190,6 +191,9 @@ class Application:
         placed = series.placed(numbered=self._kind != "Pod", first=kept)
         outcome.placed += itertools.islice(placed, count)
         outcome.reasons += slow_search(Result(hard=series.hard))
+        if series.lacks_quota and len(outcome.placed) > kept and _has_resources(pod):
+            text = "pods that wait use up quota that the devices of others need, so fewer may run"
+            self._doubt("quota-order", text)
         if series.follow_first and outcome.placed and outcome.wanted > 1 and not kept:
             text = "which node the scheduler chooses for the first replica; the others must follow"
             self._doubt("first-node", text)
@@ -393,6 +397,10 @@ class Application:
         first = len(self.outcome.placed)
         nodes = self._lacking_nodes()
         return place(self.admitted.pod, self._missing, self._cluster, nodes=nodes, first=first)
+
+
+def _has_resources(pod: JSON) -> bool:
+    return any(parts_requests(pod).values())
 
 
 def _has_several_templates(pod: JSON) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from dra_core.allocation.allocator import gates
-from dra_core.allocation.placement.node_resources import replaces_requests
+from dra_core.allocation.placement.node_resources import replaces_requests, uses_of, with_statuses
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
@@ -96,6 +96,16 @@ class PodClaims:
             named = (c for c in self.waiting if c not in self.made and not c.metadata.uid)
             need.update(dict.fromkeys(quotas.claims_usage(named, cluster), 0))
         return quotas.room(namespace_of(self.pod), need, cluster)
+
+    def quota_refusal_of_devices(self, cluster: ClusterSnapshot, *, exists: bool) -> Finding | None:
+        """Returns why a quota has no room for what the pod's devices need of their node."""
+        if not quotas.counts_devices(namespace_of(self.pod), cluster):
+            return None
+        attempt = self.places(cluster).place(self.waiting).attempt
+        if attempt is None:
+            return None
+        placed = with_statuses(self.pod, attempt.statuses)
+        return quotas.devices_refusal(placed, cluster, exists=exists)
 
 
 def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> PodClaims:
@@ -209,9 +219,9 @@ def _not_shared(claim: Claim, pod: JSON, cluster: ClusterSnapshot) -> Finding | 
     if len(users) >= PODS_MAX:
         text = f"claim {name} is in use by {len(users)} pods, the limit; use another claim"
         return Finding(Code.CLAIM_FULL, text, {"claim": name})
-    devices = (cluster.devices.find(result.device_id) for result in claim.results or ())
+    devices = (use.published for use in uses_of(claim, cluster.devices))
     counted = gates.NODE_ALLOCATABLE not in cluster.devices.gates_off
-    if counted and any(device and replaces_requests(device) for device in devices):
+    if counted and any(map(replaces_requests, devices)):
         text = (
             f"claim {name} is in use by pod {users[0].name}, and its devices count as cpu or "
             "memory of one pod; use another claim"

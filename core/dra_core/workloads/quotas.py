@@ -1,7 +1,8 @@
 """Counts pods, claims and their devices against the ResourceQuotas of a namespace.
 
 A claim counts from its creation, with the most devices that it could get. So a pod that waits for
-devices uses up quota, too. Quotas with scopes are not evaluated.
+devices uses up quota, too. From Kubernetes 1.38 on, what the devices need of their node counts once
+the scheduler has chosen them. Quotas with scopes are not evaluated.
 """
 
 from __future__ import annotations
@@ -9,13 +10,16 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.placement.extended_resources import backed_resources, extended_claim
+from dra_core.allocation.placement.node_resources import needs_resources
 from dra_core.allocation.placement.nodes import (
     Amounts,
     container_requests,
+    extra_amounts,
     limits,
     offered,
     requests,
@@ -76,7 +80,51 @@ def _pod_usage(pod: JSON, extended: Iterable[Claim], cluster: ClusterSnapshot) -
     total = Counter({"count/pods": _ONE, **{n: a for n, a in asked.items() if "/" not in n}})
     total.update({f"requests.{name}": amount for name, amount in asked.items()})
     total.update({f"limits.{name}": a for name, a in limits(pod).items() if "/" not in name})
+    if cluster.minor >= 38:
+        total.update(_devices_usage(pod))
     return total | claims_usage(extended, cluster)
+
+
+def _devices_usage(pod: JSON) -> Amounts:
+    """Requests and limits of the pod as a whole include its devices already."""
+    total: Amounts = Counter()
+    more_limits = extra_amounts(pod, "limits")
+    more_requests = extra_amounts(pod, "requests")
+    if not more_limits and not more_requests:
+        return total
+    for name, amount in (requests(pod) - requests({"spec": pod["spec"]})).items():
+        total[name] = total[f"requests.{name}"] = amount
+    own_limits = limits(pod)
+    pod_limits = (pod["spec"].get("resources") or {}).get("limits") or {}
+    for name, amount in more_limits.items():
+        if own_limits[name] and name not in pod_limits:
+            total[f"limits.{name}"] = amount
+    return total
+
+
+def counts_devices(namespace: str, cluster: ClusterSnapshot) -> bool:
+    """Returns whether a quota may count the cpu or memory of a device."""
+    if cluster.minor < 38 or not of_namespace(namespace, cluster):
+        return False
+    return any(needs_resources(item) for pool in cluster.devices.pools() for item in pool.devices)
+
+
+def devices_refusal(pod: JSON, cluster: ClusterSnapshot, *, exists: bool) -> Finding | None:
+    """Returns why the scheduler cannot bind the pod, whose status has the needs of its devices.
+
+    If the pod ``exists``, its containers are counted already.
+    """
+    need = _devices_usage(pod)
+    if not need:
+        return None
+    if not exists:
+        whole = _pod_usage(pod, (), cluster)
+        need = Counter({name: whole[name] for name in need})
+    found = room(namespace_of(pod), need, cluster)
+    if found is None or found[0]:
+        return None
+    ending = "more for its devices" if exists else "with its devices"
+    return replace(found[1], text=f"{found[1].text} {ending}")
 
 
 def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) -> Amounts:

@@ -124,6 +124,8 @@ class Replicas:
         self._full = set() if nodes is None else set(cluster.fleet().nodes).difference(nodes)
         self._stopped = 0
         self.hard: list[Attempt] = []
+        #: Whether a quota has no room for what the devices of the next replica need of their node.
+        self.lacks_quota = False
         self._claims = pod_claims(pod, cluster, planned=True)
         fleet = cluster.fleet()
         self._neighbours = Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
@@ -156,6 +158,9 @@ class Replicas:
             except Aborted:
                 return
             if attempt is None:
+                return
+            if self._exceeds_quota(attempt):
+                self.lacks_quota = True
                 return
             placed = self._bind(own_name, attempt)
             yield placed
@@ -200,6 +205,14 @@ class Replicas:
             else:
                 self._full.add(name)
         return self._attempts.get(name)
+
+    def _exceeds_quota(self, attempt: Attempt) -> bool:
+        if not attempt.statuses:
+            return False
+        name = self._pod["metadata"]["name"]
+        exists = self._cluster.find("Pod", namespace_of(self._pod), name) is self._pod
+        placed = with_statuses(self._pod, attempt.statuses)
+        return quotas.devices_refusal(placed, self._cluster, exists=exists) is not None
 
     def _bind(self, name: str, attempt: Attempt) -> Placed:
         """Adds the pod to the snapshot, and its claims with their devices."""

@@ -1,4 +1,4 @@
-"""Checks that a node has the cpu, memory and hugepages that the chosen devices need.
+"""Checks that a node has the cpu, memory, hugepages and storage that the chosen devices need.
 
 kube-scheduler first chooses the devices, and then rejects a node that lacks these resources.
 """
@@ -9,17 +9,21 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from dra_core.allocation.allocator.capacity import of_nanos
-from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.allocator.capacity import name_in, of_nanos
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator.node_selectors import declares
 from dra_core.allocation.placement.extended_resources import CLAIM_NAME
 from dra_core.allocation.placement.nodes import (
     Amounts,
     allocatable_of,
     container_requests,
+    only_limits,
     parts_requests,
     requests,
     shortages,
 )
+from dra_core.model.claims import Claim
 from dra_core.quantity import Quantity, stored_quantity
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, containers_of, extended_claim_status, status_of
@@ -28,6 +32,8 @@ _NONE: Final = Quantity.parse("0")
 _ONE: Final = Quantity.parse("1")
 _FIELD: Final = "nodeAllocatableResourceClaimStatuses"
 _FIELD_138: Final = "extraNodeAllocatableResources"
+#: What a kubelet of 1.38 declares if it has the feature gate DRANodeAllocatableResources.
+_NODE_FEATURE_138: Final = "DRAExtraNodeAllocatableResources"
 
 
 class Use(NamedTuple):
@@ -37,7 +43,6 @@ class Use(NamedTuple):
     consumed: Mapping[str, Quantity]
     #: ``REQUEST`` or ``REQUEST/SUBREQUEST``.
     request: str
-    has_admin_access: bool
 
 
 def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON]:
@@ -74,7 +79,7 @@ def extra_resources(
     total: Amounts = Counter()
     by_container: defaultdict[str, Amounts] = defaultdict(Counter)
     for claim, uses in claims.items():
-        for use in (item for item in uses if not item.has_admin_access):
+        for use in uses:
             for _, resource, field, amount in _needs(use):
                 if field != "perContainer":
                     total[resource] += amount.nanos
@@ -87,8 +92,26 @@ def extra_resources(
             lasting += by_container[container["name"]]
     for container in pod["spec"]["containers"]:
         lasting += by_container[container["name"]]
-    total += (_peak(pod, by_container) - _peak(pod, {})) | lasting
-    return [{"requests": _texts(total)}] if total else []
+    more_requests = (_peak(pod, by_container) - _peak(pod, {})) | lasting
+    limited = only_limits(pod)
+    more_limits = (_peak(limited, by_container) - _peak(limited, {})) | more_requests
+    if not total and not more_limits:
+        return []
+    return [{"requests": _texts(total + more_requests), "limits": _texts(total + more_limits)}]
+
+
+def missing_feature(node: JSON) -> str:
+    """Returns a message if the scheduler of 1.38 refuses the node for devices with such needs.
+
+    A Node that declares nothing at all is taken for a sketch: no API server would have accepted
+    its ResourceSlices.
+    """
+    if not status_of(node).get("declaredFeatures") or declares(node, _NODE_FEATURE_138):
+        return ""
+    return (
+        f"node {node['metadata']['name']} does not declare the feature {_NODE_FEATURE_138}; its "
+        f"kubelet needs version 1.38 and the feature gate {gates.NODE_ALLOCATABLE}"
+    )
 
 
 def _peak(pod: JSON, added: Mapping[str, Amounts]) -> Amounts:
@@ -149,7 +172,7 @@ def status_for(found: Sequence[JSON], minor: int) -> JSON:
 
 
 def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON]) -> str:
-    """Returns a message if the node lacks cpu, memory or hugepages for the pod and its devices.
+    """Returns a message if the node lacks a resource, such as cpu, for the pod and its devices.
 
     Returns "" if the pod fits or the node's capacity is unknown. ``used`` is the total that other
     pods on the node request, and ``found`` is as for :func:`with_statuses`.
@@ -179,12 +202,28 @@ def needs_resources(published: PublishedDevice) -> bool:
 def replaces_requests(published: PublishedDevice) -> bool:
     """Returns whether allocating the device gives the pod some of the node's cpu or memory.
 
-    Hugepages count as memory. Only one pod can use a claim that has such a device.
+    Hugepages and storage count, too. Only one pod can use a claim that has such a device.
     """
     device = published.device
     return bool(device.node_allocatable_136) or any(
         need.mapping for need in device.node_allocatable.values()
     )
+
+
+def uses_of(claim: Claim, devices: Devices) -> Iterator[Use]:
+    """Yields the devices for which an allocated claim needs resources of the node."""
+    for result in claim.results or ():
+        published = devices.find(result.device_id)
+        if published is None or not needs_resources(published):
+            continue
+        if devices.minor < 38:
+            yield Use(published, result.consumed_capacity, result.request)
+        elif not result.admin_access:
+            consumed = {
+                name_in(published.device.capacity, name, result.driver): amount
+                for name, amount in result.consumed_capacity.items()
+            }
+            yield Use(published, consumed, result.request)
 
 
 def _needs(use: Use) -> Iterator[tuple[str, str, str, Quantity]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from typing import Final
+from typing import Final, Literal
 
 from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.reasons import Unschedulable
@@ -139,27 +139,38 @@ def parts_requests(pod: JSON) -> Amounts:
     return (total | at_start) + devices_requests(pod)
 
 
-def limits(pod: JSON) -> Amounts:
-    """Adds up the limits of a pod as :func:`requests` does its requests."""
+def only_limits(pod: JSON) -> JSON:
+    """Returns a pod whose requests are the limits of this one."""
 
     def limited(part: JSON) -> JSON:
         return part | {"resources": {"limits": (part.get("resources") or {}).get("limits")}}
 
     spec = limited(pod["spec"]) | {"overhead": None}
     spec |= {n: list(map(limited, spec.get(n) or [])) for n in ("initContainers", "containers")}
-    total = requests({"spec": spec})
+    return {"spec": spec}
+
+
+def limits(pod: JSON) -> Amounts:
+    """Adds up the limits of a pod as :func:`requests` does its requests, but without devices."""
+    total = requests(only_limits(pod))
     for name, amount in (pod["spec"].get("overhead") or {}).items():
         total[name] += stored_quantity(amount).nanos if total[name] else 0
     return total
 
 
-def devices_requests(pod: JSON) -> Amounts:
+def extra_amounts(pod: JSON, field: Literal["requests", "limits"]) -> Amounts:
+    """Returns what the devices of a scheduled pod add to it in Kubernetes 1.38."""
     total: Amounts = Counter()
-    status = status_of(pod)
-    for extra in status.get("extraNodeAllocatableResources") or []:
+    for extra in status_of(pod).get("extraNodeAllocatableResources") or []:
         if not extra.get("containerName"):  # the total of the pod
-            for name, text in (extra.get("requests") or {}).items():
+            for name, text in (extra.get(field) or {}).items():
                 total[name] += stored_quantity(text).nanos
+    return total
+
+
+def devices_requests(pod: JSON) -> Amounts:
+    total = extra_amounts(pod, "requests")
+    status = status_of(pod)
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or []:  # before 1.38
         for entry in [*(claim.get("mapping") or []), *(claim.get("overhead") or [])]:
             once = (entry.get("quantity"), entry.get("perPod"))

@@ -101,8 +101,8 @@ class Result:
 
     ``node`` is empty if no node was found. ``complete`` is False if the search stopped at a limit.
     ``failure`` ends the attempt on all nodes, and ``error`` is its text or that of a failure on one
-    node. ``short`` is a message about a node that has the devices, but not enough cpu, memory or
-    hugepages. ``hard`` has the first attempts that took long.
+    node. ``short`` is a message about a node that has the devices, but not the resources, such as
+    cpu, that these need. ``hard`` has the first attempts that took long.
     """
 
     node: str = ""
@@ -197,6 +197,8 @@ class Places:
         if answer.chosen is None or gates.NODE_ALLOCATABLE in self.devices.gates_off:
             return Attempt(name, claims, answer, extended)
         uses = self._uses(answer)
+        if uses and self.devices.minor >= 38 and (missing := node_resources.missing_feature(node)):
+            return Attempt(name, claims, answer, extended, short=missing)
         if uses and self.pod and self.devices.minor >= 38:
             mappings = extended.mappings if extended else ()
             statuses = node_resources.extra_resources(self.pod, uses, mappings)
@@ -210,17 +212,12 @@ class Places:
         """Returns, by claim, the chosen and the allocated devices that need cpu or memory."""
         uses: dict[str, list[Use]] = {}
         for option, published in answer.choices:
-            if node_resources.needs_resources(published):
-                is_admin = bool(option.request.admin_access)
-                use = Use(published, option.consumption(published), option.name, is_admin)
+            if option.consumes and node_resources.needs_resources(published):
+                use = Use(published, option.consumption(published), option.name)
                 uses.setdefault(option.claim.metadata.name, []).append(use)
         for claim in self.allocated:
-            for result in claim.results or ():
-                found = self.devices.find(result.device_id)
-                if found and node_resources.needs_resources(found):
-                    is_admin = bool(result.admin_access)
-                    use = Use(found, result.consumed_capacity, result.request, is_admin)
-                    uses.setdefault(claim.metadata.name, []).append(use)
+            for use in node_resources.uses_of(claim, self.devices):
+                uses.setdefault(claim.metadata.name, []).append(use)
         return uses
 
     def place(self, claims: Sequence[Claim], limit: int = CHECKS_MAX) -> Result:

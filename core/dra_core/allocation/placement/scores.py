@@ -13,6 +13,7 @@ from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.placement.neighbours import applies, labels_of
+from dra_core.allocation.placement.node_resources import with_statuses
 from dra_core.allocation.placement.nodes import (
     Amounts,
     container_requests,
@@ -42,7 +43,8 @@ class Scores:
         self._fleet = fleet
         self._requests = requests(pod)
         self._pods_on: dict[str, list[JSON]] = defaultdict(list)
-        self._resource_scores: dict[str, int] = {}
+        #: By node: what the devices needed of it, and the score with these.
+        self._resource_scores: dict[str, tuple[Sequence[JSON], int]] = {}
         self._spread = [(rule, Counter[str]()) for rule in _spread_rules(pod)]
         self._affinity = [(rule, Counter[str]()) for rule in _affinity_rules(pod)]
         for other in fleet.pods:
@@ -69,24 +71,32 @@ class Scores:
             (2, _normalized([_subrequest_score(attempt) for attempt in attempts])),
             (2, self._topology_spread(nodes)),
             (2, self._pod_affinity(nodes)),
-            (1, [self._resources(attempt.node) for attempt in attempts]),
+            (1, [self._resources(attempt) for attempt in attempts]),
         )
         return {
             attempt.node: sum(weight * scores[index] for weight, scores in plugins)
             for index, attempt in enumerate(attempts)
         }
 
-    def _resources(self, name: str) -> int:
-        """NodeResourcesFit and NodeResourcesBalancedAllocation, with the pod on the node."""
-        if name not in self._resource_scores:
+    def _resources(self, attempt: Attempt) -> int:
+        """NodeResourcesFit and NodeResourcesBalancedAllocation, with the pod on the node.
+
+        From 1.38 on, they also count what the pod's devices need of the node.
+        """
+        name = attempt.node
+        statuses = attempt.statuses if attempt.answer.problem.features.minor >= 38 else ()
+        known = self._resource_scores.get(name)
+        if known is None or known[0] != statuses:
+            needs = requests(with_statuses(self._pod, statuses)) if statuses else self._requests
             node = self._fleet.nodes[name]
             before = self._fleet.used_on(node)
-            after = before + self._requests
+            after = before + needs
             assumed = _assumed_requests([self._pod, *self._pods_on[name]])
             gain = _balance(node, after) - _balance(node, before)
             balanced = (3 * MAX_SCORE // 2 + gain) // 2
-            self._resource_scores[name] = _least_allocated(node, after + assumed) + balanced
-        return self._resource_scores[name]
+            known = statuses, _least_allocated(node, after + assumed) + balanced
+            self._resource_scores[name] = known
+        return known[1]
 
     def _topology_spread(self, nodes: Sequence[JSON]) -> list[int]:
         needed: set[str] = set()

@@ -1,0 +1,481 @@
+"""Where the scheduler of Kubernetes 1.38 decides otherwise than that of 1.37.
+
+Each case has the outcome for both versions. ``dra`` and the real control planes must arrive at it.
+"""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from dra_core.cluster.snapshot import HEADER
+from dra_testing.command_line import dra, resource, write
+from dra_testing.pods import device_class, request
+from testcluster.polling import wait_for
+
+VERSIONS = ("1.37", "1.38")
+REAL = [pytest.param(version, marks=pytest.mark.control_plane) for version in VERSIONS]
+FEATURES = ["DRAExtraNodeAllocatableResources", "DRANodeAllocatableResources"]
+ADMIN = {"adminAccess": True}
+SHARED = {"allowMultipleAllocations": True, "capacity": {"memory": {"value": "16Gi"}}}
+POLICY = {"default": "1Gi", "validValues": ["1Gi", "2Gi"]}
+WITH_POLICY = SHARED | {"capacity": {"memory": {"value": "16Gi", "requestPolicy": POLICY}}}
+ONE_CPU = {"nodeAllocatableResources": {"cpu": {"mapping": {"deviceMultiplier": "1"}}}}
+PENDING = "pending"
+
+
+def memory(amount):
+    return {"capacity": {"requests": {"memory": amount}}}
+
+
+def partition(slots, *groups):
+    consumed = {"counterSet": "card", "counters": {"slots": {"value": str(slots)}}}
+    return {"consumesCounters": [consumed | ({"compatibilityGroups": groups} if groups else {})]}
+
+
+def overhead(name, amount):
+    return {"nodeAllocatableResources": {name: {"overhead": {"perPod": amount}}}}
+
+
+class Case:
+    """A namespace, a driver and nodes that no other case uses, and the pod ``new``."""
+
+    def __init__(self, name):
+        self.name = name
+        self.driver = f"{name}.example.com"
+        labels = {"resource.kubernetes.io/admin-access": "true"}
+        self.objects = [
+            resource("Namespace", name, {}, "v1", labels=labels),
+            {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": self._named("default")},
+            device_class(self.driver, self.driver),
+        ]
+        self.pod = None
+
+    def _named(self, name):
+        return {"name": name, "namespace": self.name}
+
+    def node(self, *devices, name="a", slots=0, features=FEATURES, cpu="4"):
+        name = f"{self.name}-{name}"
+        room = {"cpu": cpu, "memory": "8Gi", "ephemeral-storage": "10Gi", "pods": "10"}
+        status = {"allocatable": room, "declaredFeatures": features}
+        self.objects.append(
+            resource("Node", name, {}, "v1", labels={"case": self.name}, status=status)
+        )
+        parts = [{"devices": [{"name": f"d{n}", **device} for n, device in enumerate(devices)]}]
+        if slots:
+            counters = {"slots": {"value": str(slots)}}
+            parts.append({"sharedCounters": [{"name": "card", "counters": counters}]})
+        pool = {"name": name, "generation": 1, "resourceSliceCount": len(parts)}
+        for number, part in enumerate(parts):
+            spec = {"driver": self.driver, "nodeName": name, "pool": pool, **part}
+            self.objects.append(resource("ResourceSlice", f"{name}-{number}", spec))
+
+    def claim(self, name, *requests, **devices):
+        wanted = [request(f"r{n}", self.driver, **item) for n, item in enumerate(requests)]
+        spec = {"devices": {"requests": wanted, **devices}}
+        self.objects.append(resource("ResourceClaim", name, spec, namespace=self.name))
+
+    def owner(self, share=None, **fields):
+        """The claim ``old`` of a running pod has the first device, or a share of it."""
+        self.claim("old", fields)
+        result = {"request": "r0", "driver": self.driver, "pool": f"{self.name}-a", "device": "d0"}
+        if share:
+            result |= {"shareID": "11111111-1111-1111-1111-111111111111", "consumedCapacity": share}
+        self.objects[-1]["status"] = {
+            "allocation": {"devices": {"results": [result | fields]}},
+            "reservedFor": [{"resource": "pods", "name": "old", "uid": "old"}],
+        }
+
+    def quota(self, hard):
+        status = {"hard": hard, "used": dict.fromkeys(hard, "0")}
+        self.objects.append(
+            resource("ResourceQuota", "q", {"hard": hard}, "v1", namespace=self.name, status=status)
+        )
+
+    def wants(self, *requests, resources=None, **devices):
+        self.claim("new", *requests, **devices)
+        self.uses("new", resources=resources)
+
+    def uses(self, *claims, resources=None):
+        resources = {"claims": [{"name": name} for name in claims], **(resources or {})}
+        spec = {
+            "nodeSelector": {"case": self.name},
+            "containers": [{"name": "main", "image": "none", "resources": resources}],
+            "resourceClaims": [{"name": name, "resourceClaimName": name} for name in claims],
+        }
+        self.pod = resource("Pod", "new", spec, "v1", namespace=self.name)
+
+    def outcome(self, node, allocations):
+        """The node and the devices, each with what it consumes if it is a share."""
+        words = [f"{node.removeprefix(f'{self.name}-')}:"]
+        for result in (r for allocation in allocations for r in allocation["devices"]["results"]):
+            amounts = ",".join(result.get("consumedCapacity", {}).values())
+            words.append(result["device"] + (f"({amounts})" if "shareID" in result else ""))
+        return " ".join(words)
+
+
+CASES = {}
+
+
+def outcomes(in_137, in_138):
+    """None stands for a version whose API server refuses the objects."""
+
+    def register(build):
+        case = Case(build.__name__.replace("_", "-"))
+        build(case)
+        CASES[case.name] = case, {"1.37": in_137, "1.38": in_138}
+
+    return register
+
+
+@outcomes(PENDING, "a: d0")
+def monitor_on_a_shared_device(case):
+    case.node(SHARED)
+    case.owner({"memory": "8Gi"})
+    case.wants(ADMIN)
+
+
+@outcomes("a: d0(16Gi)", "a: d0")
+def monitor_gets_no_share(case):
+    case.node(SHARED)
+    case.wants(ADMIN)
+
+
+@outcomes(PENDING, "a: d0")
+def monitor_beyond_the_policy(case):
+    case.node(WITH_POLICY)
+    case.wants(ADMIN | memory("8Gi"))
+
+
+@outcomes(PENDING, PENDING)
+def monitor_beyond_the_capacity(case):
+    case.node(WITH_POLICY)
+    case.wants(ADMIN | memory("17Gi"))
+
+
+@outcomes(PENDING, "a: d0 d0(16Gi)")
+def monitor_and_share_in_one_claim(case):
+    case.node(SHARED)
+    case.wants(ADMIN, {})
+
+
+@outcomes(PENDING, "a: d0 d1 d2")
+def monitor_of_all_partitions(case):
+    case.node(partition(2), partition(1), partition(1), slots=2)
+    case.owner()
+    case.wants(ADMIN | {"allocationMode": "All"})
+
+
+@outcomes(PENDING, "a: d0 d1")
+def monitor_leaves_the_counters(case):
+    case.node(partition(2), partition(2), slots=2)
+    case.wants(ADMIN, {})
+
+
+@outcomes(PENDING, "a: d0 d1")
+def monitor_of_incompatible_partitions(case):
+    case.node(partition(1, "x"), partition(1, "y"), slots=4)
+    case.wants(ADMIN | {"count": 2})
+
+
+@outcomes(PENDING, PENDING)
+def first_share_after_a_monitor_needs_counters(case):
+    case.node(partition(2), SHARED | partition(2), slots=2)
+    case.owner()
+    case.wants(ADMIN | memory("1Gi"), memory("1Gi"))
+
+
+@outcomes(PENDING, "a: d0 d0")
+def monitor_and_owner_in_one_pod(case):
+    case.node({})
+    case.claim("first", ADMIN)
+    case.claim("second", {})
+    case.uses("first", "second")
+
+
+@outcomes(PENDING, PENDING)
+def monitor_and_owner_in_one_claim(case):
+    case.node({})
+    case.wants(ADMIN, {})
+
+
+@outcomes(PENDING, "a: d0")
+def monitor_needs_no_cpu(case):
+    case.node(overhead("cpu", "5"))
+    case.wants(ADMIN)
+
+
+@outcomes(PENDING, "a: d0")
+def second_pod_of_a_monitor(case):
+    case.node(ONE_CPU)
+    case.owner(**ADMIN)
+    case.uses("old")
+
+
+@outcomes("a: d0", PENDING)
+def device_that_is_no_longer_shared(case):
+    case.node({})
+    case.owner({"memory": "8Gi"})
+    case.wants({})
+
+
+@outcomes("a: d0(12Gi)", PENDING)
+def share_with_the_drivers_domain(case):
+    case.node(SHARED)
+    case.owner({f"{case.driver}/memory": "8Gi"})
+    case.wants(memory("12Gi"))
+
+
+def _two_builds(case, kind):
+    case.node(*({"attributes": {"firmware": {"version": f"1.0.0+{build}"}}} for build in "ab"))
+    case.wants({"count": 2}, constraints=[{kind: f"{case.driver}/firmware"}])
+
+
+@outcomes(PENDING, "a: d0 d1")
+def builds_of_a_version_match(case):
+    _two_builds(case, "matchAttribute")
+
+
+@outcomes("a: d0 d1", PENDING)
+def builds_of_a_version_are_not_distinct(case):
+    _two_builds(case, "distinctAttribute")
+
+
+@outcomes(None, "a: d0")
+def storage_that_fits(case):
+    case.node(overhead("ephemeral-storage", "6Gi"))
+    case.wants({}, resources={"requests": {"ephemeral-storage": "4Gi"}})
+
+
+@outcomes(None, PENDING)
+def storage_that_is_lacking(case):
+    case.node(overhead("ephemeral-storage", "6Gi"))
+    case.wants({}, resources={"requests": {"ephemeral-storage": "5Gi"}})
+
+
+@outcomes("a: d0", PENDING)
+def kubelet_of_137(case):
+    case.node(ONE_CPU, features=["DRANodeAllocatableResources"])
+    case.wants({})
+
+
+@outcomes("a: d0", "b: d0")
+def scores_count_the_devices(case):
+    case.node(overhead("cpu", "7"), cpu="8")
+    case.node(overhead("cpu", "100m"), name="b", cpu="2")
+    case.wants({}, resources={"requests": {"cpu": "1", "memory": "1Gi"}})
+
+
+@outcomes("a: d0", PENDING)
+def quota_for_requests(case):
+    case.node(ONE_CPU)
+    case.quota({"requests.cpu": "1400m"})
+    case.wants({}, resources={"requests": {"cpu": "500m"}})
+
+
+@outcomes("a: d0", PENDING)
+def quota_for_limits(case):
+    case.node(ONE_CPU)
+    case.quota({"limits.cpu": "2500m"})
+    case.wants({}, resources={"requests": {"cpu": "500m"}, "limits": {"cpu": "2"}})
+
+
+@outcomes("a: d0", "a: d0")
+def quota_with_room(case):
+    case.node(ONE_CPU)
+    case.quota({"requests.cpu": "1500m", "limits.cpu": "3"})
+    case.wants({}, resources={"requests": {"cpu": "500m"}, "limits": {"cpu": "2"}})
+
+
+def expected(version):
+    return {name: known[version] for name, (_, known) in CASES.items() if known[version]}
+
+
+def files(tmp_path, case, version, *workloads):
+    """The arguments for a cluster of that version with the objects of the case."""
+    file = write(tmp_path / "case.yaml", *case.objects, *(workloads or [case.pod]))
+    return "-f", file, "--kubernetes-version", version
+
+
+def simulated(case, *arguments):
+    (workload,) = dra("simulate", "-o", "json", *arguments).json()["workloads"]
+    if not workload["fitting"]:
+        return PENDING
+    (pod,) = workload["pods"]
+    return case.outcome(pod["node"], (claim["allocation"] for claim in pod["claims"]))
+
+
+@pytest.mark.parametrize(("version", "name"), [(v, n) for v in VERSIONS for n in expected(v)])
+def test_simulate_and_explain(tmp_path, version, name):
+    case, known = CASES[name]
+    arguments = files(tmp_path, case, version)
+    assert simulated(case, *arguments) == known[version]
+    explained = dra("explain", f"{name}/new", *arguments).out
+    assert ("has devices for all requests" not in explained) == (known[version] == PENDING)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("monitor-beyond-the-capacity", "memory 16Gi, requested 17Gi"),
+        ("device-that-is-no-longer-shared", "in use by"),
+        ("share-with-the-drivers-domain", "memory: 8Gi of 16Gi left, requested 12Gi"),
+        ("storage-that-is-lacking", "ephemeral-storage left; the devices need 6Gi"),
+        ("kubelet-of-137", "does not declare the feature DRAExtraNodeAllocatableResources"),
+        ("quota-for-requests", "the namespace uses 500m, and the pod needs 1 more for its devices"),
+    ],
+)
+def test_the_reason(tmp_path, name, text):
+    case, _ = CASES[name]
+    assert text in dra("explain", f"{name}/new", *files(tmp_path, case, "1.38")).out
+
+
+def test_devices_shows_a_share_with_the_drivers_domain(tmp_path):
+    case, _ = CASES["share-with-the-drivers-domain"]
+    header = HEADER | {"metadata": {"name": "cluster"}, "spec": {"minor": 38, "kinds": []}}
+    file = write(tmp_path / "snapshot.yaml", header, *case.objects)
+    assert "memory 8Gi of 16Gi left" in dra("devices", "-f", file).out
+
+
+@pytest.mark.parametrize(
+    ("version", "own_cpu", "fitting", "topics"),
+    [("1.37", "0", 4, []), ("1.38", "0", 2, []), ("1.38", "100m", 2, ["quota-order"])],
+)
+def test_replicas_within_a_quota(tmp_path, version, own_cpu, fitting, topics):
+    case = Case("replicas")
+    case.node(*[ONE_CPU] * 4, cpu="8")
+    case.quota({"requests.cpu": "2500m"})
+    spec = {"spec": {"devices": {"requests": [request("r", case.driver)]}}}
+    template = resource("ResourceClaimTemplate", "t", spec, namespace=case.name)
+    case.uses("t", resources={"requests": {"cpu": own_cpu}})
+    pod = case.pod["spec"] | {"resourceClaims": [{"name": "t", "resourceClaimTemplateName": "t"}]}
+    spec = {"parallelism": 4, "template": {"spec": pod}}
+    job = resource("Job", "job", spec, "batch/v1", namespace=case.name)
+    arguments = files(tmp_path, case, version, template, job)
+    (workload,) = dra("simulate", "-o", "json", *arguments).json()["workloads"]
+    assert workload["fitting"] == fitting
+    assert [caveat["facts"]["topic"] for caveat in workload["caveats"]] == topics
+    assert ("ResourceQuota q allows 2500m" in (workload["cause"] or "")) == (fitting < 4)
+
+
+def allocate(case, version, **gates):
+    """The answer of the allocator alone, for a scheduler with these feature gates."""
+    question = {"objects": case.objects, "node": f"{case.name}-a", "claims": ["new"]}
+    line = json.dumps(question | {"featureGates": gates})
+    return dra("simulate", "--batch", "-", "--kubernetes-version", version, stdin=line).json()
+
+
+def test_a_constraint_on_a_list_needs_its_feature_gate():
+    case = Case("lists")
+    case.node({"attributes": {"sockets": {"ints": [0, 1]}}})
+    case.wants({}, constraints=[{"matchAttribute": f"{case.driver}/sockets"}])
+    assert "allocation" in allocate(case, "1.37", DRAListTypeAttributes=False)["claims"][0]
+    assert "DRAListTypeAttributes" in allocate(case, "1.38", DRAListTypeAttributes=False)["error"]
+
+
+def test_no_allocator_ignores_skipped_node_operations():
+    case = Case("operations")
+    case.node({})
+    case.objects[-1]["spec"]["skipNodeOperations"] = ["*"]
+    case.wants({})
+    off = {"DRAListTypeAttributes": False, "DRAOptionalNodeOperations": False}
+    assert "allocation" in allocate(case, "1.37", **off)["claims"][0]
+    assert "allocation" not in allocate(case, "1.38", **off)["claims"][0]
+
+
+def test_a_negative_counter_from_before_the_upgrade_makes_the_pool_invalid(tmp_path):
+    case = Case("negative")
+    case.node(partition(-1), slots=2)
+    case.wants({})
+    assert "allocation" in allocate(case, "1.37")["claims"][0]
+    assert "invalid resource pools" in allocate(case, "1.38")["error"]
+    explained = dra("explain", "negative/new", *files(tmp_path, case, "1.38")).out
+    assert "consumes a negative amount" in explained
+
+
+def path_of(item):
+    root = "/api/v1" if item["apiVersion"] == "v1" else f"/apis/{item['apiVersion']}"
+    if namespace := item["metadata"].get("namespace"):
+        root += f"/namespaces/{namespace}"
+    plural = item["kind"].lower() + ("es" if item["kind"].endswith("s") else "s")
+    return f"{root}/{plural}"
+
+
+def create(cluster, case):
+    """Slices are created first, since admission refuses some for a node that lacks a feature."""
+    for item in case.objects:
+        is_node = item["kind"] == "Node"
+        status = {"status": {"declaredFeatures": FEATURES}} if is_node else {}
+        cluster.api("POST", path_of(item), item | status)
+    for item in case.objects:
+        path = f"{path_of(item)}/{item['metadata']['name']}"
+        if "status" in item:
+            cluster.api("PATCH", f"{path}/status", {"status": item["status"]}, patch="merge")
+        if item["kind"] == "Node":
+            cluster.api("PATCH", path, {"spec": {"taints": None}}, patch="merge")
+
+
+def scheduled(cluster, case):
+    """Returns None until the scheduler has decided."""
+    pod = cluster.api("GET", f"{path_of(case.pod)}/new")
+    if node := pod["spec"].get("nodeName"):
+        claims = f"/apis/resource.k8s.io/v1/namespaces/{case.name}/resourceclaims"
+        names = [entry["name"] for entry in pod["spec"]["resourceClaims"]]
+        found = [cluster.api("GET", f"{claims}/{name}")["status"]["allocation"] for name in names]
+        return case.outcome(node, found)
+    conditions = pod["status"].get("conditions", [])
+    return PENDING if any(item["type"] == "PodScheduled" for item in conditions) else None
+
+
+@pytest.mark.parametrize("version", REAL)
+def test_the_real_scheduler(make_control_plane, tmp_path, version):
+    cluster = make_control_plane(version=version, without=("kube-controller-manager",))
+    cases = [CASES[name][0] for name in expected(version)]
+    # A scheduler that starts now knows all objects when it meets the first pod.
+    cluster.stop_component("kube-scheduler")
+    for case in cases:
+        create(cluster, case)
+    live = ("--kubeconfig", cluster.kubeconfig)
+    ours = {
+        case.name: simulated(case, *live, "-f", write(tmp_path / "pod.yaml", case.pod))
+        for case in cases
+    }
+    for case in cases:
+        cluster.api("POST", path_of(case.pod), case.pod)
+    cluster.start_component("kube-scheduler")
+    theirs = {
+        case.name: wait_for(f"{case.name} is decided", lambda case=case: scheduled(cluster, case))
+        for case in cases
+    }
+    assert theirs == expected(version)
+    assert ours == theirs
+    for name in (name for name, outcome in theirs.items() if outcome == PENDING):
+        assert "is pending: " in dra("explain", f"{name}/new", *live).out
+
+
+@pytest.mark.parametrize("version", REAL)
+def test_the_real_controller_and_a_toleration_without_an_effect(make_control_plane, version):
+    """Whether ``tolerationSeconds`` has a meaning without an effect, as ``dra lint`` says."""
+    cluster = make_control_plane(version=version)
+    tolerant, other = Case("tolerant"), Case("other")
+    taint = {"key": "broken", "effect": "NoExecute"}
+    toleration = {"key": "broken", "operator": "Exists", "tolerationSeconds": 3600}
+    for case, wanted in ((tolerant, {"tolerations": [toleration]}), (other, {})):
+        case.objects = [item for item in case.objects if item["kind"] != "ServiceAccount"]
+        case.node({})
+        case.wants(wanted)
+        case.pod["spec"]["tolerations"] = [{"operator": "Exists"}]
+        create(cluster, case)
+        wait_for("the pod exists", lambda c=case: cluster.api("POST", path_of(c.pod), c.pod))
+        wait_for("it has a node", lambda c=case: scheduled(cluster, c) not in (None, PENDING))
+
+    def is_evicted(case):
+        return "deletionTimestamp" in cluster.api("GET", f"{path_of(case.pod)}/new")["metadata"]
+
+    for case in (tolerant, other):
+        spec = {"deviceSelector": {"driver": case.driver}, "taint": taint}
+        rule = resource("DeviceTaintRule", case.name, spec)
+        cluster.api("POST", path_of(rule), rule)
+    wait_for("the pod without a toleration is evicted", lambda: is_evicted(other))
+    wait_for("the other is decided", lambda: is_evicted(tolerant) == (version == "1.37"))
