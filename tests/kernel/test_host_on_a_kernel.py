@@ -14,6 +14,7 @@ import pytest
 
 from dra_testing import embedded_api, pods
 from dra_testing.guest.gadgets import GADGETS
+from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import ADAPTERS, DEVICES, Guest
 from dra_testing.host_tree import CAPTURES
 from testcluster import kubeconfig
@@ -47,7 +48,8 @@ def until(what, condition):
 class Node:
     def __init__(self, folder, api):
         self.api, self.folder, self.claims = api, folder, {}
-        self.guest = Guest(folder, int(api.url.rpartition(":")[2]))
+        self.api_port = int(api.url.rpartition(":")[2])
+        self.guest = Guest(folder, Image(folder), self.api_port)
         self.call = self.guest.call
         kubeconfig.write(folder / "kubeconfig", api.url)
         (folder / "sets.yaml").write_text(json.dumps({"sets": SETS}))
@@ -55,6 +57,9 @@ class Node:
 
     def boot(self, *cards):
         self.guest.boot(*cards)
+        self.call("forward", self.api_port)
+        self.call("shell", "modprobe vfio_iommu_type1 allow_unsafe_interrupts=1")
+        self.call("shell", "modprobe --all vfio-pci usb-storage")
         self.bind(*(CARDS[card] for card in cards), PAIR[0])
 
     def start_driver(self):
@@ -170,6 +175,7 @@ def node(running):
 def capture_all(node):
     names = [*(name for name in ADAPTERS if name != "stranger"), "photos", "speaker"]
     node.plug(*names)
+    node.call("shell", "modprobe vhci-hcd")
     for number, name in enumerate(GADGETS, 1):
         node.call("plug_gadget", name)
         interface = f"ls /sys/bus/usb/devices/3-{number}:1.0; sleep 3"
@@ -212,10 +218,11 @@ def test_adapters_that_return_in_the_other_order_evict_their_pods(node, lines):
 def test_a_container_has_the_links_that_udev_makes_for_its_adapter_alone(node):
     by_id = "/dev/serial/by-id/usb-QEMU_QEMU_USB_SERIAL_METER001-if00-port0"
     by_path = "/dev/serial/by-path/pci-0000:00:03.0-usb-0:1.1:1.0-port0"
+    by_path_with_version = by_path.replace("-usb-", "-usbv2-")
     node.plug("relay", "meter")
     until("udev has seen the other", lambda: node.call("shell", "ls /dev/serial/by-id/*RELAY*"))
     node.run("meter", "line-meter001")
-    expected = {"/dev/ttyUSB1", "/dev/line", by_id, by_path}
+    expected = {"/dev/ttyUSB1", "/dev/line", by_id, by_path, by_path_with_version}
     until("it has its names", lambda: set(node.restart("meter")) == expected)
     assert node.call("read_serial", "meter", by_id) == "meter"
     node.end("meter")

@@ -24,7 +24,8 @@ def main() -> int:
     one = commands.add_parser("debian", help="pack a minimal Debian; print its tar archive")
     one.add_argument("folder", type=Path)
     one.add_argument("packages", nargs="+")
-    one.set_defaults(run=lambda given: archive.pack_debian(given.packages, given.folder))
+    one.add_argument("--suite", default=archive.SUITE)
+    one.set_defaults(run=_debian)
     given = parser.parse_args()
     # An exception, so that the builder is stopped and its folder removed.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
@@ -34,6 +35,10 @@ def main() -> int:
         say(f"error: {error}")
         return 3 if isinstance(error, Unavailable) else 1
     return 0
+
+
+def _debian(given: argparse.Namespace) -> Path:
+    return archive.pack_debian(given.packages, given.folder, given.suite)
 
 
 def _wheels(given: argparse.Namespace) -> str:

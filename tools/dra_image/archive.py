@@ -172,15 +172,15 @@ def _base(work: Path) -> Path:
     return archive
 
 
-def pack_debian(included: Sequence[str], work: Path) -> Path:
+def pack_debian(included: Sequence[str], work: Path, suite: str = SUITE) -> Path:
     """A tar archive in ``work`` with a minimal Debian and the packages ``included``."""
     root, layer = work / "root", work / "root.tar"
     # Its mounts end with its mount namespace.
     debootstrap = ["unshare", "--mount", "debootstrap", "--variant=minbase"]
-    where = [SUITE, str(root), *os.environ.get("DRAGOMAN_DEBIAN_MIRROR", "").split()]
+    where = [suite, str(root), *os.environ.get("DRAGOMAN_DEBIAN_MIRROR", "").split()]
     run(
         [*debootstrap, f"--include={','.join(included)}", *where],
-        f"base: Debian {SUITE} by debootstrap, about a minute",
+        f"base: Debian {suite} by debootstrap, about a minute",
     )
     for pattern in _TRIMMED:
         remove(path for path in root.glob(pattern) if path.name != _KEPT)

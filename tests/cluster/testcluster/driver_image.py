@@ -26,9 +26,13 @@ def ensure_driver_image() -> Path:
     return _tool("build")
 
 
-def pack_debian(included: Sequence[str], work: Path) -> Path:
-    """A tar archive in ``work`` with a minimal Debian and the packages ``included``."""
-    return _tool("debian", str(work), *included)
+def pack_debian(included: Sequence[str], work: Path, suite: str = "") -> Path:
+    """A tar archive in ``work`` with a minimal Debian and the packages ``included``.
+
+    By default, ``suite`` is that of the container image.
+    """
+    options = [f"--suite={suite}"] if suite else []
+    return _tool("debian", *options, str(work), *included)
 
 
 def collect_wheels() -> None:

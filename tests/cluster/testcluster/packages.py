@@ -58,6 +58,11 @@ def program(name: str) -> str | None:
     return shutil.which(name, path=search_path())
 
 
+def run(name: str, *arguments: object) -> str:
+    """The output of an installed program; raises :class:`ClusterError` if it fails."""
+    return processes.output([program(name) or name, *map(str, arguments)])
+
+
 def missing(wanted: dict[str, str]) -> list[str]:
     """The packages of ``wanted`` that are not installed."""
     return [package for package, probe in wanted.items() if not _present(package, probe)]
@@ -125,12 +130,12 @@ def _apt_get(arguments: list[str], folder: str | None = None, options: Sequence[
     program = ["apt-get", "-y", "-qq", "-o", "Dpkg::Use-Pty=0", "--no-install-recommends"]
     program += options
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-    run = functools.partial(processes.output, cwd=folder, env=environment)
+    apt = functools.partial(processes.output, cwd=folder, env=environment)
     try:
-        run([*program, *arguments])
+        apt([*program, *arguments])
     except ClusterError:
-        run([*program, "update"], check=False)
+        apt([*program, "update"], check=False)
         try:
-            run([*program, *arguments])
+            apt([*program, *arguments])
         except ClusterError as error:
             raise Unavailable(str(error)) from error

@@ -1,4 +1,7 @@
-"""Process 1 of the guest. For the test outside it acts as kubelet, runtime and container."""
+"""A service of the guest that runs commands for the test outside.
+
+On a guest without Kubernetes, it also acts as kubelet, runtime and container.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +25,7 @@ from dra_testing.kubelet import Kubelet
 
 DRIVER = "host.dragoman.internal"
 ROOT, CDI, LOG = Path("/run/disk/kubelet"), Path("/run/cdi"), Path("/run/driver.log")
+_API_SERVER = "10.96.0.1", 443
 #: Requests of linux/vfio.h and sound/asound.h.
 _SET_IOMMU, _SET_CONTAINER, _GET_DEVICE, _CARD_INFO = 0x3B66, 0x3B68, 0x3B6A, 0x81785501
 
@@ -29,7 +33,9 @@ plug_gadget, unplug_gadget, archive = gadgets.plug, gadgets.unplug, capture.arch
 
 
 def shell(script):
-    done = subprocess.run(["/bin/sh", "-ec", script], capture_output=True, text=True, check=False)
+    """Runs the script on the guest's own files; the agent sees those of the machine outside."""
+    command = ["nsenter", "--target=1", "--mount", "/bin/sh", "-ec", script]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
@@ -46,7 +52,7 @@ def forward(port):
 
     def serve():
         while True:
-            pair = listener.accept()[0], socket.create_connection(("10.0.2.100", 1))
+            pair = listener.accept()[0], socket.create_connection(_API_SERVER)
             for ends in (pair, pair[::-1]):
                 threading.Thread(target=copy, args=ends).start()
 

@@ -1,105 +1,111 @@
-"""Installs QEMU, and makes the files from which the guest boots: Debian's kernel, and udev."""
+"""The guest's disk: a copy of Debian with a network and the agent, to which a test can add."""
 
 from __future__ import annotations
 
 import platform
-import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
-from testcluster import packages, paths, processes
+from dra_testing.guest import debian
+from testcluster import packages
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
 
+#: The guest is in the network of Services, so it reaches the API server without kube-proxy.
+NETWORK = "10.96.0.0/24"
+ADDRESS = "10.96.0.15"
+_GATEWAY = "10.96.0.2"
 _PROGRAMS = {
     "qemu-system-x86": "qemu-system-x86_64",
-    "kmod": "modprobe",
     "busybox-static": "busybox",
     "e2fsprogs": "mke2fs",
 }
-_MODULES = """
-virtio_pci virtio_console virtio_net 9pnet_virtio 9p ahci sd_mod sg crc32c_generic ext4
-xhci-pci ftdi_sio cp210x ch341 cdc-acm usb-storage usbhid hid-generic evdev snd-usb-audio uvcvideo
-vhci-hcd virtio-gpu nvme e1000e vfio-pci vfio_iommu_type1 fuse tun
+_SUPPORT = Path(__file__).parents[2]
+#: Our services need these when they start. udev loads the other drivers.
+_MODULES = ("virtio_net", "9pnet_virtio")
+_UNUSED_UNITS = ("getty.target", "timers.target", "e2scrub_reap.service", "ldconfig.service")
+_NETWORK_UNIT = f"""
+[Unit]
+After=systemd-modules-load.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=ip address add {ADDRESS}/24 dev eth0
+ExecStart=ip link set eth0 up
+ExecStart=ip route add default via {_GATEWAY}
 """
-_RULES = "50-udev-default 60-serial 60-drm 60-persistent-v4l 60-persistent-alsa"
-#: The guest sees the files of this machine, read-only. Its disk has the folder of the kubelet.
-_INIT = """#!/bin/busybox sh
-/bin/busybox --install -s /bin
-mount -t proc proc /proc
-mount -t sysfs sysfs /sys
-echo /bin/true > /proc/sys/kernel/modprobe
-for module in /modules/*; do insmod $module; done
-echo 1 > /sys/module/vfio_iommu_type1/parameters/allow_unsafe_interrupts
-ip link set lo up
-card=$(basename /sys/bus/virtio/devices/*/net/*)
-ip address add 10.0.2.15/24 dev $card
-ip link set $card up
-mount -t 9p -o trans=virtio,ro,cache=loose,msize=512000 root /root
-cd /root
-mount -t proc proc proc
-mount -t sysfs sysfs sys
-mount -t devtmpfs dev dev
-mount -t tmpfs run run
-mkdir -p run/disk run/udev/rules.d
-until mount -t ext4 dev/sda run/disk; do sleep 1; done
-for rule in {rules}; do cp .{udev}/udev/rules.d/$rule.rules run/udev/rules.d; done
-ln -s {udevadm} run/systemd-udevd
-chroot . /run/systemd-udevd --daemon --children-max=2 --resolve-names=never
-SYSTEMD_IGNORE_CHROOT=1 chroot . {udevadm} trigger --action=add --subsystem-match=drm
-export PYTHONPATH={path} TMPDIR=/run HOME=/run
-exec switch_root /root {python} -m dra_testing.guest.agent
+#: The agent runs this machine's Python, whose files it sees read-only.
+_AGENT_UNIT = f"""
+[Unit]
+After=network.service
+FailureAction=poweroff-immediate
+[Service]
+StandardOutput=journal+console
+PrivateMounts=yes
+Environment=PYTHONPATH={_SUPPORT} TMPDIR=/run HOME=/run
+ExecStart=sh -e /etc/agent.sh
+"""
+_AGENT_SCRIPT = f"""
+mkdir -p /host /var/lib/agent /run/disk /run/containers
+mount --bind /var/lib/agent /run/disk
+mount -t tmpfs containers /run/containers  # /run has the option nodev
+mount -t 9p -o trans=virtio,ro,cache=loose,msize=512000 root /host
+for folder in proc sys dev run; do mount --rbind /$folder /host/$folder; done
+exec chroot /host {sys.executable} -m dra_testing.guest.agent
 """
 
 
-def build(folder: Path, python: str) -> tuple[Path, Path]:
-    """Returns a kernel, and an initramfs in ``folder`` that starts the agent with ``python``."""
-    if platform.machine() != "x86_64":
-        raise Unavailable("the guest runs the programs of this machine, which must be x86_64")
-    packages.ensure(_PROGRAMS, Progress())
-    files = _unpacked()
-    (kernel,) = files.glob("boot/vmlinuz-*")
-    root = folder / "initramfs"
-    for name in ("bin", "modules", "proc", "root", "sys"):
-        (root / name).mkdir(parents=True)
-    needed = _run("modprobe", "-d", files, "-S", _version(files), "-aD", *_MODULES.split())
-    for index, module in enumerate(dict.fromkeys(re.findall(r"(?m)^insmod (\S+)", needed))):
-        shutil.copy(module, root / "modules" / f"{index:03}-{Path(module).name}")
-    shutil.copy(packages.program("busybox"), root / "bin")
-    script = _INIT.format(
-        rules=_RULES,
-        udev=files / "lib",
-        udevadm=next(files.glob("**/bin/udevadm")),
-        path=Path(__file__).parents[2],
-        python=python,
-    )
-    (root / "init").write_text(script)
-    (root / "init").chmod(0o755)
-    names = "\n".join(str(path.relative_to(root)) for path in sorted(root.rglob("*")))
-    with (folder / "initrd").open("wb") as out:
-        cpio = ["busybox", "cpio", "-o", "-H", "newc"]
-        subprocess.run(cpio, input=names.encode(), stdout=out, cwd=root, check=True)
-    return kernel, folder / "initrd"
+class Image:
+    """The files of a disk, below ``root``."""
 
+    def __init__(self, folder: Path) -> None:
+        if platform.machine() != "x86_64":
+            raise Unavailable("the guest runs the programs of this machine, which must be x86_64")
+        packages.ensure(_PROGRAMS, Progress())
+        cached = debian.ensure()
+        self.kernel = cached / "kernel"
+        self.initrd = cached / "initrd"
+        self.root = folder / "root"
+        packages.run("cp", "--archive", cached / "root", self.root)
+        self._add_system()
+        self._add_agent()
 
-def _unpacked() -> Path:
-    """Kernel and udev are not installed, because that would change how this machine boots."""
-    files = paths.cache() / "guest"
-    if not (files / "complete").exists():
-        shutil.rmtree(files, ignore_errors=True)
-        files.mkdir(parents=True)
-        packages.unpack(["udev"], files, Progress())
-        depends = _run("apt-cache", "depends", "linux-image-amd64")
-        packages.unpack(re.findall(r"Depends: (linux-image-\S+)", depends), files, Progress())
-        _run("depmod", "-b", files, _version(files))
-        (files / "complete").touch()
-    return files
+    def write(self, path: str, text: str) -> None:
+        file = self.root / path.removeprefix("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
 
+    def add_service(self, name: str, unit: str) -> None:
+        """The service starts at each boot."""
+        install = "[Install]\nWantedBy=multi-user.target\n"
+        self.write(f"/etc/systemd/system/{name}.service", unit + install)
+        self._systemctl("enable", name)
 
-def _version(files: Path) -> str:
-    return next(files.glob("boot/vmlinuz-*")).name.removeprefix("vmlinuz-")
+    def pack(self, disk: Path) -> None:
+        """Moves the files into a new file system."""
+        options = ("-q", "-t", "ext4", "-E", "lazy_itable_init=0", "-d", self.root)
+        packages.run("mke2fs", *options, disk, "8G")
+        shutil.rmtree(self.root)
 
+    def _systemctl(self, *arguments: str) -> None:
+        packages.run("chroot", self.root, "systemctl", *arguments)
 
-def _run(name: str, *arguments: object) -> str:
-    return processes.output([packages.program(name), *map(str, arguments)])
+    def _add_system(self) -> None:
+        self.write("/etc/hostname", "localhost\n")
+        self.write("/etc/hosts", "127.0.0.1 localhost\n")
+        self.write("/etc/modules-load.d/guest.conf", "\n".join(_MODULES))
+        self.add_service("network", _NETWORK_UNIT)
+        self._systemctl("mask", *_UNUSED_UNITS)
+        # Each boot would load a hundred profiles of desktop programs. containerd brings its own.
+        for profile in (self.root / "etc/apparmor.d").iterdir():
+            if profile.is_file():
+                profile.unlink()
+
+    def _add_agent(self) -> None:
+        self.write("/etc/agent.sh", _AGENT_SCRIPT)
+        self.add_service("agent", _AGENT_UNIT)
+        # The guest cannot store what Python compiles, and would take minutes for it at each start.
+        modules = "import dra_driver.app, dra_driver.profiles.host, dra_testing.guest.agent"
+        subprocess.run([sys.executable, "-c", modules], env={"PYTHONPATH": _SUPPORT}, check=True)

@@ -1,6 +1,6 @@
 """A machine in QEMU, without KVM, whose USB and PCI devices a test plugs in and out.
 
-Its only connection is to one port on the loopback interface of this machine.
+It has four CPUs in two NUMA nodes, and reaches only an API server on this machine's loopback.
 """
 
 from __future__ import annotations
@@ -9,16 +9,30 @@ import contextlib
 import json
 import socket
 import subprocess
-import sys
 import threading
+from collections.abc import Sequence
 from pathlib import Path
 
-from dra_testing.guest import image
-from testcluster import packages
+from dra_testing.guest.image import NETWORK, Image
+from testcluster import network, packages
 
-_BOOT = "console=ttyS0 quiet panic=-1 intel_iommu=on iommu=pt mitigations=off nokaslr"
-_SLOW = "nosoftlockup no_timer_check cryptomgr.notests"
-_PATIENCE = 600.0
+_BOOT = "console=ttyS0 quiet panic=-1 net.ifnames=0 intel_iommu=on iommu=pt"
+#: These spare the emulator work. With fixed addresses, it translates a library only once.
+_FASTER = """
+mitigations=off nokaslr norandmaps nowatchdog no_timer_check cryptomgr.notests tsc=reliable
+numa_balancing=disable init_on_alloc=0
+"""
+_PATIENCE = 1200.0
+_PROCESSORS = {
+    "accel": ["tcg,thread=single,tb-size=1024"],
+    # The guest's clock follows its instructions, so probes and timeouts hold on a busy machine.
+    "icount": ["shift=0,sleep=on"],
+    "cpu": ["Nehalem"],
+    "smp": ["4,sockets=2,cores=2"],
+    "m": ["4G"],
+    "object": ["memory-backend-ram,id=ram0,size=2G", "memory-backend-ram,id=ram1,size=2G"],
+    "numa": ["node,cpus=0-1,memdev=ram0", "node,cpus=2-3,memdev=ram1"],
+}
 #: What is always there. Behind the bridge, two functions are in one IOMMU group.
 _BOARD = """
 intel-iommu,intremap=off
@@ -63,46 +77,47 @@ DEVICES = {
 
 
 class Guest:
-    def __init__(self, folder: Path, port: int) -> None:
-        self._folder, self._port = folder, port
-        self._kernel, self._initrd = image.build(folder, sys.executable)
+    """The guest reaches ``api_port`` as the Service ``kubernetes``.
+
+    This machine reaches each of the guest's ``open_ports`` at the same port on loopback.
+    """
+
+    def __init__(
+        self, folder: Path, image: Image, api_port: int, open_ports: Sequence[int] = ()
+    ) -> None:
+        self._folder = folder
+        self._kernel, self._initrd = image.kernel, image.initrd
+        self._network = _network(api_port, open_ports)
         self._running = contextlib.ExitStack()
-        mke2fs = [packages.program("mke2fs"), "-q", "-t", "ext4", folder / "system", "64M"]
-        subprocess.run(mke2fs, check=True, capture_output=True)
+        image.pack(folder / "system")
         for name in DISKS:
             (folder / name).write_bytes(f"{name}\n".encode().ljust(2**20, b"\0"))
-        # The guest cannot store what Python compiles, and would take minutes for it at each start.
-        modules = "import dra_driver.app, dra_driver.profiles.host, dra_testing.guest.agent"
-        path = {"PYTHONPATH": str(Path(__file__).parents[2])}
-        subprocess.run([sys.executable, "-c", modules], env=path, check=True)
 
     def boot(self, *cards: str) -> None:
         """Switch the machine on, with these PCI cards and no USB device but hub and keyboard."""
         ends = {name: socket.socketpair() for name in ("agent", "monitor", *ADAPTERS)}
-        forward = f"tcp:10.0.2.100:1-cmd:{packages.program('busybox')} nc 127.0.0.1 {self._port}"
         disks = ("system", *DISKS)
         options = {
             "machine": ["q35"],
-            "accel": ["tcg"],
-            "smp": [1],
-            "m": [1536],
+            **_PROCESSORS,
             "display": ["none"],
             "kernel": [self._kernel],
             "initrd": [self._initrd],
-            "append": [f"{_BOOT} {_SLOW}"],
+            "append": [" ".join([_BOOT, *_FASTER.split()])],
             "serial": [f"file:{self._folder}/console"],
             "chardev": [f"socket,id={name},fd={pair[1].fileno()}" for name, pair in ends.items()],
             "mon": ["monitor,mode=control"],
             "audiodev": ["none,id=sound"],
-            "netdev": [f"user,id=net,restrict=on,guestfwd={forward}"],
+            "netdev": [self._network],
             "fsdev": ["local,id=root,path=/,security_model=none,readonly=on,multidevs=remap"],
             "blockdev": [
                 "null-co,node-name=scratch,size=67108864,read-zeroes=on",
-                *(f"file,node-name={name},filename={self._folder / name}" for name in disks),
+                *(_file(self._folder / name) for name in disks),
             ],
             "device": [*_BOARD.split(), *(json.dumps(DEVICES[c] | {"id": c}) for c in cards)],
         }
-        command = ["qemu-system-x86_64", "-nodefaults", "-no-reboot"]
+        # QEMU also ends if pytest is killed.
+        command = ["setpriv", "--pdeathsig=KILL", "qemu-system-x86_64", "-nodefaults", "-no-reboot"]
         command += [w for key, values in options.items() for v in values for w in (f"-{key}", v)]
         theirs = [pair[1].fileno() for pair in ends.values()]
         process = subprocess.Popen(list(map(str, command)), pass_fds=theirs)
@@ -120,9 +135,10 @@ class Guest:
         self._running.callback(process.kill)
         self._agent, self._monitor = files["agent"], files["monitor"]
         self._command("qmp_capabilities")
-        self.call("forward", self._port)
+        self.call("shell", "udevadm settle")
 
     def switch_off(self) -> None:
+        """Cuts the power: what the guest has not written to its disk is lost."""
         self._running.close()
 
     def plug(self, name: str) -> None:
@@ -144,6 +160,19 @@ class Guest:
         result, error = json.loads(line)
         assert not error, error
         return result
+
+
+def _network(api_port: int, open_ports: Sequence[int]) -> str:
+    connect = f"{packages.program('busybox')} nc {network.LOOPBACK} {api_port}"
+    settings = ["user", "id=net", "restrict=on", "ipv6=off", f"net={NETWORK}"]
+    settings.append(f"guestfwd=tcp:{network.FIRST_SERVICE}:443-cmd:{connect}")
+    settings += [f"hostfwd=tcp:{network.LOOPBACK}:{port}-:{port}" for port in open_ports]
+    return ",".join(settings)
+
+
+def _file(disk: Path) -> str:
+    """This machine's page cache outlives QEMU, so it need not be flushed."""
+    return f"file,node-name={disk.name},filename={disk},cache.no-flush=on"
 
 
 def _send(file, message: object) -> None:
