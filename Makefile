@@ -216,8 +216,8 @@ test-other-versions: all-versions
 test-other-verdicts: all-versions
 	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --timeout=3000 $(VERDICTS)
 
-test-kernel: venv  ## Profile host on Debian's kernel in QEMU (Debian, root; CAPTURE=1: write tests/data/host anew)
-	@DRAGOMAN_CAPTURE=$(CAPTURE) $(RELEASE_SUITE) --cluster=qemu -v -x --timeout=1200 tests/kernel
+test-kernel: venv  ## Emulated hardware, and a node with cgroup v2, in QEMU (Debian, root, Go; CAPTURE=1: write tests/data/host anew)
+	@DRAGOMAN_CAPTURE=$(CAPTURE) $(RELEASE_SUITE) --cluster=qemu -v -x --timeout=3600 tests/kernel
 
 # -- other versions of the dependencies; the tools of the tests stay as they are pinned ------------
 # For sed: \1 is the name of a dependency in pyproject.toml, and \2 is its lowest version.

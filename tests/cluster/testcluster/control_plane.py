@@ -74,6 +74,8 @@ def _etcd(record: Record) -> list[str]:
 def _apiserver(record: Record) -> list[str]:
     pki = record.layout.pki
     advertised = record.address if record.options.node else network.NOWHERE
+    # The name of the node does not resolve. A second flag of this name would add to this one.
+    by_address = ["--kubelet-preferred-address-types=InternalIP"] if record.options.node else []
     return [
         f"--etcd-servers=http://{network.LOOPBACK}:{record.ports['etcd']}",
         f"--bind-address={record.address}",
@@ -93,7 +95,7 @@ def _apiserver(record: Record) -> list[str]:
         f"--kubelet-certificate-authority={pki / 'ca.crt'}",
         f"--kubelet-client-certificate={pki / 'kubelet-client.crt'}",
         f"--kubelet-client-key={pki / 'kubelet-client.key'}",
-        "--kubelet-preferred-address-types=InternalIP",
+        *by_address,
         "--allow-privileged=true",
         "--runtime-config=api/all=true",
         "--v=1",
