@@ -10,6 +10,7 @@ import json
 import pytest
 
 from dra_core.cluster.snapshot import HEADER
+from dra_core.wire.pods import condition_of
 from dra_testing.command_line import dra, resource, write
 from dra_testing.pods import device_class, request
 from testcluster.polling import wait_for
@@ -83,7 +84,10 @@ class Case:
         if share:
             result |= {"shareID": "11111111-1111-1111-1111-111111111111", "consumedCapacity": share}
         self.objects[-1]["status"] = {
-            "allocation": {"devices": {"results": [result | fields]}},
+            "allocation": {
+                "devices": {"results": [result | fields]},
+                "allocationTimestamp": "2026-01-01T00:00:00Z",
+            },
             "reservedFor": [{"resource": "pods", "name": "old", "uid": "old"}],
         }
 
@@ -417,15 +421,18 @@ def create(cluster, case):
 
 
 def scheduled(cluster, case):
-    """Returns None until the scheduler has decided."""
+    """Returns the outcome, or the scheduler's error; None until it has decided."""
     pod = cluster.api("GET", f"{path_of(case.pod)}/new")
     if node := pod["spec"].get("nodeName"):
         claims = f"/apis/resource.k8s.io/v1/namespaces/{case.name}/resourceclaims"
         names = [entry["name"] for entry in pod["spec"]["resourceClaims"]]
         found = [cluster.api("GET", f"{claims}/{name}")["status"]["allocation"] for name in names]
         return case.outcome(node, found)
-    conditions = pod["status"].get("conditions", [])
-    return PENDING if any(item["type"] == "PodScheduled" for item in conditions) else None
+    condition = condition_of(pod, "PodScheduled")
+    message = condition.get("message", "")
+    if condition.get("reason") == "Unschedulable" or "exceeded quota" in message:
+        return PENDING
+    return message or None
 
 
 @pytest.mark.parametrize("version", REAL)
@@ -468,7 +475,7 @@ def test_the_real_controller_and_a_toleration_without_an_effect(make_control_pla
         case.pod["spec"]["tolerations"] = [{"operator": "Exists"}]
         create(cluster, case)
         wait_for("the pod exists", lambda c=case: cluster.api("POST", path_of(c.pod), c.pod))
-        wait_for("it has a node", lambda c=case: scheduled(cluster, c) not in (None, PENDING))
+        wait_for("it has a node", lambda c=case: scheduled(cluster, c) == "a: d0")
 
     def is_evicted(case):
         return "deletionTimestamp" in cluster.api("GET", f"{path_of(case.pod)}/new")["metadata"]
