@@ -110,7 +110,10 @@ def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
         placed = list(Replicas(admitted, cluster, nodes).placed()) if nodes else []
     lacking = sorted((nodes or set()) - {item.node for item in placed})
     replicated = advice.Replicated(admitted, (), wanted, cluster, nodes, running_before=len(placed))
-    return list(replicated.checked(explain_new_pod(pod, cluster, lacking)))
+    found = explain_new_pod(pod, cluster, lacking)
+    if lacking and not found:  # only the pods on the other nodes would have used up a quota
+        found = explain_new_pod(pod, cluster)
+    return list(replicated.checked(found))
 
 
 def _failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[Finding]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from dra_core.allocation.allocator import gates
-from dra_core.allocation.placement.node_resources import replaces_requests, uses_of, with_statuses
+from dra_core.allocation.placement.node_resources import replaces_requests, uses_of
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
@@ -102,10 +102,10 @@ class PodClaims:
         if not quotas.counts_devices(namespace_of(self.pod), cluster):
             return None
         attempt = self.places(cluster).place(self.waiting).attempt
-        if attempt is None:
+        if attempt is None or not attempt.statuses:
             return None
-        placed = with_statuses(self.pod, attempt.statuses)
-        return quotas.devices_refusal(placed, cluster, exists=exists)
+        quota = quotas.DevicesQuota(namespace_of(self.pod), cluster)
+        return quota.refusal(self.pod, attempt.statuses, exists=exists)
 
 
 def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> PodClaims:

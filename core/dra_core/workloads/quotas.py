@@ -15,7 +15,7 @@ from typing import Final
 
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.placement.extended_resources import backed_resources, extended_claim
-from dra_core.allocation.placement.node_resources import needs_resources
+from dra_core.allocation.placement.node_resources import needs_resources, with_statuses
 from dra_core.allocation.placement.nodes import (
     Amounts,
     container_requests,
@@ -109,22 +109,37 @@ def counts_devices(namespace: str, cluster: ClusterSnapshot) -> bool:
     return any(needs_resources(item) for pool in cluster.devices.pools() for item in pool.devices)
 
 
-def devices_refusal(pod: JSON, cluster: ClusterSnapshot, *, exists: bool) -> Finding | None:
-    """Returns why the scheduler cannot bind the pod, whose status has the needs of its devices.
+class DevicesQuota:
+    """Checks what devices need of their node against the quotas of a namespace.
 
-    If the pod ``exists``, its containers are counted already.
+    The namespace is counted once, so :meth:`add` must be told of each further pod.
     """
-    need = _devices_usage(pod)
-    if not need:
-        return None
-    if not exists:
-        whole = _pod_usage(pod, (), cluster)
-        need = Counter({name: whole[name] for name in need})
-    found = room(namespace_of(pod), need, cluster)
-    if found is None or found[0]:
-        return None
-    ending = "more for its devices" if exists else "with its devices"
-    return replace(found[1], text=f"{found[1].text} {ending}")
+
+    def __init__(self, namespace: str, cluster: ClusterSnapshot) -> None:
+        self._namespace, self._cluster = namespace, cluster
+        self._used = _used(namespace, cluster)
+
+    def add(self, pod: JSON) -> None:
+        self._used += _pod_usage(pod, (), self._cluster)
+
+    def refusal(self, pod: JSON, statuses: Sequence[JSON], *, exists: bool) -> Finding | None:
+        """Returns why the scheduler cannot bind the pod with devices that have these needs.
+
+        If the pod ``exists``, its containers are counted already, and so is what an earlier attempt
+        has left in its status.
+        """
+        placed = with_statuses(pod, statuses)
+        need = _devices_usage(placed)
+        if exists:
+            need -= _devices_usage(pod)
+        else:
+            whole = _pod_usage(placed, (), self._cluster)
+            need = Counter({name: whole[name] for name in need})
+        found = room(self._namespace, need, self._cluster, self._used)
+        if found is None or found[0]:
+            return None
+        ending = "more for its devices" if exists else "with its devices"
+        return replace(found[1], text=f"{found[1].text} {ending}")
 
 
 def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) -> Amounts:
@@ -162,10 +177,17 @@ def note_unseen_use(cluster: ClusterSnapshot) -> None:
         cluster.unseen_use[namespace] = said - _counted(namespace, cluster) if said else said
 
 
-def room(namespace: str, need: Amounts, cluster: ClusterSnapshot) -> tuple[int, Finding] | None:
+def _used(namespace: str, cluster: ClusterSnapshot) -> Amounts:
+    return _counted(namespace, cluster) + cluster.unseen_use.get(namespace, Counter())
+
+
+def room(
+    namespace: str, need: Amounts, cluster: ClusterSnapshot, used: Amounts | None = None
+) -> tuple[int, Finding] | None:
     """Returns how many times ``need`` fits the tightest quota, and why it fits no more often.
 
     An amount of 0 in ``need`` stands for an object that is counted already, but is yet to be made.
+    ``used`` is what the namespace uses, if the caller has counted it.
     """
     hard = [
         (quota["metadata"]["name"], resource, stored_quantity(amount))
@@ -175,7 +197,8 @@ def room(namespace: str, need: Amounts, cluster: ClusterSnapshot) -> tuple[int, 
     ]
     if not hard:
         return None
-    used = _counted(namespace, cluster) + cluster.unseen_use.get(namespace, Counter())
+    if used is None:
+        used = _used(namespace, cluster)
     found = [
         (max(left, 0) // (need[resource] or 1), _full(name, resource, most, used, need))
         for name, resource, most in hard

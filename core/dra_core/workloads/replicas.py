@@ -126,6 +126,7 @@ class Replicas:
         self.hard: list[Attempt] = []
         #: Whether a quota has no room for what the devices of the next replica need of their node.
         self.lacks_quota = False
+        self._quota: quotas.DevicesQuota | None = None
         self._claims = pod_claims(pod, cluster, planned=True)
         fleet = cluster.fleet()
         self._neighbours = Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
@@ -159,7 +160,7 @@ class Replicas:
                 return
             if attempt is None:
                 return
-            if self._exceeds_quota(attempt):
+            if self._exceeds_quota(own_name, attempt):
                 self.lacks_quota = True
                 return
             placed = self._bind(own_name, attempt)
@@ -206,13 +207,16 @@ class Replicas:
                 self._full.add(name)
         return self._attempts.get(name)
 
-    def _exceeds_quota(self, attempt: Attempt) -> bool:
+    def _exceeds_quota(self, name: str, attempt: Attempt) -> bool:
+        cluster, namespace = self._cluster, namespace_of(self._pod)
         if not attempt.statuses:
             return False
-        name = self._pod["metadata"]["name"]
-        exists = self._cluster.find("Pod", namespace_of(self._pod), name) is self._pod
-        placed = with_statuses(self._pod, attempt.statuses)
-        return quotas.devices_refusal(placed, self._cluster, exists=exists) is not None
+        if self._quota is None:
+            if not quotas.counts_devices(namespace, cluster):
+                return False
+            self._quota = quotas.DevicesQuota(namespace, cluster)
+        exists = cluster.find("Pod", namespace, name) is self._pod
+        return self._quota.refusal(self._pod, attempt.statuses, exists=exists) is not None
 
     def _bind(self, name: str, attempt: Attempt) -> Placed:
         """Adds the pod to the snapshot, and its claims with their devices."""
@@ -255,6 +259,10 @@ class Replicas:
         }
         bound = with_statuses(bound, attempt.statuses)
         cluster.change("ADDED", bound)
+        if namesake is self._pod:
+            self._quota = None  # it has counted the pod without its devices
+        elif self._quota:
+            self._quota.add(bound)
         return Placed(bound, claims)
 
     def _new_claim(self, claim: Claim, name: str) -> JSON:

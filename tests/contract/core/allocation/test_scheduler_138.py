@@ -6,11 +6,13 @@ Each case has the outcome for both versions. ``dra`` and the real control planes
 from __future__ import annotations
 
 import json
+from unittest import mock
 
 import pytest
 
 from dra_core.cluster.snapshot import HEADER
 from dra_core.wire.pods import condition_of
+from dra_core.workloads import quotas
 from dra_testing.command_line import dra, resource, write
 from dra_testing.pods import device_class, request
 from testcluster.polling import wait_for
@@ -342,6 +344,17 @@ def test_devices_shows_a_share_with_the_drivers_domain(tmp_path):
     assert "memory 8Gi of 16Gi left" in dra("devices", "-f", file).out
 
 
+def replicated(case, kind, own_cpu, **fields):
+    """A template for one device, and a workload whose pods use it."""
+    spec = {"spec": {"devices": {"requests": [request("r", case.driver)]}}}
+    template = resource("ResourceClaimTemplate", "t", spec, namespace=case.name)
+    case.uses("t", resources={"requests": {"cpu": own_cpu}})
+    pod = case.pod["spec"] | {"resourceClaims": [{"name": "t", "resourceClaimTemplateName": "t"}]}
+    spec = {"template": {"metadata": {"labels": {"app": "work"}}, "spec": pod}, **fields}
+    api = "batch/v1" if kind == "Job" else "apps/v1"
+    return template, resource(kind, "work", spec, api, namespace=case.name)
+
+
 @pytest.mark.parametrize(
     ("version", "own_cpu", "fitting", "topics"),
     [("1.37", "0", 4, []), ("1.38", "0", 2, []), ("1.38", "100m", 2, ["quota-order"])],
@@ -350,17 +363,45 @@ def test_replicas_within_a_quota(tmp_path, version, own_cpu, fitting, topics):
     case = Case("replicas")
     case.node(*[ONE_CPU] * 4, cpu="8")
     case.quota({"requests.cpu": "2500m"})
-    spec = {"spec": {"devices": {"requests": [request("r", case.driver)]}}}
-    template = resource("ResourceClaimTemplate", "t", spec, namespace=case.name)
-    case.uses("t", resources={"requests": {"cpu": own_cpu}})
-    pod = case.pod["spec"] | {"resourceClaims": [{"name": "t", "resourceClaimTemplateName": "t"}]}
-    spec = {"parallelism": 4, "template": {"spec": pod}}
-    job = resource("Job", "job", spec, "batch/v1", namespace=case.name)
-    arguments = files(tmp_path, case, version, template, job)
+    arguments = files(tmp_path, case, version, *replicated(case, "Job", own_cpu, parallelism=4))
     (workload,) = dra("simulate", "-o", "json", *arguments).json()["workloads"]
     assert workload["fitting"] == fitting
     assert [caveat["facts"]["topic"] for caveat in workload["caveats"]] == topics
     assert ("ResourceQuota q allows 2500m" in (workload["cause"] or "")) == (fitting < 4)
+
+
+def test_the_namespace_is_not_counted_anew_for_each_replica(tmp_path):
+    def decoded_claims(replicas):
+        case = Case("many")
+        case.node(*[ONE_CPU] * replicas, cpu="64")
+        case.quota({"requests.cpu": "100"})
+        job = replicated(case, "Job", "100m", parallelism=replicas)
+        with mock.patch.object(quotas, "claim_from_json", wraps=quotas.claim_from_json) as decode:
+            printed = dra("simulate", *files(tmp_path, case, "1.38", *job)).out
+        assert f"{replicas} of {replicas} " in printed
+        return decode.call_count
+
+    assert decoded_claims(10) <= 2 * decoded_claims(5)
+
+
+def test_a_daemon_set_whose_quota_lasts_for_some_nodes(tmp_path):
+    case = Case("daemons")
+    for name in "ab":
+        case.node(ONE_CPU, name=name)
+    case.quota({"requests.cpu": "1500m"})
+    daemons = replicated(case, "DaemonSet", "100m", selector={"matchLabels": {"app": "work"}})
+    arguments = files(tmp_path, case, "1.38", *daemons)
+    printed = dra("explain", "-n", case.name, "daemonset/work", *arguments).out
+    assert "has devices for all requests" in printed
+
+
+def test_what_an_earlier_attempt_left_in_the_pod_counts_once(tmp_path):
+    """The scheduler writes this status before it binds the pod, which may then fail."""
+    case, _ = CASES["quota-with-room"]
+    extra = {"requests": {"cpu": "1"}, "limits": {"cpu": "1"}}
+    pod = case.pod | {"status": {"phase": "Pending", "extraNodeAllocatableResources": [extra]}}
+    printed = dra("explain", f"{case.name}/new", *files(tmp_path, case, "1.38", pod)).out
+    assert "has devices for all requests" in printed
 
 
 def allocate(case, version, **gates):
