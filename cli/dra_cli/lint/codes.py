@@ -62,7 +62,8 @@ class Code(enum.StrEnum):
     TOLERATES_NOTHING = "tolerates-nothing"
     #: The toleration has an empty key, but not the operator Exists.
     EMPTY_KEY = "empty-key"
-    #: The toleration has `tolerationSeconds`, but not the effect NoExecute.
+    #: The toleration has `tolerationSeconds`, but not the effect NoExecute. From Kubernetes 1.38
+    #: on, a toleration without an effect may have it, too.
     IGNORED_SECONDS = "ignored-seconds"
     #: The toleration has the effect None, which needs no toleration.
     NO_EFFECT = "no-effect"

@@ -105,7 +105,8 @@ class Code(enum.StrEnum):
     CONSTRAINT = "constraint"
     #: The devices need more cpu, memory, hugepages or storage of their node than it has left, or
     #: its kubelet does not support such devices.
-    #: Fix: request less of the device; the containers need not request the same amount again.
+    #: Fix: request less of the device; the containers need not request the same amount again. If
+    #: the node does not declare a feature, upgrade its kubelet and enable the feature gate.
     NODE_RESOURCES = "node-resources"
     #: There are too many combinations to try.
     #: Fix: see the message of the scheduler; use fewer requests or constraints.
