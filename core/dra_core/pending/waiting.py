@@ -106,12 +106,16 @@ def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
     admitted = admission.admit(pod, cluster).pod
     nodes = workloads.daemon_nodes(workload, cluster)
     wanted = max(workloads.wanted(workload, cluster), 1)
-    with cluster.trial():
-        placed = list(Replicas(admitted, cluster, nodes).placed()) if nodes else []
+    placed, lacks_quota = [], False
+    if nodes:
+        with cluster.trial():
+            series = Replicas(admitted, cluster, nodes)
+            placed = list(series.placed())
+        lacks_quota = series.lacks_quota
     lacking = sorted((nodes or set()) - {item.node for item in placed})
     replicated = advice.Replicated(admitted, (), wanted, cluster, nodes, running_before=len(placed))
     found = explain_new_pod(pod, cluster, lacking)
-    if lacking and not found:  # only the pods on the other nodes would have used up a quota
+    if lacks_quota and not found:  # only the pods on the other nodes would have used up a quota
         found = explain_new_pod(pod, cluster)
     return list(replicated.checked(found))
 
