@@ -50,7 +50,11 @@ def finish(process: subprocess.Popen[str]) -> str:
     return output
 
 
-def test_it_completes_all_steps_and_removes_its_files(short_path: Path) -> None:
+def test_it_completes_all_steps_and_removes_its_files(short_path: Path, monkeypatch) -> None:
+    # The README's other sections leave these in the reader's shell.
+    for name in ("KUBECONFIG", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR"):
+        monkeypatch.setenv(name, "/folder/of/a/removed/sandbox")
+    monkeypatch.setenv("DRA_DRIVER_NODE_NAME", "node-1")
     with demo(short_path) as process:
         output = finish(process)
     assert process.returncode == 0, output
