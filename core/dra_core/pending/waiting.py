@@ -67,6 +67,8 @@ def explain_workload(workload: JSON, cluster: ClusterSnapshot) -> Finding:
             reasons = [item for item in reasons if item.code not in REMARKS]
         elif cause := cause_of(reasons):
             text = f"{name} {state}, and a new one would not run: {cause}"
+        elif not reasons:
+            text = f"{name} {state}"
         return Finding(Code.PODS, text, {"pods": 0, "waiting": 0}, (*details, *reasons), cause)
     details += (explain_pod(pod, cluster) for pod in pods if terminating.is_overdue(pod, cluster))
     waiting = list(filter(workloads.is_held_up, pods))

@@ -226,6 +226,15 @@ def test_kueue_is_quoted_for_a_suspended_job(case: Case) -> None:
     assert case.explain("-n", "team").splitlines() == lines
 
 
+def test_a_workload_without_pods_and_claims_announces_no_findings(case):
+    case.load("two-requests-of-one-class")
+    template = {"spec": {"containers": [{"name": "web", "image": "web"}]}}
+    deployment = {"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"template": template}}
+    case.objects.append(deployment)
+    lines = case.explain("deployment/web", "-n", "team").splitlines()
+    assert lines == ["deployment team/web has no pods"]
+
+
 def test_waiting_pods_are_grouped_by_reason(case: Case) -> None:
     case.load("two-requests-of-one-class")
     claim, pod = case.objects[-2:]
