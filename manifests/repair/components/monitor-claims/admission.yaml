@@ -17,7 +17,7 @@ spec:
         operations: [CREATE]
         resources: [resourceclaims]
   mutations:
-    # kube-controller-manager does not take a toleration without an effect for NoExecute.
+    # Before 1.38, kube-controller-manager does not take a toleration without an effect for NoExecute.
     - patchType: JSONPatch
       jsonPatch:
         expression: >-
