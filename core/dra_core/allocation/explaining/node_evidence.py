@@ -27,6 +27,8 @@ _ROLES: Final = ("worker", "agent", "master", "control-plane")
 _NODE_GROUP: Final = re.compile(
     r"(?i)(pool|(^|/|node|instance|worker)[_-]?group|machine-?(set|deployment))([._-]?(name|id))?$"
 )
+#: Keys with which admins set nodes aside for a kind of work, as in workload=training.
+_PURPOSE: Final = re.compile(r"(?i)(^|/)(workload([_-]?type)?|node[_-]?type|dedicated|purpose)$")
 #: The keys of Node Feature Discovery for cards.
 _CARD: Final = re.compile(r"/(pci|usb)-")
 #: Words in keys whose values name something else, as in cluster=gpu-lab or cpu-vendor=amd.
@@ -149,7 +151,7 @@ class Evidence:
         # Where most nodes have devices, so have most of those with a label of the whole cluster.
         if self._is_everywhere(key, value):
             return False
-        return bool(_NODE_GROUP.search(key) or _CARD.search(key))
+        return bool(_NODE_GROUP.search(key) or _PURPOSE.search(key) or _CARD.search(key))
 
     def _do_most_publish(self, key: str, value: str) -> bool:
         return _is_most(self._of_publishers[key, value], self._of_all[key, value])
