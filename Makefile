@@ -29,7 +29,8 @@ ifdef NEW_PYTHON
 .PHONY: $(VENV)/.runs
 endif
 
-$(VENV)/.runs: requirements/run.txt pyproject.toml
+# The installed package records the version, which dra-driver and dra-operator print.
+$(VENV)/.runs: requirements/run.txt pyproject.toml $(wildcard core/dra_core/__init__.py)
 	@tools/install_pins.sh $(VENV) $< $(NEW_PYTHON)
 	@$(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps -e .
 	@touch $@

@@ -96,6 +96,20 @@ def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None
     assert make_venv(project, PYTHON).stdout.count("setting up") == 0, "it is complete"
 
 
+def test_the_package_is_installed_again_when_its_version_changes(project):
+    version = project / "core" / "dra_core" / "__init__.py"
+    version.parent.mkdir(parents=True)
+    version.write_text('__version__ = "1"\n')
+    assert make_venv(project, PYTHON).returncode == 0
+
+    version.write_text('__version__ = "2"\n')
+    backend = BACKEND.replace("x-1", "x-2").replace("x\\nVersion: 1", "x\\nVersion: 2")
+    (project / "backend.py").write_text(backend)
+    assert make_venv(project, PYTHON).returncode == 0
+    installed = project.glob(".venv/lib/*/site-packages/x-*.dist-info")
+    assert [path.name for path in installed] == ["x-2.dist-info"]
+
+
 def test_a_missing_wheel_gives_one_line_whose_advice_works(project: Path) -> None:
     (project / "compiled-1.0.tar.gz").touch()
     pins = project / "requirements" / "dev.txt"
