@@ -74,8 +74,6 @@ def _etcd(record: Record) -> list[str]:
 def _apiserver(record: Record) -> list[str]:
     pki = record.layout.pki
     advertised = record.address if record.options.node else network.NOWHERE
-    # The name of the node does not resolve. A second flag of this name would add to this one.
-    by_address = ["--kubelet-preferred-address-types=InternalIP"] if record.options.node else []
     return [
         f"--etcd-servers=http://{network.LOOPBACK}:{record.ports['etcd']}",
         f"--bind-address={record.address}",
@@ -95,11 +93,21 @@ def _apiserver(record: Record) -> list[str]:
         f"--kubelet-certificate-authority={pki / 'ca.crt'}",
         f"--kubelet-client-certificate={pki / 'kubelet-client.crt'}",
         f"--kubelet-client-key={pki / 'kubelet-client.key'}",
-        *by_address,
+        *_kubelet_address_types(record),
         "--allow-privileged=true",
         "--runtime-config=api/all=true",
         "--v=1",
     ]
+
+
+def _kubelet_address_types(record: Record) -> list[str]:
+    """The names of nodes do not resolve, neither that of a real node nor those of a sandbox."""
+    flag = "--kubelet-preferred-address-types"
+    given = record.options.flags.get("kube-apiserver", ())
+    # A second flag of this name would add to the first, and not replace it.
+    if any(item.startswith(flag) for item in given):
+        return []
+    return [f"{flag}=InternalIP"]
 
 
 def _controllers(record: Record) -> list[str]:
