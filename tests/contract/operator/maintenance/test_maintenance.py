@@ -788,17 +788,18 @@ def test_items_can_only_be_removed(admin: Admin) -> None:
         admin.api("PATCH", f"{PATH}/m", {"spec": {"dryRun": True}})
 
 
-def test_uninstalling_during_a_drain_leaves_no_rule(cluster: Cluster) -> None:
-    """Must be the last test with this cluster."""
-    admin = Admin(cluster)
-    admin.deploy(1)
-    admin.budget(0)
-    admin.maintain("m", {"node": "node-1"})
-    admin.wait_status("m", phase="Draining")
-    overlay = operator_harness.MANIFESTS.parents[1] / "overlays" / "operator"
-    cluster.kubectl("delete", "--ignore-not-found", "-k", str(overlay))
-    wait_for("the rules are deleted", lambda: not admin.tainted(), LONG)
-    assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
+def test_uninstalling_during_a_drain_leaves_no_rule(pytestconfig, tmp_path):
+    """It has its own cluster, because it removes the CRD that the other tests need."""
+    with installed(pytestconfig, tmp_path) as cluster:
+        admin = Admin(cluster)
+        admin.deploy(1)
+        admin.budget(0)
+        admin.maintain("m", {"node": "node-1"})
+        admin.wait_status("m", phase="Draining")
+        overlay = operator_harness.MANIFESTS.parents[1] / "overlays" / "operator"
+        cluster.kubectl("delete", "--ignore-not-found", "-k", str(overlay))
+        wait_for("the rules are deleted", lambda: not admin.tainted(), LONG)
+        assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
 
 
 @pytest.mark.variation
