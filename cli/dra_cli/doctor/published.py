@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.placement import node_problems
 from dra_core.allocation.placement.nodes import allocatable_of, requests
 from dra_core.cel import CelError, compile_selector
-from dra_core.cluster import node_problems
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.control.maintenance import RULE_PREFIX, TAINT_KEY
 from dra_core.errors import counted, listed

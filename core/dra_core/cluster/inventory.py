@@ -10,7 +10,8 @@ from typing import Final
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.allocator.counters import incompatible
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice, PublishedPool
-from dra_core.cluster import health, node_problems, repair_phases
+from dra_core.allocation.placement import node_problems
+from dra_core.cluster import health, repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE

@@ -95,8 +95,8 @@ def with_another_model(nodes):
     return [*objects, model]
 
 
-def still_on_a_plugin(nodes):
-    offering = [node(name, allocatable={"nvidia.com/gpu": "4"}) for name in nodes]
+def still_on_a_plugin(nodes, resource="nvidia.com/gpu", count="4"):
+    offering = [node(name, allocatable={resource: count}) for name in nodes]
     return [*peers(PRESENT, ""), *(labelled(item, PRESENT)[0] for item in offering)]
 
 
@@ -110,6 +110,7 @@ def with_another_vendor(nodes):
 TEAM = {"team": "ml"}
 GROUP = {"eks.amazonaws.com/nodegroup": "training"}
 PRESENT = {"nvidia.com/gpu.present": "true"}
+MIG = "example.com/mig-1g.10gb"
 POOL = {"pool": "gpu"}
 ROLE = {"node-role.kubernetes.io/worker": ""}
 NFD = "feature.node.kubernetes.io"
@@ -148,6 +149,8 @@ CLUSTERS = {
     ),
     "mostly another vendor": ("", with_another_vendor("bcd")),
     "mostly a device plugin": ("", still_on_a_plugin("bcd")),
+    "mostly a device plugin for MIG": ("", still_on_a_plugin("bcd", MIG)),
+    "MIG of a removed device plugin": ("bcd", still_on_a_plugin("bcd", MIG, "0")),
     "node group of EKS": ("b", peers(GROUP)),
     "node pool of GKE": ("b", peers({"cloud.google.com/gke-nodepool": "training"})),
     "node pool of AKS": ("b", peers({"kubernetes.azure.com/agentpool": "training"})),

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.node_problems import plugin_resources
 from dra_core.allocation.placement.nodes import has_affinity, offered
 from dra_core.wire import JSON
 
@@ -69,6 +70,7 @@ class Evidence:
         self._of_publishers = _count_labels(publishers)
         self._selected = set(_selected_keys(pod))
         self._hardware = {"accelerator"}.union(*map(_words, class_names)) - _FILLERS
+        self._drivers = drivers
         self._kinds = _kinds(class_names, drivers)
         self._vendors = _VENDORS & _words(" ".join([*class_names, *drivers]))
         self._shuns_publishers = not any(_is_selected(pod, node) for node in publishers)
@@ -119,6 +121,8 @@ class Evidence:
 
     def _needs_no_driver(self, node: JSON) -> bool:
         """Returns whether a device plugin serves the node's hardware, or it is another vendor's."""
+        if any(plugin_resources(node, driver) for driver in self._drivers):
+            return True
         for resource in (node.get("status") or {}).get("allocatable") or ():
             if "/" in resource and self._kinds & _words(resource) and offered(node, resource):
                 return True
