@@ -71,6 +71,18 @@ def watched(plural: str) -> Callable[[kopf.Resource], bool]:
     return is_chosen
 
 
+def _report_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Pass on the errors of the event loop, except those of closing kopf's streams.
+
+    If kopf stops in a burst of events, it leaves the nested generators of that watch open.
+    asyncio then closes them in any order, and an outer one fails if an inner one came first.
+    """
+    if "asyncgen" in context:
+        _log.debug("failed to close a watch", error=repr(context["exception"]))
+        return
+    loop.default_exception_handler(context)
+
+
 @dataclass(slots=True)
 class WatchStatus:
     """The health and sync progress of each watch.
@@ -296,6 +308,7 @@ class Watches:
         return self._reflectors.get((plural, namespace)) or self._reflectors[plural, ""]
 
     async def _watch(self, served: ServedResources) -> None:
+        asyncio.get_running_loop().set_exception_handler(_report_loop_error)
         stop = asyncio.Event()
         known = self.status.served.watched if self.status.served else {}
         self.status.last_seen |= dict.fromkeys(served.watched.keys() - known, time.monotonic())

@@ -231,6 +231,36 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
         thread.join()
 
 
+@pytest.mark.parametrize("has_failed_task", [False, True])
+def test_a_stream_that_kopf_leaves_open_is_no_error(monkeypatch, caplog, has_failed_task):
+    watches, streams = watches_of(Server()), []
+
+    async def stream():
+        try:
+            yield
+        finally:
+            raise RuntimeError("generator didn't stop after athrow()")
+
+    async def fail_when_cancelled():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise KeyError("a fault")
+
+    async def run_kopf(**_):
+        streams.append(stream())
+        await anext(streams[0])
+        if has_failed_task:
+            streams.append(asyncio.create_task(fail_when_cancelled()))
+        watches.stop()
+
+    monkeypatch.setattr(kopf, "operator", run_kopf)
+    watches.run()
+    assert streams[0].ag_frame is None
+    errors = [record.exc_info[0] for record in caplog.records if record.levelname == "ERROR"]
+    assert errors == ([KeyError] if has_failed_task else [])
+
+
 def test_a_missing_watch_is_a_fault_only_while_the_api_server_answers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
