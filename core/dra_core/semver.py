@@ -22,6 +22,9 @@ _TEXT: Final = re.compile(
     rf"({_NUMBER})\.({_NUMBER})\.({_NUMBER})"
     rf"(?:-({_PRE}(?:\.{_PRE})*))?(?:\+({_BUILD}(?:\.{_BUILD})*))?"
 )
+_REPORTED: Final = re.compile(
+    r"[vV]?(?P<numbers>[0-9]++(?:\.[0-9]++)*)(?:-(?P<pre>[^+]++))?(?:\+(?P<build>.++))?"
+)
 _UINT64_MAX: Final = 2**64 - 1
 _UINT64_DIGITS: Final = 20
 
@@ -29,6 +32,28 @@ _UINT64_DIGITS: Final = 20
 def has_syntax(text: str) -> bool:
     """Returns whether the text is a semantic version, however large its numbers are."""
     return _TEXT.fullmatch(text) is not None
+
+
+def from_reported(text: str) -> str:
+    """Converts a version as hardware reports it. Returns any other text unchanged."""
+    match = _REPORTED.fullmatch(text.strip())
+    if match is None:
+        return text
+    numbers = _identifiers(match["numbers"])
+    version = ".".join([*numbers, "0", "0"][:3])
+    if match["pre"]:
+        version += "-" + ".".join(_identifiers(match["pre"]))
+    build = numbers[3:]
+    if match["build"]:
+        build.append(match["build"])
+    if build:
+        version += "+" + ".".join(build)
+    return version if has_syntax(version) else text
+
+
+def _identifiers(text: str) -> list[str]:
+    """Splits text at its dots, and strips the leading zeros of numbers."""
+    return [_without_zeros(part) if part.isdecimal() else part for part in text.split(".")]
 
 
 @total_ordering

@@ -7,6 +7,7 @@ from dataclasses import dataclass, fields
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
+from dra_core import semver
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import empty_map
 from dra_core.model.taints import DeviceTaint
@@ -35,6 +36,19 @@ class Version:
     """A semantic version as the value of a device attribute."""
 
     text: str
+
+    @classmethod
+    def of(cls, text: str) -> Version:
+        """Converts a version as hardware reports it to a semantic version.
+
+        ``535.104.05`` becomes ``535.104.5``, and ``12.8`` or ``v12.8`` becomes ``12.8.0``. Numbers
+        after the third become build metadata, which comparisons ignore: ``6.1.4.300`` becomes
+        ``6.1.4+300``.
+
+        Text that cannot be converted, such as ``N/A``, is kept and raises no error. Only the device
+        with that version is then rejected.
+        """
+        return cls(semver.from_reported(text))
 
 
 @dataclass(frozen=True, slots=True)

@@ -144,7 +144,10 @@ def string_value(text: str, path: Path) -> list[Problem]:
 def version_value(text: str, path: Path) -> list[Problem]:
     found = string_value(text, path)
     if not semver.has_syntax(text):
-        rule = "is not a valid semantic version: use MAJOR.MINOR.PATCH, e.g. '1.2.3'"
+        rule = (
+            "is not a valid semantic version: use MAJOR.MINOR.PATCH without leading zeros, "
+            "e.g. '1.2.3'"
+        )
         found.append(invalid(path, text, rule))
     return found
 

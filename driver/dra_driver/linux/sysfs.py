@@ -23,7 +23,8 @@ PCI_BUS_ID: Final = f"{STANDARD}pciBusID"
 NUMA_NODE: Final = f"{STANDARD}numaNode"
 #: Linux has at most this many NUMA nodes on any architecture (CONFIG_NODES_SHIFT is 10 at most).
 _NODES_MAX: Final = 1024
-_BUS_ID: Final = re.compile(r"[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
+#: NVML pads the domain to eight digits.
+_BUS_ID: Final = re.compile(r"(?:0000)?([0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f])")
 _RANGE: Final = re.compile(r"(\d+)(?:-(\d+))?")
 
 
@@ -48,6 +49,9 @@ class Sysfs:
     ) -> dict[str, AttributeValue]:
         """Returns the standard attributes of a PCI device. Bus IDs look like ``0000:04:1f.0``.
 
+        NVML's spelling, ``00000000:04:1F.0``, is accepted too. The attribute ``pciBusID`` always
+        has the first form.
+
         The attribute ``numaNode`` is missing if the device has no NUMA affinity. If ``lists`` is
         true, its value is a list, see :meth:`numa_attribute`.
 
@@ -55,10 +59,13 @@ class Sysfs:
         ``pcieRoot``. That raises PreparationFailed. If ``require_root`` is false, the result lacks
         only that attribute.
         """
-        if not _BUS_ID.fullmatch(bus_id):
+        match = _BUS_ID.fullmatch(bus_id.lower())
+        if match is None:
             raise InvalidValue(
-                f"PCI bus ID {bus_id!r} is not valid; use lower case and the form 0000:04:1f.0"
+                f"PCI bus ID {bus_id!r} is not valid; use the form 0000:04:1f.0 or "
+                "00000000:04:1F.0, with a domain of at most ffff"
             )
+        bus_id = match[1]
         found: dict[str, AttributeValue] = {PCI_BUS_ID: bus_id}
         if root := self._pcie_root(bus_id, required=require_root):
             found[PCIE_ROOT] = root

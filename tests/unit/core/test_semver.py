@@ -8,7 +8,10 @@ import time
 import pytest
 
 from dra_core.errors import InvalidValue, InvalidVersion
+from dra_core.model.devices import Version
 from dra_core.semver import SemVer, has_syntax
+from dra_core.validation.devices import version_value
+from dra_core.validation.problems import Path
 
 
 @pytest.mark.parametrize(
@@ -18,6 +21,36 @@ from dra_core.semver import SemVer, has_syntax
 def test_a_version_is_written_as_it_was_read(text: str) -> None:
     assert str(SemVer.parse(text)) == text
     assert has_syntax(text)
+    assert Version.of(text) == Version(text)
+
+
+@pytest.mark.parametrize(
+    ("reported", "converted"),
+    [
+        ("535.104.05", "535.104.5"),
+        ("12.8", "12.8.0"),
+        ("7", "7.0.0"),
+        ("00.000.010", "0.0.10"),
+        ("6.1.4.300", "6.1.4+300"),
+        ("96.00.74.00.01", "96.0.74+0.1"),
+        (" v1.02\n", "1.2.0"),
+        ("V2.1", "2.1.0"),
+        ("24.04-0.06.6", "24.4.0-0.6.6"),
+        ("1.02.3.4-rc1+abc", "1.2.3-rc1+4.abc"),
+    ],
+)
+def test_a_version_from_hardware_is_converted_only_on_request(reported, converted):
+    assert Version.of(reported) == Version(converted)
+    assert has_syntax(converted)
+    assert Version(reported).text == reported
+
+
+@pytest.mark.parametrize(
+    "text", ["", "N/A", "vendor", "1..2", "1.2.", "-1", "96.00.5E.00.01", "1.02-a_b", "\u0661.2"]
+)
+def test_text_that_is_no_version_is_kept_for_the_validation_to_quote(text):
+    assert Version.of(text).text == text
+    assert not has_syntax(text)
 
 
 def test_the_parts() -> None:
@@ -80,3 +113,8 @@ def test_long_invalid_text_is_refused_quickly(text: str) -> None:
     with pytest.raises(InvalidVersion):
         SemVer.parse(text)
     assert time.process_time() - started < 0.5
+
+
+def test_the_validation_names_leading_zeros():
+    (problem,) = version_value("535.104.05", Path("version"))
+    assert "without leading zeros" in str(problem)

@@ -79,7 +79,12 @@ def test_without_distances_a_list_is_the_node_itself(root: Path, text: str) -> N
     assert found == {"resource.kubernetes.io/numaNode": (1,)}
 
 
-@pytest.mark.parametrize("bus_id", ["", "04:1f.0", "0000:04:1F.0", "../../../etc"])
+@pytest.mark.parametrize("bus_id", ["00000000:04:1F.0", "00000000:04:1f.0", "0000:04:1F.0"])
+def test_a_bus_id_from_nvml_is_published_as_linux_spells_it(root, bus_id):
+    assert Sysfs(root).pci_attributes(bus_id) == Sysfs(root).pci_attributes(BUS_ID)
+
+
+@pytest.mark.parametrize("bus_id", ["", "04:1f.0", "00010000:04:1F.0", "../../../etc"])
 def test_an_invalid_bus_id_is_rejected(root: Path, bus_id: str) -> None:
     with pytest.raises(InvalidValue, match="PCI bus ID"):
         Sysfs(root).pci_attributes(bus_id)
