@@ -83,6 +83,7 @@ from dra_driver.interfaces import (
 )
 from dra_driver.linux.commands import run as run_command
 from dra_driver.linux.files import write_atomically as write_file
+from dra_driver.linux.selinux import label_for_pods
 from dra_driver.linux.sysfs import NumaNode, Sysfs
 
 __all__ = [
@@ -144,6 +145,7 @@ __all__ = [
     "check_dns_label",
     "configuration",
     "is_semantic_version",
+    "label_for_pods",
     "main",
     "parse_duration",
     "run_command",

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dra_core.errors import StorageError
 from dra_core.names import ClaimUID
-from dra_driver.linux import files
+from dra_driver.linux import files, selinux
 from dra_service.process.folders import describe, remove_tree
 
 
@@ -35,6 +35,7 @@ class MetadataFolder:
                 _update(path, content)
             except OSError as error:
                 raise StorageError(f"cannot write {path}: {error.strerror}") from error
+            selinux.label_for_pods(path)
 
     def remove(self, claim: ClaimUID) -> None:
         path = f"{self._folder}/{claim}"

@@ -55,4 +55,5 @@ def write_description(plugin_dir: Path, gpu: Gpu) -> Path:
             temporary.replace(path)
     except OSError as error:
         raise api.PreparationFailed(f"cannot write {path}: {error.strerror}") from error
+    api.label_for_pods(path)  # otherwise, SELinux denies pods the files in plugin_dir
     return path
