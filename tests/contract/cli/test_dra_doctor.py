@@ -288,7 +288,7 @@ def healthy() -> Iterator[Sandbox]:
             driver = sandbox.run_driver(NODE, "gpu")
             run_pod(Api(sandbox.url))
             yield sandbox
-        driver.wait(10)
+        driver.wait()
 
 
 def run_pod(api: Api) -> None:

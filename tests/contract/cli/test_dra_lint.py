@@ -418,14 +418,22 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
 }
 
 
+@pytest.fixture(scope="module")
+def usual_seconds() -> float:
+    """The CPU time that the command takes for one valid object."""
+    began = process_figures.children_processor()
+    assert lint(CLASS, process=True).returncode == 0
+    return process_figures.children_processor() - began
+
+
 @pytest.mark.variation(keep=2)
 @pytest.mark.parametrize("name", HOSTILE)
-def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str) -> None:
+def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str, usual_seconds) -> None:
     content, message = HOSTILE[name]
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     began = process_figures.children_processor()
     done = lint(content, process=True)
-    assert process_figures.children_processor() - began < 10.0
+    assert process_figures.children_processor() - began < 20 * usual_seconds
     assert max(before, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss) * 1024 < GIB
     assert "Traceback" not in done.stderr
     assert done.returncode == 2

@@ -168,7 +168,7 @@ def test_fork_handlers_of_grpc_are_off() -> None:
     )
     environment = {k: v for k, v in os.environ.items() if not k.startswith("GRPC_")}
     command = [sys.executable, "-c", program]
-    assert subprocess.check_output(command, env=environment, text=True, timeout=20) == "0\n"
+    assert subprocess.check_output(command, env=environment, text=True) == "0\n"
 
 
 @pytest.mark.variation

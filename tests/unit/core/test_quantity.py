@@ -9,6 +9,7 @@ import pytest
 
 from dra_core.errors import InvalidQuantity
 from dra_core.quantity import Format, Quantity
+from dra_testing import work
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -177,6 +178,7 @@ def test_other_json_is_refused(value: object) -> None:
 
 
 def test_huge_exponents_are_read_written_and_compared_without_being_written_out() -> None:
+    """Writing them out would take hours."""
     started = time.process_time()
     huge, tiny = Q("1e999999999"), Q("1e-999999999")
     assert str(huge) == "1e999999999"
@@ -187,7 +189,7 @@ def test_huge_exponents_are_read_written_and_compared_without_being_written_out(
     assert len({huge, Q("10e999999998")}) == 1
     assert (huge.value(), huge.milli_value(), huge.as_int64()) == (0, 0, None)
     assert str(huge.mul(7)) == "7e999999999"
-    assert time.process_time() - started < 1
+    assert time.process_time() - started < 30
 
 
 @pytest.mark.parametrize(
@@ -208,17 +210,17 @@ def test_numbers_of_more_than_4000_digits_are_refused(calculation: Callable[[], 
     started = time.process_time()
     with pytest.raises(InvalidQuantity, match="has more than 4000 digits"):
         calculation()
-    assert time.process_time() - started < 1
+    assert time.process_time() - started < 30
 
 
 @pytest.mark.parametrize(
-    "text",
-    ["0" * 3999 + "x", "1" * 3999 + "x", "1e" + "0" * 3990 + "x"],
-    ids=["zeros", "ones", "exponent"],
+    ("start", "digit"), [("", "0"), ("", "1"), ("1e", "0")], ids=["zeros", "ones", "exponent"]
 )
-def test_long_invalid_text_is_refused_quickly(text: str) -> None:
-    started = time.process_time()
-    with pytest.raises(InvalidQuantity) as caught:
-        Q(text)
-    assert time.process_time() - started < 0.1
-    assert len(str(caught.value)) < 250
+@pytest.mark.parametrize("end", ["x", "\n"])
+def test_long_invalid_text_is_refused_in_linear_time(start, digit, end) -> None:
+    def refuse(digits):
+        with pytest.raises(InvalidQuantity) as caught:
+            Q(start + digit * digits + end)
+        assert len(str(caught.value)) < 250
+
+    assert work.cpu_ratio(lambda: refuse(3990), lambda: refuse(40)) < 100

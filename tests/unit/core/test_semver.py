@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import time
 
 import pytest
 
@@ -12,6 +11,7 @@ from dra_core.model.devices import Version
 from dra_core.semver import SemVer, has_syntax
 from dra_core.validation.devices import version_value
 from dra_core.validation.problems import Path
+from dra_testing import work
 
 
 @pytest.mark.parametrize(
@@ -105,14 +105,14 @@ def test_build_metadata_does_not_count() -> None:
     assert one != "1.0.0+a"  # type: ignore[comparison-overlap]
 
 
-@pytest.mark.parametrize(
-    "text", ["1.0.0-" + "1" * 10**5 + "!", "1.0.0-" + "a." * 10**5], ids=["digits", "parts"]
-)
-def test_long_invalid_text_is_refused_quickly(text: str) -> None:
-    started = time.process_time()
-    with pytest.raises(InvalidVersion):
-        SemVer.parse(text)
-    assert time.process_time() - started < 0.5
+@pytest.mark.parametrize("part", ["1", "a."], ids=["digits", "parts"])
+def test_long_invalid_text_is_refused_in_linear_time(part: str) -> None:
+    def refuse(parts):
+        with pytest.raises(InvalidVersion):
+            SemVer.parse("1.0.0-" + part * parts + "!")
+
+    # The text is 1,000 times as long, so quadratic work would be a million times as much.
+    assert work.cpu_ratio(lambda: refuse(30_000), lambda: refuse(30)) < 10_000
 
 
 def test_the_validation_names_leading_zeros():

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import re
-import time
 import tracemalloc
 from collections import Counter
 from datetime import UTC, datetime
@@ -23,6 +22,7 @@ from dra_operator.controllers import device_counts
 from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES, SLICES
+from dra_testing import work
 from dra_testing.random_clusters import GPU, NIC, RandomCluster
 from dra_testing.soak import cases
 
@@ -136,18 +136,20 @@ def test_objects_that_are_gone_take_no_memory() -> None:
 
 
 def test_rules_for_other_devices_cost_no_time() -> None:
-    registry = Metrics()
-    counts = DeviceCounts(registry)
-    counts.change("slice", a_slice(4_000))
-    for number in range(2_000):
-        selector = {"driver": DRIVER, "pool": "p", "device": f"gpu-{number}"}
-        spec = {"deviceSelector": selector, "taint": {"key": "k", "effect": "NoSchedule"}}
-        counts.change(f"rule-{number}", an_object("DeviceTaintRule", f"r{number}", spec=spec))
-    counts.report(export=False)
-    before = time.process_time()
-    counts.report(export=True)
-    assert time.process_time() - before < 1.0
-    assert 'state="tainted"} 2000.0' in registry.text()
+    def steps_for_each(rules):
+        registry = Metrics()
+        counts = DeviceCounts(registry)
+        counts.change("slice", a_slice(2 * rules))
+        for number in range(rules):
+            selector = {"driver": DRIVER, "pool": "p", "device": f"gpu-{number}"}
+            spec = {"deviceSelector": selector, "taint": {"key": "k", "effect": "NoSchedule"}}
+            counts.change(f"rule-{number}", an_object("DeviceTaintRule", f"r{number}", spec=spec))
+        counts.report(export=False)
+        steps = work.steps(lambda: counts.report(export=True))
+        assert f'state="tainted"}} {rules}.0' in registry.text()
+        return steps / rules
+
+    assert steps_for_each(rules=400) < 1.2 * steps_for_each(rules=40)
 
 
 def test_admin_access_leaves_a_device_free() -> None:

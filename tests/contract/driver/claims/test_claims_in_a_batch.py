@@ -435,7 +435,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
         calls = [prepare.future(request, timeout=45.0) for _ in range(130)]
         try:
             # It follows the others on their connection.
-            assert not prepare(dra_v1_pb2.NodePrepareResourcesRequest(), timeout=20.0).claims
+            assert not prepare(dra_v1_pb2.NodePrepareResourcesRequest(), timeout=45.0).claims
             wait_for("the vendor's call hangs", vendor.calls)
             assert driver.get("/healthz")[0] == 200
             assert not any(call.done() for call in calls)

@@ -85,7 +85,7 @@ def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
         wait_for("the driver prepares", node.harness.calls)
         assert first[2] in node.prepare(second)
         open_gate(gate)
-        assert running.result(20) == ""
+        assert running.result() == ""
 
 
 def test_claims_share_a_device_by_admin_access_and_shares(node: Node) -> None:
@@ -443,7 +443,7 @@ def test_a_late_prepare_of_the_old_instance_runs_neither_beside_nor_after_the_ne
     assert node.unprepare(claim, "new") == ""
     old.signal(signal.SIGCONT)
 
-    assert node.unprepare(claim, "old", timeout=10.0) == "", "it waits for the late prepare"
+    assert node.unprepare(claim, "old") == "", "it waits for the late prepare"
     assert node.harness.calls() == [f"prepare {claim[2]}", *[f"unprepare {claim[2]}"] * 2]
     assert node.files() == set()
 

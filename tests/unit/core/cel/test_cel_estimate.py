@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import time
 
 import pytest
 
@@ -18,6 +17,7 @@ from dra_core.cel.cost.ranges import MAX, CostEstimate, SizeEstimate, fixed_cost
 from dra_core.cel.errors import CompileError
 from dra_core.cel.syntax.parser import parse
 from dra_core.cel.syntax.tree import Checked, Const, Ident, ListNode, Node, Parsed, Select
+from dra_testing import work
 
 NEW = Environment(stored=False)
 PLAIN = Environment((1, 37), stored=False, consumable_capacity=False, list_attributes=False)
@@ -216,16 +216,14 @@ def test_the_deepest_nesting_of_loops() -> None:
     assert most("[1].exists(x," * 120 + "true" + ")" * 120) == 1800
 
 
-def test_a_typical_selector_takes_far_less_than_a_millisecond() -> None:
-    checked = compiled(TYPICAL)
-    estimate_cost(checked)
-    best = 1.0
-    for _ in range(20):
-        begun = time.process_time()
-        for _ in range(20):
-            estimate_cost(checked)
-        best = min(best, (time.process_time() - begun) / 20)
-    assert best < 0.0005
+def test_the_work_of_an_estimate_is_small_and_grows_with_the_length_alone() -> None:
+    def steps(copies):
+        checked = compiled(" && ".join([TYPICAL] * copies))
+        estimate_cost(checked)  # fills the caches
+        return work.steps(lambda: estimate_cost(checked))
+
+    assert steps(1) < 6_000
+    assert steps(20) < 30 * steps(1)
 
 
 def test_a_call_without_overload_is_free() -> None:

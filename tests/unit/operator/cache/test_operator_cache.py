@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -19,6 +18,7 @@ from dra_core.pools import taints
 from dra_core.pools.taints import Rules
 from dra_operator.cache.cluster import NO_PODS, ClusterCache, RulePreview
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
+from dra_testing import work
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
@@ -172,31 +172,41 @@ def test_a_changed_rule_selects_other_devices() -> None:
         assert evict_at(cache) == T0, selector
 
 
-@pytest.mark.variation
 @pytest.mark.parametrize("selector", [{"device": "d"}, {}])
 def test_rules_for_other_devices_cost_no_time(selector: dict[str, Any]) -> None:
-    cache = cluster(*(a_rule(f"r{n}", driver=DRIVER, pool=f"p{n}") for n in range(5_000)))
-    for n in range(10_000):
-        cache.update(a_pod(f"u{n}", f"c{n}"))
-        cache.update(a_claim(f"u{n}", uid=f"c{n}", name=f"c{n}"))
-    before = time.process_time()
-    assert len(cache.update(a_rule("new", **selector))) == 10_000
-    assert all(evict_at(cache, f"u{n}") == T0 for n in range(10_000))
-    assert time.process_time() - before < 5.0
+    def steps(rules):
+        cache = cluster(*(a_rule(f"r{n}", driver=DRIVER, pool=f"p{n}") for n in range(rules)))
+        for n in range(50):
+            cache.update(a_pod(f"u{n}", f"c{n}"))
+            cache.update(a_claim(f"u{n}", uid=f"c{n}", name=f"c{n}"))
+
+        def taint():
+            assert len(cache.update(a_rule("new", **selector))) == 50
+            assert all(evict_at(cache, f"u{n}") == T0 for n in range(50))
+
+        return work.steps(taint)
+
+    assert steps(rules=500) < 1.2 * steps(rules=5)
 
 
 def test_a_rule_for_one_device_does_not_visit_the_other_devices_of_its_pool() -> None:
-    names = [f"d{n}" for n in range(2_000)]
-    cache = cluster(a_slice(*names))
-    for name in names:
-        cache.update(a_pod(name, name))
-        cache.update(a_claim(name, uid=name, name=name, device=name))
-    before = time.process_time()
-    for name in names:
-        rule = a_rule(name, driver=DRIVER, pool=POOL, device=name)
-        assert cache.update(rule) == {name}
-        assert cache.preview(rule) == RulePreview(published=1, allocated=1, pods=1, namespaces=1)
-    assert time.process_time() - before < 2.0
+    def steps(devices):
+        names = [f"d{n}" for n in range(devices)]
+        cache = cluster(a_slice(*names))
+        for name in names:
+            cache.update(a_pod(name, name))
+            cache.update(a_claim(name, uid=name, name=name, device=name))
+
+        def taint(name):
+            rule = a_rule(name, driver=DRIVER, pool=POOL, device=name)
+            assert cache.update(rule) == {name}
+            expected = RulePreview(published=1, allocated=1, pods=1, namespaces=1)
+            assert cache.preview(rule) == expected
+
+        taint("d0")  # the first rule may index the pool
+        return work.steps(lambda: taint("d1"))
+
+    assert steps(devices=500) < 1.2 * steps(devices=5)
 
 
 def test_a_large_pool_without_taints_is_not_read_for_each_slice(monkeypatch: Any) -> None:
