@@ -125,7 +125,7 @@ IN_TURN := $(PY) tools/run_tests.py --in-turn
 .PHONY: test
 # The unit tests keep a core busy while the others mostly wait.
 test: venv  ## Lint, types and each feature's tests, on sandboxes; needs Python alone (TIMES=1: seconds by file)
-	@$(PY) tools/run_tests.py $(if $(TIMES),--verbose) lint layers types unit test-edges
+	@$(PY) tools/plain_shell.py $(PY) tools/run_tests.py $(if $(TIMES),--verbose) lint layers types unit test-edges
 
 # Python and pytest compile modules when they first import them. Each worker would do that by itself.
 # The run itself reports a module that cannot be imported.

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
+import plain_shell
+
 pytest_plugins = [
     "testcluster.fixtures",
     "dra_testing.rules",
@@ -9,3 +13,9 @@ pytest_plugins = [
     "dra_testing.cel_oracle",
     "dra_testing.embedded_api",
 ]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_sessionstart() -> None:
+    """Runs before workers start, but after pytest has chosen the colours of its own output."""
+    plain_shell.isolate()

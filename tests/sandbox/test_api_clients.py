@@ -47,7 +47,7 @@ def test_the_kubernetes_package(embedded_api: Api) -> None:
 
 def test_lightkube(embedded_api: Api, tmp_path: Path) -> None:
     config = KubeConfig.from_file(kubeconfig.write(tmp_path / "kubeconfig", embedded_api.url))
-    with Client(config=config, field_manager="tests") as opened:
+    with Client(config=config, field_manager="tests", trust_env=False) as opened:
         client: Any = opened
         client.create(DeviceClass(metadata=ObjectMeta(name="gpu"), spec=DeviceClassSpec()))
         assert [found.metadata.name for found in client.list(DeviceClass)] == ["gpu"]

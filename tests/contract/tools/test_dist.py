@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import tarfile
@@ -34,7 +35,7 @@ def run(*command, cwd, env=None, status=0):
 def make_dist(source, *settings, status=0):
     """With the Python of the tests in place of a new environment."""
     environment = {name: os.environ[name] for name in ("PATH", "HOME")}
-    tools = (f"PY={sys.executable}", f"HELM={helm.program()}")
+    tools = (f"PY={shlex.quote(sys.executable)}", f"HELM={helm.program()}")
     command = ("make", "--old-file=venv", "dist", *tools, *settings)
     return run(*command, cwd=source, env=environment, status=status)
 
