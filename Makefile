@@ -110,9 +110,13 @@ layers: venv  ## import-linter: who may import whom
 
 TIMES_FLAG := $(if $(TIMES),--seconds-by-file)
 
+# How many processes run the tests of `make test`. With WORKERS=…, one runs the unit tests.
+UNIT_WORKERS = $(if $(WORKERS),0,$(shell $(PY) tools/worker_count.py unit))
+EDGE_WORKERS = $(or $(WORKERS),$(shell $(PY) tools/worker_count.py edges))
+
 .PHONY: unit
 unit: venv  ## Unit tests without the long variations
-	@$(PY) -m pytest -q $(TIMES_FLAG) --suite=quick --cluster=sandbox tests/unit
+	@$(PY) -m pytest -q -n $(UNIT_WORKERS) $(TIMES_FLAG) --suite=quick --cluster=sandbox tests/unit
 
 .PHONY: check
 check: lint types layers unit  ## Lint, types, layers, unit tests
@@ -123,7 +127,6 @@ PYTEST := $(PY) -m pytest --no-loadscope-reorder $(TIMES_FLAG)
 IN_TURN := $(PY) tools/run_tests.py --in-turn
 
 .PHONY: test
-# The unit tests keep a core busy while the others mostly wait.
 test: venv  ## Lint, types and each feature's tests, on sandboxes; needs Python alone (TIMES=1: seconds by file)
 	@$(PY) tools/plain_shell.py $(PY) tools/run_tests.py $(if $(TIMES),--verbose) lint layers types unit test-edges
 
@@ -133,10 +136,9 @@ $(VENV)/.compiled: $(VENV)/.installed
 	@$(PYTEST) --collect-only --ignore=tests/unit tests >/dev/null || true
 	@touch $@
 
-# WORKERS: how many tests run side by side. Many of them wait for other processes.
 .PHONY: test-edges
 test-edges: $(VENV)/.compiled
-	@$(PYTEST) -q -n $(or $(WORKERS),3) --suite=quick --cluster=sandbox --ignore=tests/unit tests
+	@$(PYTEST) -q -n $(EDGE_WORKERS) --suite=quick --cluster=sandbox --ignore=tests/unit tests
 
 # -- the gate: what .ci/run adds to `make test` ----------------------------------------------------
 GATE = grep -v -e '^\#' -e '^$$' tests/gate/$(1).txt | tr '\n' '\0' | xargs -0 $(PYTEST) --suite=gate

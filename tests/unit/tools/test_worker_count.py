@@ -1,0 +1,45 @@
+"""``make test`` starts as many workers as the CPUs that it may really use can serve."""
+
+import os
+
+import pytest
+
+from worker_count import usable_cpus, workers
+
+V1 = "4:memory:/other\n3:cpu,cpuacct:/docker/a\n2:cpuset:/"
+
+
+@pytest.mark.parametrize(
+    ("membership", "files", "cpus"),
+    [
+        ("", {}, 16),
+        ("0::/", {"cpu.max": "max 100000"}, 16),
+        ("0::/", {"cpu.max": "200000 100000"}, 2),
+        ("0::/", {"cpu.max": "10000 100000"}, 1),
+        ("0::/", {"cpu.max": "6400000 100000"}, 16),
+        ("0::/pod/a", {"pod/cpu.max": "150000 50000", "pod/a/cpu.max": "max 100000"}, 3),
+        ("0::/pod/a", {"pod/b/cpu.max": "100000 100000"}, 16),
+        (V1, {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, 16),
+        (V1, {"cpu/cpu.cfs_quota_us": "400000", "cpu/cpu.cfs_period_us": "100000"}, 4),
+    ],
+)
+def test_affinity_and_quotas_limit_the_cpus(membership, files, cpus, tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "cpu_count", lambda: 128)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(16)), raising=False)
+    contents = {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
+    contents["proc/self/cgroup"] = membership
+    for name, text in contents.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert usable_cpus(tmp_path) == cpus
+
+
+def test_two_cpus_run_the_unit_tests_in_one_process():
+    assert workers("unit", 2) == 0
+    assert workers("edges", 2) == 3
+
+
+@pytest.mark.parametrize("cpus", [3, 4, 5, 6, 7, 128])
+def test_more_cpus_get_more_workers_up_to_eight(cpus):
+    assert workers("unit", cpus) > 1
+    assert min(cpus, 8) <= workers("unit", cpus) + workers("edges", cpus) <= 8
