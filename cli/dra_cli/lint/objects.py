@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from dra_cli.lint import typos
 from dra_cli.lint.codes import Code
 from dra_cli.lint.tree import Source, Tree
+from dra_core.allocation import behaviours
 from dra_core.cel import CompileError, compile_selector
 from dra_core.errors import listed
 from dra_core.model.claims import Claim, ClaimTemplate
@@ -237,8 +238,9 @@ def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactReque
 def _toleration(
     where: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint], minor: int
 ) -> Iterator[Remark]:
-    # From 1.38 on, kube-controller-manager applies a toleration without an effect to NoExecute.
-    delays_eviction = toleration.effect == "NoExecute" or (minor >= 38 and not toleration.effect)
+    delays_eviction = toleration.effect == "NoExecute"
+    if not toleration.effect:
+        delays_eviction = behaviours.EMPTY_EFFECT_TOLERATES_EVICTION.applies_to(minor)
     if toleration.toleration_seconds is not None and not delays_eviction:
         field = f"{where}.tolerationSeconds"
         yield Remark(Code.IGNORED_SECONDS, field, "has no meaning without effect NoExecute")

@@ -17,6 +17,7 @@ from dra_cli.lint import typos
 from dra_cli.lint.codes import Code
 from dra_cli.lint.objects import DRIVER_ONLY, Remark, devices_of, requests_of
 from dra_cli.lint.tree import Nearest, Source, Tree
+from dra_core.allocation import behaviours
 from dra_core.errors import listed
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.wire import AnyObject
@@ -178,8 +179,9 @@ class References:
     def _needs(self, claim: _Named, source: Source) -> set[str]:
         """Returns the resources of the node, such as cpu, that the devices of a claim need."""
         by_driver, found = self._tree.examples(source).node_resources, set[str]()
+        minor = self._tree.minor
         for _, request in requests_of("", devices_of(claim)[2]):
-            if request.admin_access and self._tree.minor >= 38:
+            if request.admin_access and behaviours.ADMIN_ACCESS_CONSUMES_NOTHING.applies_to(minor):
                 continue
             device_class = self._tree.device_class(request.device_class_name, source)
             for selector in device_class.spec.selectors if device_class else ():

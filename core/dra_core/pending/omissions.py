@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.placement import extended_resources, node_problems, node_resources
 from dra_core.allocation.placement.neighbours import keys_of, labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
@@ -81,7 +82,7 @@ def shared_volumes(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[F
 
 def refused_binding(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[Finding]:
     """``pods`` have been placed. This is no verdict, since a patch release may have the fix."""
-    if cluster.devices.minor >= 38:
+    if behaviours.BINDS_MAPPED_EXTENDED_RESOURCES.applies_to(cluster.minor):
         return
     claims = {name for pod in pods for name in node_resources.claims_in_statuses(pod)}
     if extended_resources.CLAIM_NAME in claims:

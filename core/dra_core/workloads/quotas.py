@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.placement.extended_resources import backed_resources, extended_claim
 from dra_core.allocation.placement.node_resources import needs_resources, with_statuses
@@ -80,7 +81,7 @@ def _pod_usage(pod: JSON, extended: Iterable[Claim], cluster: ClusterSnapshot) -
     total = Counter({"count/pods": _ONE, **{n: a for n, a in asked.items() if "/" not in n}})
     total.update({f"requests.{name}": amount for name, amount in asked.items()})
     total.update({f"limits.{name}": a for name, a in limits(pod).items() if "/" not in name})
-    if cluster.minor >= 38:
+    if behaviours.QUOTAS_COUNT_NODE_RESOURCES.applies_to(cluster.minor):
         total.update(_devices_usage(pod))
     return total | claims_usage(extended, cluster)
 
@@ -104,7 +105,9 @@ def _devices_usage(pod: JSON) -> Amounts:
 
 def counts_devices(namespace: str, cluster: ClusterSnapshot) -> bool:
     """Returns whether a quota may count the cpu or memory of a device."""
-    if cluster.minor < 38 or not of_namespace(namespace, cluster):
+    if not behaviours.QUOTAS_COUNT_NODE_RESOURCES.applies_to(cluster.minor):
+        return False
+    if not of_namespace(namespace, cluster):
         return False
     return any(needs_resources(item) for pool in cluster.devices.pools() for item in pool.devices)
 

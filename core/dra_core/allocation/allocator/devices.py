@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.counters import PoolCounters
 from dra_core.allocation.allocator.published import (
@@ -208,11 +209,10 @@ class Devices:
         )
 
     def has_former_shares(self, published: PublishedDevice) -> bool:
-        """Returns whether shares block a device that no longer allows multiple allocations.
-
-        A scheduler before 1.38 overlooks them.
-        """
-        if self.minor < 38 or published.device.allow_multiple_allocations:
+        """Returns whether shares block a device that no longer allows multiple allocations."""
+        if not behaviours.FORMER_SHARES_BLOCK_DEVICE.applies_to(self.minor):
+            return False
+        if published.device.allow_multiple_allocations:
             return False
         return published.id in self._shares
 
@@ -234,7 +234,7 @@ class Devices:
         From 1.38 on, a share also counts if only one of the two names has the driver's domain.
         """
         amounts = self._consumed.get(published.id) or _NOTHING
-        if self.minor < 38 or not amounts:
+        if not amounts or not behaviours.QUALIFIES_CAPACITY_NAMES.applies_to(self.minor):
             return amounts
         renamed: Counter[str] = Counter()
         for name, amount in amounts.items():

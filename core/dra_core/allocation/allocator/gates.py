@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.reasons import Code, InvalidRequest, Reason
 from dra_core.model.devices import Device
 from dra_core.model.requests import ExactRequest
@@ -43,8 +44,9 @@ def default_off(minor: int) -> frozenset[str]:
 def off_in(minor: int, given: Mapping[str, bool]) -> frozenset[str]:
     """Returns the gates that are off in a scheduler of this version with these flags."""
     server = Server(nearest(minor), given)
-    # In 1.34, the gate for taints is that for their rules, too.
-    known = {gate: server.has(gate) for gate in KNOWN} | ({RULES: True} if minor < 35 else {})
+    known = {gate: server.has(gate) for gate in KNOWN}
+    if not behaviours.TAINT_RULES_HAVE_OWN_GATE.applies_to(minor):
+        known[RULES] = True
     return frozenset(gate for gate, on in known.items() if not on)
 
 
@@ -70,7 +72,9 @@ class Features:
 @functools.lru_cache(maxsize=64)
 def features(off: frozenset[str] = DEFAULT_OFF, minor: int = DEFAULT_MINOR) -> Features:
     binding, capacity = off.isdisjoint({BINDING, STATUS}), CAPACITY not in off
-    experimental = minor >= 38 or not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
+    experimental = not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
+    if behaviours.ALL_ALLOCATORS_CHECK_GATES.applies_to(minor):
+        experimental = True
     stable = not (experimental or binding or capacity or FRACTIONS not in off)
     return Features(off, minor, binding, capacity, PARTITIONS not in off, stable, experimental)
 

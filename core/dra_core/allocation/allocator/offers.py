@@ -10,6 +10,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.node_selectors import declares
@@ -129,7 +130,8 @@ class Problem:
             return Rule(constraint.match_attribute, distinct=False)
         if constraint.distinct_attribute is None:
             raise Aborted(f"{name}: empty constraint (unsupported constraint type?)")
-        if self.features.stable or (self.features.minor > 37 and not self.features.capacity):
+        needs_gate = behaviours.DISTINCT_ATTRIBUTE_NEEDS_GATE.applies_to(self.features.minor)
+        if self.features.stable or (needs_gate and not self.features.capacity):
             raise Aborted(
                 f"{name}: distinctAttribute needs the feature gate {gates.CAPACITY}, which is off"
             )
@@ -161,7 +163,9 @@ class Problem:
                 state = "invalid" if pool.invalid else "being updated"
                 text = f"asks for all devices, but resource pool {pool} is currently {state}"
                 error = wish.fails(f"{text} ({pool.problem})")
-                raise error if self.features.minor < 38 else AllocatorFailed(str(error))
+                if behaviours.UNUSABLE_POOL_FAILS_ONLY_ITS_NODE.applies_to(self.features.minor):
+                    raise AllocatorFailed(str(error))
+                raise error
             for _ in pool.devices:
                 offer = self.offer(wish, place)
                 if offer and offer.error:
@@ -283,7 +287,7 @@ class Problem:
         except CelError as error:
             return wish.fails(error, SelectorFailed)
         if isinstance(value, tuple | RawAttribute) and gates.LISTS in self.features.off:
-            if self.features.minor < 38:
+            if not behaviours.LIST_CONSTRAINT_NEEDS_GATE.applies_to(self.features.minor):
                 return FIRST_ONLY
             return wish.fails(
                 f"device {published.id}: a constraint on the list {rule.attribute} needs the "
@@ -300,7 +304,7 @@ def items(value: AttributeValue | None, minor: int) -> Values:
     if value is None or isinstance(value, RawAttribute):
         return frozenset()
     found: tuple[Scalar, ...] = value if isinstance(value, tuple) else (value,)
-    if minor >= 38:
+    if behaviours.CONSTRAINTS_IGNORE_BUILD_METADATA.applies_to(minor):
         found = tuple(map(_without_build, found))
     return frozenset((type(item), item) for item in found)
 

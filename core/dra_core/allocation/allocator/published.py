@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.counters import Counters, shared_total
 from dra_core.allocation.allocator.node_selectors import declares, matches_node
@@ -145,7 +146,7 @@ def whole_pool(
     if gates.COMPATIBILITY in features.off and any(item.has_groups for item in newest):
         problems = (*problems, gates.NO_COMPATIBILITY_GROUPS)
     devices = tuple(device for item in newest for device in item.devices)
-    if features.minor >= 38 and not problems and (negative := _negative_counter(newest)):
+    if not problems and (negative := _negative_counter(newest, features)):
         return PublishedPool(pool, devices, (negative,), state.slices, invalid=True)
     return PublishedPool(pool, devices, problems, state.slices, state.invalid)
 
@@ -197,7 +198,7 @@ def node_pool(
         problem = f"incomplete: {len(known)} of {count} slices"
         if len(known) > count:
             problem = f"has {len(known)} slices, but resourceSliceCount is {count}"
-        if features.minor > 34:  # 1.34 allocates from incomplete pools
+        if behaviours.SKIPS_INCOMPLETE_POOLS.applies_to(features.minor):
             return NodePool(pool, problem=problem)
     if not features.stable:  # the oldest allocator takes them as they come
         own.sort(key=lambda item: item.whole.metadata.name)
@@ -236,13 +237,15 @@ def _invalid(
     for device in (device for item in known for device in item.spec.devices):
         for problem in pool_state.unknown_counters(device, sets):
             return f"invalid: device {device.name!r} {problem}"
-    if features.minor >= 38 and (negative := _negative_counter(known)):
+    if negative := _negative_counter(known, features):
         return f"invalid: {negative}"
     return ""
 
 
-def _negative_counter(slices: Sequence[PublishedSlice]) -> str:
+def _negative_counter(slices: Sequence[PublishedSlice], features: gates.Features) -> str:
     """Only an API server before 1.38 has accepted such a slice."""
+    if not behaviours.REJECTS_NEGATIVE_COUNTERS.applies_to(features.minor):
+        return ""
     for item in slices:
         for counter_set in item.spec.shared_counters:
             for name, counter in counter_set.counters.items():

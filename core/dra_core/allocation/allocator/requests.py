@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.counters import incompatible
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
@@ -59,7 +60,9 @@ class Option:
 
         It then needs no free capacity, counters or compatibility group, and gets no share.
         """
-        return not self.request.admin_access or self.features.minor < 38
+        if not self.request.admin_access:
+            return True
+        return not behaviours.ADMIN_ACCESS_CONSUMES_NOTHING.applies_to(self.features.minor)
 
     def is_in(self, requests: Sequence[str]) -> bool:
         """Returns whether a constraint or configuration for ``requests`` applies to this request.
@@ -69,7 +72,7 @@ class Option:
         return not requests or self.name in requests or self.name.partition("/")[0] in requests
 
     def request_for(self, published: PublishedDevice) -> ExactRequest:
-        if self.features.minor < 38:
+        if not behaviours.QUALIFIES_CAPACITY_NAMES.applies_to(self.features.minor):
             return self.request
         return capacity.qualified(self.request, published.device, published.id.driver)
 

@@ -14,6 +14,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.bounds import Need, can_fit
 from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
@@ -79,7 +80,7 @@ def allocate(
         text = f"invalid resource pools were encountered: pool {pool} is {pool.problem}"
         later = {other.id for other in problem.pools[number:]}
         reached = answer.chosen is None or any(d.id[:2] in later for _, d in answer.choices)
-        if problem.features.minor < 35 and reached:
+        if reached and not behaviours.SKIPS_INVALID_POOLS.applies_to(problem.features.minor):
             raise Aborted(text)
         if answer.chosen is None:
             raise AllocatorFailed(text)

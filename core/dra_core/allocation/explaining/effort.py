@@ -10,6 +10,7 @@ import random
 from collections.abc import Sequence
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.offers import Offer, Wish
 from dra_core.allocation.allocator.search import Answer
@@ -37,7 +38,9 @@ class _Estimate:
         self._dice = random.Random(0)  # noqa: S311 - for sampling
         features = answer.problem.features
         #: Older allocators try the devices of a request in every order.
-        self._permutes = features.stable or features.minor < 36
+        self._permutes = features.stable or not behaviours.SKIPS_PERMUTATIONS.applies_to(
+            features.minor
+        )
 
     def visits(self) -> float:
         if self._answer.chosen is None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.allocator.search import TIMED_OUT
@@ -78,7 +79,8 @@ def slow_search(result: Result) -> Iterator[Finding]:
     """Warns if kube-scheduler is likely to give up before it has this result."""
     for attempt in result.hard:
         if effort.is_slow(attempt.answer):
-            ends = attempt.answer.problem.features.minor > 35
+            minor = attempt.answer.problem.features.minor
+            ends = behaviours.TIMEOUT_FAILS_ALL_NODES.applies_to(minor)
             text = (
                 f"kube-scheduler has so many combinations to try on node {attempt.node} that it is "
                 f'likely to report "{TIMED_OUT}" and give up '

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core import times, wire
+from dra_core.allocation import behaviours
 from dra_core.allocation.placement.nodes import container_requests
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
@@ -46,11 +47,12 @@ def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> 
     """Converts a pod's requests for these resources to a claim, like kube-scheduler."""
     wanted: list[JSON] = []
     mappings: list[JSON] = []
+    reuse = behaviours.INIT_CONTAINERS_REUSE_DEVICES.applies_to(minor)
     for resource, device_class in backed.items():
         fixed = device_class.spec.unknown.get("extendedResourceRequest") or {}
         exactly = {"deviceClassName": device_class.metadata.name, "allocationMode": "ExactCount"}
         exactly |= {"capacity": fixed["capacity"]} if fixed.get("capacity") else {}
-        counts, users = _counts(pod, resource, reuse=minor > 34)
+        counts, users = _counts(pod, resource, reuse=reuse)
         wanted += [{"name": n, "exactly": exactly | {"count": c}} for n, c in counts.items()]
         mappings += [
             {"containerName": container, "resourceName": resource, "requestName": request}

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.capacity import name_in, of_nanos
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
@@ -160,7 +161,7 @@ def claims_in_statuses(pod: JSON) -> set[str]:
 
 def status_for(found: Sequence[JSON], minor: int) -> JSON:
     """Returns the result of :func:`statuses` as the status of a pod in Kubernetes 1.36 or 1.37."""
-    if minor > 36:
+    if behaviours.POD_STATUS_SEPARATES_OVERHEAD.applies_to(minor):
         return {_FIELD: list(found)}
     return {
         _FIELD: [
@@ -212,13 +213,16 @@ def replaces_requests(published: PublishedDevice) -> bool:
 
 def uses_of(claim: Claim, devices: Devices) -> Iterator[Use]:
     """Yields the devices for which an allocated claim needs resources of the node."""
+    minor = devices.minor
     for result in claim.results or ():
         published = devices.find(result.device_id)
         if published is None or not needs_resources(published):
             continue
-        if devices.minor < 38:
+        if result.admin_access and behaviours.ADMIN_ACCESS_CONSUMES_NOTHING.applies_to(minor):
+            continue
+        if not behaviours.QUALIFIES_CAPACITY_NAMES.applies_to(minor):
             yield Use(published, result.consumed_capacity, result.request)
-        elif not result.admin_access:
+        else:
             consumed = {
                 name_in(published.device.capacity, name, result.driver): amount
                 for name, amount in result.consumed_capacity.items()

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.allocator.node_selectors import matches_node
@@ -197,9 +198,11 @@ class Places:
         if answer.chosen is None or gates.NODE_ALLOCATABLE in self.devices.gates_off:
             return Attempt(name, claims, answer, extended)
         uses = self._uses(answer)
-        if uses and self.devices.minor >= 38 and (missing := node_resources.missing_feature(node)):
+        minor = self.devices.minor
+        must_declare = behaviours.NODE_MUST_DECLARE_EXTRA_RESOURCES.applies_to(minor)
+        if uses and must_declare and (missing := node_resources.missing_feature(node)):
             return Attempt(name, claims, answer, extended, short=missing)
-        if uses and self.pod and self.devices.minor >= 38:
+        if uses and self.pod and behaviours.POD_STATUS_HAS_EXTRA_RESOURCES.applies_to(minor):
             mappings = extended.mappings if extended else ()
             statuses = node_resources.extra_resources(self.pod, uses, mappings)
         else:

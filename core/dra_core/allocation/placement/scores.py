@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.placement.neighbours import applies, labels_of
 from dra_core.allocation.placement.node_resources import with_statuses
@@ -84,7 +85,10 @@ class Scores:
         From 1.38 on, they also count what the pod's devices need of the node.
         """
         name = attempt.node
-        statuses = attempt.statuses if attempt.answer.problem.features.minor >= 38 else ()
+        statuses = attempt.statuses
+        minor = attempt.answer.problem.features.minor
+        if not behaviours.SCORES_COUNT_NODE_RESOURCES.applies_to(minor):
+            statuses = ()
         known = self._resource_scores.get(name)
         if known is None or known[0] != statuses:
             needs = requests(with_statuses(self._pod, statuses)) if statuses else self._requests

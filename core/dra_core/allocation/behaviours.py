@@ -1,0 +1,75 @@
+"""How the scheduler, quotas and eviction differ between the versions of Kubernetes.
+
+Ask for a behaviour by its name instead of comparing versions. The differences of feature gates are
+in :mod:`dra_core.schema.servers`, and those of the API server in :mod:`dra_core.validation`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+
+@dataclass(frozen=True, slots=True)
+class Behaviour:
+    """Something that Kubernetes does from the minor version ``since`` on."""
+
+    since: int
+
+    def applies_to(self, minor: int) -> bool:
+        return minor >= self.since
+
+
+# -- pools and devices -----------------------------------------------------------------------------
+#: DeviceTaintRules have a feature gate of their own. Before, that of taints covers them.
+TAINT_RULES_HAVE_OWN_GATE: Final = Behaviour(since=35)
+#: No device is allocated from a pool whose slices do not match its resourceSliceCount.
+SKIPS_INCOMPLETE_POOLS: Final = Behaviour(since=35)
+#: The search continues after an invalid pool. Before, reaching one aborts it.
+SKIPS_INVALID_POOLS: Final = Behaviour(since=35)
+#: A pool with a negative counter is invalid.
+REJECTS_NEGATIVE_COUNTERS: Final = Behaviour(since=38)
+#: Allocated shares block a device that no longer allows multiple allocations.
+FORMER_SHARES_BLOCK_DEVICE: Final = Behaviour(since=38)
+#: The name of a capacity means the same with and without the driver's domain.
+QUALIFIES_CAPACITY_NAMES: Final = Behaviour(since=38)
+
+# -- requests and constraints ----------------------------------------------------------------------
+#: All three allocators refuse a field whose feature gate is off. Before, older ones ignore some.
+ALL_ALLOCATORS_CHECK_GATES: Final = Behaviour(since=38)
+#: Admin access takes no capacity, counters or node resources.
+ADMIN_ACCESS_CONSUMES_NOTHING: Final = Behaviour(since=38)
+#: A request for all devices that meets an unusable pool fails on that node alone.
+UNUSABLE_POOL_FAILS_ONLY_ITS_NODE: Final = Behaviour(since=38)
+#: distinctAttribute needs DRAConsumableCapacity, whichever allocator runs.
+DISTINCT_ATTRIBUTE_NEEDS_GATE: Final = Behaviour(since=38)
+#: A constraint on a list is an error without DRAListTypeAttributes.
+LIST_CONSTRAINT_NEEDS_GATE: Final = Behaviour(since=38)
+#: For a constraint, versions that differ only in their build metadata are equal.
+CONSTRAINTS_IGNORE_BUILD_METADATA: Final = Behaviour(since=38)
+#: For an extended resource, an init container reuses the devices of later containers.
+INIT_CONTAINERS_REUSE_DEVICES: Final = Behaviour(since=35)
+
+# -- the search ------------------------------------------------------------------------------------
+#: The newer allocators try each set of devices once, and not in every order.
+SKIPS_PERMUTATIONS: Final = Behaviour(since=36)
+#: A timeout on one node ends the attempt on all nodes.
+TIMEOUT_FAILS_ALL_NODES: Final = Behaviour(since=36)
+
+# -- node-allocatable resources --------------------------------------------------------------------
+#: A pod's nodeAllocatableResourceClaimStatuses list mappings and overheads apart.
+POD_STATUS_SEPARATES_OVERHEAD: Final = Behaviour(since=37)
+#: A pod's status has extraNodeAllocatableResources instead.
+POD_STATUS_HAS_EXTRA_RESOURCES: Final = Behaviour(since=38)
+#: The node must declare the feature DRAExtraNodeAllocatableResources.
+NODE_MUST_DECLARE_EXTRA_RESOURCES: Final = Behaviour(since=38)
+#: The score of a node counts the node resources of the pod's devices.
+SCORES_COUNT_NODE_RESOURCES: Final = Behaviour(since=38)
+#: A ResourceQuota counts the node resources of devices.
+QUOTAS_COUNT_NODE_RESOURCES: Final = Behaviour(since=38)
+#: A pod can be bound if the device of its extended resource takes node resources.
+BINDS_MAPPED_EXTENDED_RESOURCES: Final = Behaviour(since=38)
+
+# -- eviction --------------------------------------------------------------------------------------
+#: kube-controller-manager applies a toleration without an effect to NoExecute taints.
+EMPTY_EFFECT_TOLERATES_EVICTION: Final = Behaviour(since=38)
