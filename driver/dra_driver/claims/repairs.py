@@ -124,14 +124,14 @@ class Repairs:
             return
         if reference.uid in self.preparer.outdated():
             self._inherited.discard(reference.uid)
-        self._set_up(record.claim, unconfirmed=record.unconfirmed)
+        self._set_up(record.claim, unconfirmed=record.unconfirmed, rebooted=rebooted)
 
     def _is_first_repeat(self, record: ClaimRecord) -> bool:
         uid = record.claim.reference.uid
         return uid in self._inherited and uid in self.preparer.outdated()
 
     def _read_whether_ended(self, record: ClaimRecord) -> bool:
-        """If the API server does not answer, its previous answer holds. At first, that is no."""
+        """Returns whether the claim has lost its allocation, as the API server last reported."""
         reference = record.claim.reference
         try:
             claim = self._claims.with_timeout(_READ_TIMEOUT).read(reference)
@@ -144,7 +144,11 @@ class Repairs:
         self._ended.add(reference.uid)
         return True
 
-    def _set_up(self, claim: Claim, *, unconfirmed: bool = False) -> None:
+    def _set_up(self, claim: Claim, *, unconfirmed: bool = False, rebooted: bool = False) -> None:
+        """Prepare a claim again, and report a failure that running containers may suffer from.
+
+        After a reboot, none runs until the kubelet has called, and the kubelet reports the error.
+        """
         try:
             self.preparer.set_up(claim, unconfirmed=unconfirmed, in_background=True)
         except Superseded as error:
@@ -153,7 +157,8 @@ class Repairs:
             self._failures.remove(claim.reference.uid)
             raise
         except BaseException as error:
-            if not (isinstance(error, CallEnded) or self._operations.is_stopping):
+            is_interrupted = isinstance(error, CallEnded) or self._operations.is_stopping
+            if not (is_interrupted or rebooted):
                 self._failures.add(claim.reference, error)
             raise
         else:

@@ -112,11 +112,8 @@ def test_a_failure_is_reported_once_and_the_doctor_shows_it(node, capsys):
 
 
 @pytest.mark.variation
-@pytest.mark.parametrize("rebooted", [False, True])
-def test_an_absent_device_is_not_reported_and_a_bug_is_not_quoted(node, rebooted):
+def test_an_absent_device_is_not_reported_and_a_bug_is_not_quoted(node):
     prepared_earlier(node, "plain-0")
-    if rebooted:
-        node.reboot()
     (node.harness.folder / "bug").write_text(SECRET)
     (node.harness.folder / "unplugged").touch()
     restart(node).wait_for("claim operation failed", count=2)

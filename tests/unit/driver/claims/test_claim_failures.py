@@ -159,6 +159,20 @@ def test_a_claim_that_fails_anew_is_reported_anew(node):
     until(lambda: node.reasons == ["ClaimRecoveryFailed"] * 2)
 
 
+def test_after_a_reboot_only_the_kubelet_reports_a_failure_until_containers_can_run(node):
+    node.vendor.failing = {"prepare a"}
+    node.start(boot="second")
+    assert "the device is busy" in node.prepare("a")
+    until(lambda: node.vendor.calls.count("prepare a") > 3)
+    assert node.reasons == []
+
+    node.vendor.failing = set()
+    until(lambda: node.prepare("a") == "")
+    node.vendor.failing = {"prepare a"}
+    node.edits_changed.set()
+    until(lambda: node.reasons == ["ClaimRecoveryFailed"])
+
+
 def test_recovery_goes_on_after_a_folder_could_not_be_read(node):
     with patch.object(node.controller.prepared, "load", side_effect=StorageError("I/O")) as load:
         until(lambda: load.called)
