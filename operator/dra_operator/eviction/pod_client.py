@@ -9,12 +9,10 @@ from urllib.parse import quote
 from dra_core.errors import ApiBusy, ApiConflict, ApiForbidden, ApiUnavailable
 from dra_core.model.usage import Pod
 from dra_operator.process.interfaces import EvictionRefused
+from dra_service.kube.api_errors import is_namespace_terminating
 from dra_service.kube.client import JSON, STRATEGIC, ApiClient
 from dra_service.kube.events import truncate
 
-#: Part of the API server's error if the namespace is being deleted: no object can be created in it,
-#: not even an Eviction.
-_TERMINATING: Final = "because it is being terminated"
 #: Part of a conflict error if the pod has another UID. Other conflicts mean that it was changed.
 _OTHER_UID: Final = "UID in the precondition"
 
@@ -43,7 +41,7 @@ class PodClient:
                 raise ApiUnavailable(str(error)) from error
             raise
         except ApiForbidden as error:
-            if _TERMINATING in str(error):
+            if is_namespace_terminating(error):
                 # The pod will be deleted with its namespace.
                 raise ApiConflict(str(error)) from error
             raise

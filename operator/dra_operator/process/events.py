@@ -10,12 +10,13 @@ from typing import Final
 import structlog
 
 from dra_core.control import maintenance
-from dra_core.errors import ApiError
+from dra_core.errors import ApiError, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.wire.versions import GROUP
 from dra_operator.process.interfaces import OwnObject, Subject
 from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version
+from dra_service.kube.api_errors import is_namespace_terminating
 from dra_service.kube.client import ApiClient
 from dra_service.kube.events import EventSource, post_event
 
@@ -56,9 +57,8 @@ class KubeEventRecorder:
         except ApiError as error:
             with self._lock:
                 self._recorded.pop(identity, None)
-            _log.warning(
-                "failed to record event", object=str(subject), reason=reason, error=str(error)
-            )
+            log = _log.debug if _is_namespace_deleted(error) else _log.warning
+            log("failed to record event", object=str(subject), reason=reason, error=str(error))
 
     def _is_due(self, event: tuple[str, str, str]) -> bool:
         with self._lock:
@@ -84,3 +84,10 @@ class KubeEventRecorder:
     def _kind(self, plural: str, kind: str) -> dict[str, str]:
         path = self._path(plural) or f"/apis/{GROUP}/v1/{plural}"
         return {"apiVersion": api_version(path), "kind": kind}
+
+
+def _is_namespace_deleted(error: ApiError) -> bool:
+    """Returns whether the namespace of an Event is terminating or already gone."""
+    if isinstance(error, ApiNotFound):
+        return error.detail.startswith('namespaces "')
+    return is_namespace_terminating(error)

@@ -71,3 +71,8 @@ def _causes(answer: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
 
 def _seconds(text: str) -> float:
     return float(text) if text.isdecimal() else 0.0
+
+
+def is_namespace_terminating(error: ApiError) -> bool:
+    """Returns whether an object was not created because its namespace is being deleted."""
+    return isinstance(error, ApiForbidden) and "because it is being terminated" in str(error)
