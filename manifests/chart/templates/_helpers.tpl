@@ -12,9 +12,24 @@
 {{- $_ := set $labels "app.kubernetes.io/instance" .Release.Name -}}
 {{- $_ = set $labels "app.kubernetes.io/managed-by" .Release.Service -}}
 {{- $_ = set $labels "app.kubernetes.io/version" (.Chart.AppVersion | replace "+" "_") -}}
-{{- $_ = set $labels "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_") -}}
+{{- $_ = set $labels "helm.sh/chart" (include "dragoman.chartLabel" (list . .Chart.Version)) -}}
 {{- end -}}
 {{- merge $labels (.Values.commonLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{/* Flux appends each commit to the chart's version as build metadata, which must not restart the pods. */}}
+{{- define "dragoman.podLabels" -}}
+{{- $labels := include "dragoman.labels" . | fromYaml -}}
+{{- if not .Values.standalone -}}
+{{- $version := .Chart.Version | splitList "+" | first -}}
+{{- $_ := set $labels "helm.sh/chart" (include "dragoman.chartLabel" (list . $version)) -}}
+{{- end -}}
+{{- toYaml $labels -}}
+{{- end -}}
+
+{{/* The value of helm.sh/chart, within the limits of a label. Takes (list $ VERSION). */}}
+{{- define "dragoman.chartLabel" -}}
+{{- printf "%s-%s" (first .).Chart.Name (last .) | replace "+" "_" | trunc 63 | trimAll "-_." -}}
 {{- end -}}
 
 {{/* Takes (list $ NAME), and optionally more labels. */}}

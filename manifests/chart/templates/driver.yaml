@@ -48,7 +48,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.labels" . | fromYaml) | toYaml | nindent 8 }}
+        {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.podLabels" . | fromYaml) | toYaml | nindent 8 }}
       {{- with $annotations }}
       annotations:
         {{- toYaml . | nindent 8 }}

@@ -35,7 +35,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.labels" . | fromYaml) | toYaml | nindent 8 }}
+        {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.podLabels" . | fromYaml) | toYaml | nindent 8 }}
       {{- if or $values.podAnnotations $values.handlers }}
       annotations:
         {{- with $values.podAnnotations }}
