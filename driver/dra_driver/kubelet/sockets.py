@@ -79,6 +79,8 @@ def check_folder(folder: Path) -> None:
 
 def _unusable(folder: Path, error: OSError) -> StorageError:
     fix = "run as root, or choose another folder"
+    if isinstance(error, PermissionError):
+        fix += "; with SELinux, the container also needs seLinuxOptions.type spc_t"
     if isinstance(error, FileNotFoundError):
         fix = (
             "start the kubelet so that it creates the folder; if the folder was deleted while "

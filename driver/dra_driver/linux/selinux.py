@@ -11,10 +11,6 @@ import sys
 from pathlib import Path
 from typing import Final
 
-import structlog
-
-_log = structlog.get_logger(__name__)
-
 _ATTRIBUTE: Final = "security.selinux"
 #: Types of the policy container-selinux. They have no categories, because pods can share a claim.
 _READ_ONLY: Final = b":container_ro_file_t:s0"
@@ -44,5 +40,8 @@ def label_for_pods(path: str | Path, *, writable: bool = False) -> None:
     try:
         os.setxattr(path, _ATTRIBUTE, b"system_u:object_r" + wanted, follow_symlinks=False)
     except OSError as error:
+        import structlog  # noqa: PLC0415 - it would slow down each import of the api
+
         # No warning: other policies, such as Bottlerocket's, forbid this for every file.
-        _log.info("failed to set SELinux label", path=str(path), error=error.strerror)
+        log = structlog.get_logger(__name__)
+        log.info("failed to set SELinux label", path=str(path), error=error.strerror)

@@ -1,6 +1,7 @@
 """Folders, locks and stale files of the sockets, without a running driver."""
 
 import contextlib
+import errno
 import shutil
 import socket
 import stat
@@ -98,3 +99,12 @@ def test_what_other_pods_of_the_driver_have_left_is_removed(own):
 
     assert sorted(removed) == sorted([crashed.service, crashed.registration])
     assert {*own.service.parent.iterdir(), *own.registration.parent.iterdir()} == set(kept)
+
+
+def test_a_denied_folder_names_the_selinux_type(tmp_path, monkeypatch):
+    def deny(*_):
+        raise OSError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr("pathlib.Path.touch", deny)
+    with pytest.raises(StorageError, match=r"run as root.*SELinux.*spc_t"):
+        sockets.check_folder(tmp_path)
