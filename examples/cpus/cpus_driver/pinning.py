@@ -13,9 +13,11 @@ from . import nri_pb2 as pb
 _START_SECONDS = 10
 #: The plugin gives this annotation to each container that it has pinned.
 PINNED = "cpus.example.com/pinned"
+#: JSON allows a backslash before a slash, and crun 1.28 writes one.
+_PINNED_ESCAPED = PINNED.replace("/", r"\/")
 #: The hook's input is the state of the container, with its annotations.
 _CHECK = f"""
-grep -qF '"{PINNED}"' && exit
+grep -qF -e '"{PINNED}"' -e '"{_PINNED_ESCAPED}"' && exit
 echo "the driver has not pinned this container to CPU $CLAIMED_CPU; see the driver's log" >&2
 exit 1
 """

@@ -79,16 +79,18 @@ def test_a_claim_that_is_not_prepared_gives_nothing(
     assert runtime.cpus == {"claimant": "0,1,2,3"}
 
 
+@pytest.mark.parametrize("slash", ["/", r"\/"], ids=["runc", "crun 1.28"])
 def test_the_hook_fails_unless_the_plugin_has_pinned(
-    dra_sandbox: Sandbox, runtime: Runtime, claimant: pb.Container
+    dra_sandbox: Sandbox, runtime: Runtime, claimant: pb.Container, slash: str
 ) -> None:
     (hook,) = dra_sandbox.container("cpus-user").hooks
 
     def status(annotations: dict[str, str]) -> int:
-        state = json.dumps({"annotations": annotations})
+        state = json.dumps({"annotations": annotations}).replace("/", slash)
         return subprocess.run(hook["args"], input=state, text=True, check=False).returncode
 
     assert status({}) == 1
+    assert status({"cpus.example.com/pinned-not": "true"}) == 1
     assert status(dict(runtime.create(claimant).annotations)) == 0
 
 

@@ -27,6 +27,8 @@ class Pad:
             options = f"size={mebibytes}m,nosuid,nodev"
             command = ["mount", "-t", "tmpfs", "-o", options, "scratch", str(self.data)]
             api.run_command(command, timeout=10)
+        # For SELinux. This comes after the mount, which hides the label of the directory below it.
+        api.label_for_pods(self.data, writable=True)
 
     def unmount(self) -> None:
         if self.data.is_mount():
@@ -34,6 +36,9 @@ class Pad:
 
     def start_daemon(self) -> None:
         self.pipe.parent.mkdir(exist_ok=True)
+        # New pipes inherit the directory's label. An earlier daemon may have left one without it.
+        api.label_for_pods(self.pipe.parent, writable=True)
+        api.label_for_pods(self.pipe, writable=True)
         if not self.has_daemon():
             paths = (DAEMON, self.data, self.pipe, self._pid_file)
             api.run_command([sys.executable, "-I", *map(str, paths)], timeout=30)

@@ -1,6 +1,7 @@
 """Runs the driver in a sandbox, with real mounts and daemons. Those need root."""
 
 import ctypes
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -72,3 +73,17 @@ def test_the_daemon_is_back_after_a_restart(dra_sandbox: Sandbox, pad: Pad) -> N
     pad.stop_daemon()  # on a node, it ends with the driver's container
     dra_sandbox.restart_driver("node-1")
     assert ask(pad) == "65536 of 1048576 bytes used\n"
+
+
+def test_only_what_the_pod_mounts_is_labelled(pad: Pad, monkeypatch: pytest.MonkeyPatch) -> None:
+    labels: dict[Path, bytes] = {}
+
+    def set_label(path: Path, _name: str, label: bytes, **_: bool) -> None:
+        labels[path] = label
+
+    monkeypatch.setattr(os, "getxattr", lambda *_, **__: b"system_u:object_r:tmpfs_t:s0")
+    monkeypatch.setattr(os, "setxattr", set_label)
+    pad.mount(1)
+    pad.start_daemon()
+    assert set(labels) == {pad.data, pad.pipe.parent, pad.pipe}
+    assert set(labels.values()) == {b"system_u:object_r:container_file_t:s0"}
