@@ -128,6 +128,14 @@ class HostTree:
             place = f"{folder}/{port}:1.0/{kind}/{name.rpartition('/')[2]}"
             self.node(place, name, 188, self._minor(), kind)
 
+    def gpu(self, index: int, vendor: str, driver: str, directory: str = "dri") -> None:
+        """Add a PCI graphics card with its card node and its render node."""
+        folder = f"/devices/pci0000:00/0000:00:{index + 1:02x}.0"
+        ids = {"vendor": f"0x{vendor}", "device": "0x1050", "class": "0x030000"}
+        self.device(folder, ids | {"numa_node": "-1"}, driver)
+        for name, minor in ((f"card{index}", index), (f"renderD{128 + index}", 128 + index)):
+            self.node(f"{folder}/drm/{name}", f"{directory}/{name}", 226, minor, "drm")
+
     def pull(self, port: str) -> None:
         """Remove a USB device with all its nodes."""
         folder = self.sys / USB.removeprefix("/") / port

@@ -245,6 +245,14 @@ def test_a_limit_to_some_nodes_is_not_dropped_in_silence(convert, limit):
     assert status == 1
     assert f"{limit}: not carried over: the set would apply on every node" in remarks
     assert "driver.nodeSelector limits all sets at once" in remarks
+    assert "see docs/use/host-recipes.md#offer-a-set-on-some-nodes-only" in remarks
+
+
+def test_intels_plugin_is_pointed_to_its_recipe(tmp_path, capsys):
+    file = tmp_path / "plugin.yaml"
+    file.write_text("{kind: GpuDevicePlugin, spec: {sharedDevNum: 5}}")
+    assert app.main(["host", "convert", str(file)]) == 2
+    assert "Intel's GPU plugin, see docs/use/host-recipes.md" in capsys.readouterr().err
 
 
 def test_the_system_and_the_selector_of_a_user_are_no_limit(convert):

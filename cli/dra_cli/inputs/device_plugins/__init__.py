@@ -34,7 +34,8 @@ def convert(text: str, dev: Path | None = None) -> Result:
     if not (result.sets or result.devices or result.left_out):
         raise InvalidValue(
             "the file has no devices of generic-device-plugin, smarter-device-manager, akri or "
-            "KubeVirt; if a DaemonSet reads them from a ConfigMap, put both into the file"
+            "KubeVirt; if a DaemonSet reads them from a ConfigMap, put both into the file. For "
+            "other plugins, such as Intel's GPU plugin, see docs/use/host-recipes.md"
         )
     node_limits.report(_of_plugins(mappings), result)
     return result

@@ -11,7 +11,8 @@ from dra_cli.inputs.device_plugins.result import Result, lowered, parsed
 _SYSTEM: Final = ("kubernetes.io/os", "beta.kubernetes.io/os")
 _WHY: Final = (
     "the set would apply on every node of the driver; the chart's driver.nodeSelector limits all "
-    "sets at once"
+    "sets at once, so use a second Helm release: see "
+    "docs/use/host-recipes.md#offer-a-set-on-some-nodes-only"
 )
 
 

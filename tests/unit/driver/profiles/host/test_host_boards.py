@@ -233,6 +233,16 @@ def use_recipe(node, title):
     assert not node.pool.problems
 
 
+@pytest.mark.parametrize("driver", ["i915", "xe"])
+def test_the_recipe_for_intel_leaves_out_other_gpus(tmp_path, driver):
+    node = Node(tmp_path, {}, capture="")
+    node.kernel.gpu(0, "1af4", "virtio-pci")
+    node.kernel.gpu(1, "8086", driver)
+    use_recipe(node, "Replace Intel's GPU plugin")
+    (name,) = (name for name in node.taints() if name.startswith("i915"))
+    assert sorted(node.run("a", name)) == ["/dev/dri/card1", "/dev/dri/renderD129"]
+
+
 def test_the_recipe_for_rockchip(tmp_path):
     node = board(tmp_path, RENDER)
     node.kernel.virtual("mpp_service", "rga", "dma_heap/system")
