@@ -20,6 +20,7 @@ RELEASES = {
     "0.4.0": "e11b706e",
     "0.5.0": "fc87c479",
     "0.6.0": "4c61a8f9",
+    "0.7.0": "367f2345",
 }
 FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.
