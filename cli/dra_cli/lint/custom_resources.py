@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from dra_cli.lint.codes import Code
 from dra_core import times
-from dra_core.cel import CompileError, compile_selector
+from dra_core.cel import CompileError, compile_selector, with_hints
 from dra_core.errors import InvalidField, shorten
 from dra_core.schema import types
 from dra_core.schema.servers import Server
@@ -159,4 +159,4 @@ def _format(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
         try:
             compile_selector(value)
         except CompileError as error:
-            yield problems.invalid(path, value, f"does not compile: {error.summary}")
+            yield problems.invalid(path, value, f"does not compile: {with_hints(error)}")

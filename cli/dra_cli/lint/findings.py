@@ -272,13 +272,8 @@ def _checked(
     except InvalidObject as error:
         return [*found, finding("error", "", Code.UNDECODABLE, str(error))], None
     found += [
-        finding(
-            "warning",
-            f"spec.{path}",
-            Code.DROPPED_FIELD,
-            f"Kubernetes 1.{target.minor} drops this field, since its feature gate is disabled",
-        )
-        for path in sorted(set(dropped_fields(data.get("spec"), kept.get("spec"))))
+        finding("warning", field, Code.DROPPED_FIELD, message)
+        for field, message in _dropped(kind, data, kept, target)
     ]
     if admin is None:
         for doubt in [
@@ -292,6 +287,20 @@ def _checked(
     if value is None and not problems:
         found.append(finding("error", "", Code.UNDECODABLE, reason))
     return found, value
+
+
+def _dropped(kind: str, sent: JSON, kept: JSON, server: Server) -> Iterator[tuple[str, str]]:
+    """Yields each field that the API server drops, and a message that names its feature gates."""
+    paths = sorted(set(dropped_fields(sent.get("spec"), kept.get("spec"))))
+    missing = gates.missing_gates(kind, sent, server) if paths else {}
+    for path in paths:
+        names = missing.get(path, [])
+        message = f"Kubernetes 1.{server.minor} drops this field"
+        if len(names) == 1:
+            message += f", since the feature gate {names[0]} is disabled"
+        elif names:
+            message += f", since the feature gates {' and '.join(names)} are disabled"
+        yield f"spec.{path}", message
 
 
 def _value(data: JSON, kept: JSON) -> tuple[wire.AnyObject | None, str]:

@@ -154,10 +154,10 @@ class Code(enum.StrEnum):
     HOLDER_TERMINATING = "holder-terminating"
     # How far a claim has come
     #: The pod names a ResourceClaim that does not exist.
-    #: Fix: create it, or correct the name.
+    #: Fix: use `resourceClaimTemplateName` for a template; otherwise create it, or fix the name.
     CLAIM_MISSING = "claim-missing"
     #: The pod names a ResourceClaimTemplate that does not exist.
-    #: Fix: create it, or correct the name.
+    #: Fix: use `resourceClaimName` for a claim; otherwise create it, or fix the name.
     TEMPLATE_MISSING = "template-missing"
     #: No claim has been made from the template yet.
     #: Fix: see the message; is kube-controller-manager running?

@@ -29,6 +29,7 @@ from dra_core.cel.errors import (
     excerpt,
 )
 from dra_core.cel.evaluate.limits import MAX_COST, MAX_LENGTH, Deadline
+from dra_core.cel.hints import cost_hint, version_comparisons, with_hints
 from dra_core.cel.program import Program, compile_derived, compile_selector, conjuncts
 
 __all__ = [
@@ -51,8 +52,11 @@ __all__ = [
     "compile_derived",
     "compile_selector",
     "conjuncts",
+    "cost_hint",
     "device_input",
     "excerpt",
     "is_readable",
     "similar_field",
+    "version_comparisons",
+    "with_hints",
 ]

@@ -13,14 +13,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from dra_core.errors import InvalidValue
+from dra_core.model.devices import Capacity, Counter
+from dra_core.quantity import Quantity
 
-_HOW: Final = {
-    "Capacity": "Capacity.of('80Gi')",
-    "Counter": "Counter.of(4)",
-    "Quantity": "Quantity('4Gi')",
-    "str": "str(…)",
-    "tuple": "(…,), with a comma",
-}
+_HOW: Final = {"str": "str(…)", "tuple": "(…,), with a comma"}
+#: What makes each type of amount from its text.
+_CONSTRUCTORS: Final = {"Capacity": "Capacity.of", "Counter": "Counter.of", "Quantity": "Quantity"}
 
 
 def check_tuple(what: str, value: Collection[str]) -> Collection[str]:
@@ -38,6 +36,24 @@ def wrong_type(value: object) -> str:
         return ""
 
 
+def conversion_hint(value: object, type_name: str) -> str:
+    """Says how to write the value as that type, or returns "". An amount stays the same."""
+    if type_name in _HOW:
+        return f"; use {_HOW[type_name]}"
+    if type_name not in _CONSTRUCTORS:
+        return ""
+    constructor = _CONSTRUCTORS[type_name]
+    if isinstance(value, Capacity | Counter):
+        value = value.value
+    try:
+        Quantity.parse(str(value))
+    except InvalidValue:
+        return f"; use {constructor}(…) with a number and an optional suffix, such as Mi or Gi"
+    if isinstance(value, int) and type_name != "Quantity":
+        return f"; use {constructor}({value})"
+    return f"; use {constructor}({str(value)!r})"
+
+
 def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
     kind = getattr(kind, "__supertype__", kind)  # of a NewType
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
@@ -53,7 +69,7 @@ def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
             yield from _problems(item, arguments[1], f"{path}[{key!r}]")
     elif kind is not Any and not isinstance(value, origin or kind):
         name = (origin or kind).__name__
-        how = f"; use {_HOW[name]}" if name in _HOW else ""
+        how = conversion_hint(value, name)
         yield f"{path} is {reprlib.repr(value)}, but must be of type {name}{how}"
     elif dataclasses.is_dataclass(value):
         for name, hint in typing.get_type_hints(type(value)).items():

@@ -38,6 +38,7 @@ from dra_core.wire.pods import (
     node_of,
     other_scheduler,
     phase_of,
+    status_of,
     volume_claims,
 )
 from dra_core.workloads import admission, workloads
@@ -64,8 +65,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     if is_deleting(pod):
         return _deleted(name, pod, cluster)
     if has_ended(pod):
-        why = f", since {failure}" if (failure := failed_container(pod)) else ""
-        text = f"{name} has ended ({phase}){why}; its devices are free for other pods"
+        text = f"{name} has ended ({phase}){_why_ended(pod)}; its devices are free for other pods"
         return Finding(Code.POD_FINISHED, text, {"phase": phase})
     admitted = admission.admit(pod, cluster)
     planned = planned or bool(spec.get("schedulingGates"))
@@ -90,6 +90,17 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     cause = cause_of(details)
     text = f"{name} is pending: {cause}" if cause else f"{name} is pending"
     return Finding(Code.POD_PENDING, text, details=tuple(details), summary=cause)
+
+
+def _why_ended(pod: JSON) -> str:
+    """A pod that the kubelet rejects or evicts has the cause in its status, not in a container."""
+    status = status_of(pod)
+    text = ""
+    if failure := failed_container(pod):
+        text += f", since {failure}"
+    if said := [str(status[field]) for field in ("reason", "message") if status.get(field)]:
+        text += f"; its status says: {': '.join(said).strip().removesuffix('.')}"
+    return text
 
 
 def explain_new_pod(
@@ -194,7 +205,7 @@ def _devices(
 ) -> Iterator[Finding]:
     """Yields what :func:`explain_claims` finds, as far as the objects that are known tell it."""
     if claims and not cluster.whole and not cluster.knows("DeviceClass"):
-        yield unknown("DeviceClass", "it cannot be told which devices fit")
+        yield unknown("DeviceClass", "devices cannot be matched to the request")
         return
     knows_slices = cluster.whole or cluster.knows("ResourceSlice")
     found = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)

@@ -9,6 +9,7 @@ from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
 from dra_core.allocation.placement import node_problems
+from dra_core.allocation.placement.neighbours import labels_of
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster import health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
@@ -140,7 +141,8 @@ def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Find
     spec = claims.pod["spec"]
     name = spec["nodeName"]
     node = cluster.find("Node", "default", name) or unknown_node(name)
-    fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {name}}}"
+    hostname = labels_of(node).get("kubernetes.io/hostname", name)  # it can differ from the name
+    fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {hostname}}}"
     why, other = (
         f"only the scheduler allocates them; {fix}",
         "remove nodeName, or use another claim",

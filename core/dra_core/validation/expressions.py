@@ -7,7 +7,6 @@ those whose estimated cost is too high.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
 
 from dra_core.cel import (
     MAX_COST,
@@ -17,19 +16,12 @@ from dra_core.cel import (
     InvalidConstant,
     compile_derived,
     compile_selector,
+    cost_hint,
+    with_hints,
 )
 from dra_core.schema.servers import Server
 from dra_core.validation import names
 from dra_core.validation.problems import Path, Problems, forbidden, internal, invalid, too_long
-
-#: Advice for common mistakes, by a part of the compiler's message.
-_HINTS: Final = {
-    "applied to '(kubernetes.Quantity, ": 'compare with .compareTo(quantity("40Gi")) > 0',
-    "applied to '(map(string, any)": 'name the domain: device.attributes["DRIVER"].NAME',
-    "reference to 'includes'": "includes() needs Kubernetes 1.36 or newer with the feature gate "
-    "DRAListTypeAttributes",
-    "reference to 'memory'": 'write device.capacity["DRIVER"].memory',
-}
 
 
 @dataclass(slots=True)
@@ -74,11 +66,10 @@ def _expression(
         yield internal(path, f"does not compile: {error.summary}")
         return
     except CompileError as error:
-        hints = "".join(f"; {hint}" for part, hint in _HINTS.items() if part in error.summary)
-        yield invalid(path, text, f"does not compile: {error.summary}{hints}")
+        yield invalid(path, text, f"does not compile: {with_hints(error)}")
         return
     if program.max_cost > MAX_COST:
         limit = f"costs up to {program.max_cost} units, but the limit is {MAX_COST}"
-        yield forbidden(path, f"the expression {limit}: simplify it")
+        yield forbidden(path, f"the expression {limit}: {cost_hint(text)}")
     if cost is not None:
         cost.add(program.max_cost)

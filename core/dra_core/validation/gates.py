@@ -6,6 +6,7 @@ it keeps all fields that need the same gate. :mod:`dra_core.schema.types` lists 
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from dra_core.schema.shapes import JSON, ListOf, MapOf, Presence, Shape, Struct
 from dra_core.validation import version_134
 from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import Path, Problem
+from dra_core.wire import dropped_fields
 
 #: Driver, pool, device and shareID.
 DeviceKey = tuple[str, str, str, str]
@@ -101,6 +103,20 @@ def used_by(obj: Mapping[str, Any], server: Server) -> frozenset[str]:
     """Returns the feature gates that the fields of an object need."""
     decoded, _ = read(obj["kind"], obj, server)
     return frozenset(_used(types.KINDS[obj["kind"]], decoded))
+
+
+def missing_gates(kind: str, obj: Mapping[str, Any], server: Server) -> dict[str, list[str]]:
+    """Returns the disabled feature gates that the fields of a spec need, by each field's path."""
+    shape = types.KINDS[kind].fields["spec"].shape
+    spec = read(kind, obj, server)[0]["spec"]
+    found = {}
+    for needed in _used(shape, spec):
+        if disabled := [gate for gate in needed.split(" + ") if not server.has(gate)]:
+            kept = copy.deepcopy(spec)
+            _drop(shape, kept, frozenset({needed}), ())
+            for path in dropped_fields(spec, kept):
+                found[path] = disabled
+    return found
 
 
 def device_key(device: Mapping[str, Any]) -> DeviceKey:

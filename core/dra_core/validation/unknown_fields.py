@@ -91,7 +91,7 @@ class _Walk:
             elif isinstance(shape, pods.Part) and not _is_about_claims(name, shape):
                 yield name, item
             else:
-                self.unknown[str(path.child(name))] = _detail(name, shape, path)
+                self.unknown[str(path.child(name))] = _detail(name, shape, path, value)
 
 
 def _is_about_claims(name: str, part: pods.Part) -> bool:
@@ -108,7 +108,12 @@ def _v1beta1(shape: Struct) -> Struct:
     return shape
 
 
-def _detail(name: str, shape: Struct, path: Path) -> str:
+def _detail(name: str, shape: Struct, path: Path, siblings: Mapping[str, Any]) -> str:
+    if "firstAvailable" in shape.fields and siblings.get("firstAvailable"):
+        # Such a request must not also have `exactly`.
+        if name in types.DEVICE_SUB_REQUEST.fields:
+            return "unknown field, move it into each item of 'firstAvailable'"
+        shape = Struct({key: field for key, field in shape.fields.items() if key != "exactly"})
     below = (
         f"{outer}.{name}"
         for outer, field in shape.fields.items()

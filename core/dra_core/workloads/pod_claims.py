@@ -6,7 +6,7 @@ import difflib
 import functools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Final
 
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.placement.node_resources import replaces_requests, uses_of
@@ -20,6 +20,11 @@ from dra_core.wire.pods import node_of, status_of
 from dra_core.workloads import admission, quotas, volumes
 from dra_core.workloads.claim_references import renamed_hint
 from dra_core.workloads.volumes import PodVolumes
+
+_CLAIM, _TEMPLATE = "ResourceClaim", "ResourceClaimTemplate"
+#: The field with which a pod refers to each kind.
+_FIELDS: Final = {_CLAIM: "resourceClaimName", _TEMPLATE: "resourceClaimTemplateName"}
+_OTHER_KIND: Final = {_CLAIM: _TEMPLATE, _TEMPLATE: _CLAIM}
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,20 +181,54 @@ def unknown(kind: str, what: str) -> Finding:
 
 
 def _missing(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> Finding:
+    wrong_field = _wrong_field(kind, namespace, name, cluster)
     if not cluster.whole and not cluster.knows(kind):
-        return unknown(kind, f"nothing can be told about {name}")
+        found = unknown(kind, f"nothing can be told about {name}")
+        if wrong_field:
+            return replace(found, text=f"the files contain no {kind}s; {wrong_field}")
+        return found
     where = f"in namespace {namespace}" if cluster.whole else "in the files"
-    known = cluster.names(kind, namespace)
-    near = difflib.get_close_matches(name, known, 1)
-    hint = f"did you mean {near[0]}?" if near else "create it"
-    if not near:  # the claims of pods have such names, too
-        stored = cluster.objects.get(kind, {})
-        written = [n for n in known if not stored[namespace, n]["metadata"].get("ownerReferences")]
-        hint = renamed_hint(name, written) or hint
+    hint = wrong_field or _other_name(kind, namespace, name, cluster)
     text = f"{kind} {name} does not exist {where}; {hint}"
     if kind == "ResourceClaim":
         return Finding(Code.CLAIM_MISSING, text, {"claim": name})
     return Finding(Code.TEMPLATE_MISSING, text, {"template": name})
+
+
+def _wrong_field(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
+    """Creating a claim in place of a template would make all replicas share its devices."""
+    other = _OTHER_KIND[kind]
+    if cluster.find(other, namespace, name) is None:
+        return ""
+    return f"{name} is a {other}, so use {_FIELDS[other]} instead of {_FIELDS[kind]}"
+
+
+def _other_name(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
+    """Proposes the object that a name may stand for, or else to create one."""
+    other = _OTHER_KIND[kind]
+    known = _usable_names(kind, namespace, cluster)
+    near = difflib.get_close_matches(name, known, 1)
+    near += difflib.get_close_matches(name, _usable_names(other, namespace, cluster), 1, cutoff=0.8)
+    if near:
+        (nearest,) = difflib.get_close_matches(name, near, 1)
+        if nearest in known:
+            return f"did you mean {nearest}?"
+        return f"did you mean {_FIELDS[other]}: {nearest}?"
+    if renamed := renamed_hint(name, known):
+        return renamed
+    if kind == _CLAIM and _TEMPLATE in cluster.unlisted:
+        return f"create it, or use {_FIELDS[_TEMPLATE]} if it is a template"
+    return "create it"
+
+
+def _usable_names(kind: str, namespace: str, cluster: ClusterSnapshot) -> list[str]:
+    """Leaves out the claims that were generated for other pods, and are deleted with them."""
+    names = []
+    for name in cluster.names(kind, namespace):
+        owners = cluster.objects[kind][namespace, name]["metadata"].get("ownerReferences") or ()
+        if not any(owner.get("kind") in ("Pod", "PodGroup") for owner in owners):
+            names.append(name)
+    return names
 
 
 def _creation_failure(pod: JSON, cluster: ClusterSnapshot) -> str:

@@ -62,8 +62,9 @@ _OF_WORKLOAD: Final = (
     "paused", "podManagementPolicy", "ordinals",
 )  # fmt: skip
 _STATUS: Final = (
-    "phase", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus",
-    "nodeAllocatableResourceClaimStatuses", "extraNodeAllocatableResources", "startTime",
+    "phase", "reason", "message", "conditions", "resourceClaimStatuses",
+    "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses",
+    "extraNodeAllocatableResources", "startTime",
 )  # fmt: skip
 _WORKLOAD_STATUS: Final = (
     "conditions", "succeeded", "desiredNumberScheduled", "currentNumberScheduled",

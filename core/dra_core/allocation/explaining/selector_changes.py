@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.reasons import Change, Reason
-from dra_core.cel import conjuncts
+from dra_core.cel import conjuncts, version_comparisons
 from dra_core.model.requests import DeviceSelector, ExactRequest
 
 #: A version as text in an expression.
@@ -58,14 +58,26 @@ def for_error(reason: Reason) -> Iterator[Change]:
     if reason.facts["selectorOf"] == "class":
         return
     expression, missing = reason.facts["expression"], reason.facts.get("missing")
-    if "version" in reason.facts and (literal := _VERSION.search(expression)):
-        yield _replacement(expression, literal[0], f"semver({literal[0]})")
+    if version := reason.facts.get("version"):
+        yield from _for_version(expression, version)
     if missing is None:
         return
     if similar := reason.facts.get("similar"):
         yield _corrected(expression, missing, similar)
     guard = f"has({missing}) && "
-    yield _rewritten(f"with {guard}before the selector", expression, f"{guard}({expression})")
+    needs_parentheses = len(conjuncts(guard + expression)) == 1  # && binds tighter than || and ?:
+    where = "(…) around" if needs_parentheses else "before"
+    yield _rewritten(f"with {guard}{where} the selector", expression, f"{guard}({expression})")
+
+
+def _for_version(expression: str, attribute: str) -> Iterator[Change]:
+    if corrections := version_comparisons(expression, attribute):
+        changed = expression
+        for old, new in corrections.items():
+            changed = changed.replace(old.written, new)
+        yield _rewritten(f"with {' and '.join(corrections.values())}", expression, changed)
+    elif literal := _VERSION.search(expression):
+        yield _replacement(expression, literal[0], f"semver({literal[0]})")
 
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:

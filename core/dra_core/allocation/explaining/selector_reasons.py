@@ -21,6 +21,8 @@ from dra_core.cel import (
     compile_selector,
     conjuncts,
     similar_field,
+    version_comparisons,
+    with_hints,
 )
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Version
@@ -139,10 +141,18 @@ def failure(
             facts |= {"similar": str(similar)} if similar else {}
         elif version := next(versions, None):
             facts["version"] = version
-            hint = f"; {version} is a version, compare it with semver(…)"
-    problem = error.summary if isinstance(error, CompileError) else str(error)
+            hint = _about_version(failed, version)
+    problem = with_hints(error) if isinstance(error, CompileError) else str(error)
     failing = f"the selector of the {where} fails, so the claim gets no device at all"
     return Reason(Code.SELECTOR_ERROR, "selector fails", f"{failing}: {problem}{hint}", facts=facts)
+
+
+def _about_version(expression: str, attribute: str) -> str:
+    corrections = version_comparisons(expression, attribute)
+    if not corrections:
+        return f"; {attribute} is a version, compare it with semver(…)"
+    hints = (f"; replace {old} with {new}" for old, new in corrections.items())
+    return f"; {attribute} is a version{''.join(hints)}"
 
 
 def _about_derived(option: Option, expression: str, published: PublishedDevice) -> str:

@@ -75,6 +75,16 @@ _TOKEN: Final = re.compile(
 _VALID_START: Final = {
     quote: re.compile(rf"{quote}(?:[^{quote}\\\n\r]++|{_ESCAPE})*") for quote in ('"', "'")
 }
+#: What people write for an operator, longest first, and what CEL has instead.
+_MISTYPED: Final = {
+    "=>": ">=",
+    "=<": "<=",
+    "=!": "!=",
+    "=~": ".matches(…)",
+    "=": "==",
+    "&": "&&",
+    "|": "||",
+}
 
 
 def tokenize(source: str) -> list[Token]:
@@ -107,5 +117,13 @@ def issue_at(source: str, at: int) -> Issue:
         return Issue(at, "unterminated string")
     if first == "`":
         return Issue(at, "a quoted field name consists of letters, digits, spaces and _ . - /")
-    hint = {"&": "; use &&", "|": "; use ||", "=": "; use =="}.get(first, "")
-    return Issue(at, f"unexpected {first!r}{hint}")
+    return Issue(at, f"unexpected {first!r}{_operator_hint(source, at)}")
+
+
+def _operator_hint(source: str, at: int) -> str:
+    if source.endswith("!==", 0, at + 1):
+        return "; use !="
+    for written, meant in _MISTYPED.items():
+        if source.startswith(written, at):
+            return f"; use {meant}"
+    return ""

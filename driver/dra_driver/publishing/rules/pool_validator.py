@@ -15,7 +15,7 @@ from typing import Any, Final
 from dra_core import names, wire
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
-from dra_core.model.field_types import wrong_type
+from dra_core.model.field_types import conversion_hint, wrong_type
 from dra_core.model.slices import Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DriverName, NodeName
@@ -204,7 +204,7 @@ def _wrong_type(device: Device) -> str:
     capacities: Mapping[str, object] = device.capacity
     for name, capacity in capacities.items():
         if not isinstance(capacity, Capacity):
-            return f"capacity {name!r} is {capacity!r}; use Capacity.of('80Gi')"
+            return f"capacity {name!r} is {capacity!r}{conversion_hint(capacity, 'Capacity')}"
     return ""
 
 
