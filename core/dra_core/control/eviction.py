@@ -57,6 +57,15 @@ class Cause:
             return None
         return times.add_seconds(self.taint.since, self.tolerated_seconds)
 
+    def when_due(self) -> str:
+        """Describes the cause once the time of the eviction has come."""
+        if not self.tolerated_seconds or math.isinf(self.tolerated_seconds):
+            return str(self)
+        return (
+            f"the toleration for {self.taint} on {self.device} (claim {self.claim}) has expired "
+            f"after {self.tolerated_seconds:.0f} s"
+        )
+
     def __str__(self) -> str:
         if math.isinf(self.tolerated_seconds):
             how = "is tolerated without limit"

@@ -85,10 +85,12 @@ class EvictionAttempts:
             "pod evicted",
             pod=str(plan.pod),
             uid=plan.uid,
-            reason=str(plan.cause),
+            reason=plan.cause.when_due(),
             delay_seconds=round(delay, 3),
         )
-        dependencies.events.record(plan.pod, "Normal", EVICTION, f"evicted because {plan.cause}")
+        dependencies.events.record(
+            plan.pod, "Normal", EVICTION, f"evicted because {plan.cause.when_due()}"
+        )
         return AttemptResult(EVICTED)
 
     def _evict(self, plan: PlannedEviction) -> None:
@@ -111,7 +113,7 @@ class EvictionAttempts:
     def _delete(self, plan: PlannedEviction) -> None:
         pods = self._dependencies.pods
         try:
-            pods.set_disruption_target(plan.pod, f"deleted because {plan.cause}")
+            pods.set_disruption_target(plan.pod, f"deleted because {plan.cause.when_due()}")
             pods.delete(plan.pod)
         except ApiForbidden as error:
             raise ApiForbidden(f"{error}; for --delete-after, {DELETING_HINT}") from error
@@ -139,5 +141,5 @@ class EvictionAttempts:
     def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
         plan.errors[type(error)] += 1
         if plan.errors[type(error)] % _REPEAT == failures:
-            note = f"{plan.cause}, but the eviction failed: {error}"
+            note = f"{plan.cause.when_due()}, but the eviction failed: {error}"
             self._dependencies.events.record(plan.pod, "Warning", EVICTION_BLOCKED, note)

@@ -319,7 +319,7 @@ class EvictionController:
         if not reported:
             _log.warning("pod not evicted", pod=str(plan.pod), uid=plan.uid, reason=plan.advice)
             self._dependencies.metrics.pods_not_evicted_total.inc()
-            note = f"{plan.cause}, but evicting the pod would not help: {plan.advice}"
+            note = f"{plan.cause.when_due()}, but evicting the pod would not help: {plan.advice}"
             record = self._dependencies.events.record
             self._dependencies.submit(
                 lambda: record(plan.pod, "Warning", attempts.EVICTION_BLOCKED, note)

@@ -608,6 +608,20 @@ def test_a_pod_that_cannot_be_evicted_in_time_is_deleted() -> None:
     ]
 
 
+def test_the_events_of_an_eviction_say_that_the_toleration_has_expired() -> None:
+    harness = Harness(delete_after=30.0)
+    harness.errors["evict"] = blocked(7.0)
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(20)), a_rule())
+    harness.run(200)
+    taint = "k:NoExecute of DeviceTaintRule r1 on a.example.com/p/d (claim c)"
+    cause = f"the toleration for {taint} has expired after 20 s"
+    assert harness.notes == [
+        f"Warning {cause}, but the eviction failed: {blocked()()}",
+        f"deleted because {cause}",
+        f"Normal evicted because {cause}",
+    ]
+
+
 def test_other_errors_are_retried_too() -> None:
     harness = tainted("u1")
     answers = iter([ApiForbidden("403"), ApiError("418"), ApiUnavailable("503"), None])
@@ -766,7 +780,7 @@ def test_a_pod_of_a_held_rule_is_evicted_because_of_another_taint() -> None:
     assert harness.evicted == [], "still tolerated"
     harness.run(20)
     assert (harness.evicted, harness.times()) == (["u1"], [30.0])
-    assert "evicted because k:NoExecute of DeviceTaintRule r2" in harness.notes[-1]
+    assert "because the toleration for k:NoExecute of DeviceTaintRule r2" in harness.notes[-1]
     assert harness.controller.progress("r1").held
 
 
