@@ -15,10 +15,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from dra_cli import terminal
+from dra_cli.inputs import usage_errors
 from dra_cli.inputs.connection import connection_error
 from dra_cli.inputs.flag_syntax import context_of, for_click, refuse_repeated
 from dra_core import __version__
 from dra_core.errors import DraError
+from dra_service import help_pages
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -30,32 +32,32 @@ _INTERRUPTED = 130
 #: that fits on a line of 80 columns.
 _TASKS = {
     "Look at a cluster": {
-        "devices": ("devices", "List the devices, and the pods that use them"),
+        "devices": ("devices", "List devices and the pods that use them"),
         "explain": ("explain", "Explain why pods or a ResourceClaim get no devices"),
-        "doctor": ("doctor", "Find out what is wrong, and how to fix it"),
-        "snapshot": ("snapshot", "Write what these commands read to one file"),
+        "doctor": ("doctor", "Diagnose device problems and suggest fixes"),
+        "snapshot": ("snapshot", "Save the cluster's DRA state to a file"),
     },
     "Check before you apply": {
         "lint": ("lint", "Validate manifests without a cluster"),
-        "simulate": ("simulate", "Tell whether workloads would run, and on which devices"),
+        "simulate": ("simulate", "Predict whether workloads would run, and on which devices"),
         "cel": ("cel", "Evaluate a CEL expression as the scheduler does"),
     },
     "Take devices out of service": {
-        "cordon": ("drain", "Keep new pods away from devices"),
-        "drain": ("drain", "Cordon devices, and evict their pods"),
-        "undrain": ("undrain", "Put drained or cordoned devices back into service"),
-        "uncordon": ("undrain", "The same as undrain"),
-        "repair": ("repair", "Start the repair of a card, and list past repairs"),
+        "cordon": ("drain", "Mark devices as unschedulable"),
+        "drain": ("drain", "Cordon devices and evict their pods"),
+        "undrain": ("undrain", "Return drained or cordoned devices to service"),
+        "uncordon": ("undrain", "Return devices to service (an alias of undrain)"),
+        "repair": ("repair", "Repair a card, or list past repairs"),
     },
     "Run a driver": {
-        "manifests": ("manifests", "Write the chart, examples and Dockerfile to a folder"),
+        "manifests": ("manifests", "Copy the chart, examples and Dockerfile to a directory"),
         "host": ("host", "Offer host devices to pods: /dev/fuse, GPUs, USB sticks"),
-        "state": ("state", "Inspect and repair a driver's records of prepared claims"),
+        "state": ("state", "Inspect and repair a driver's checkpoints of claims"),
     },
     "Try DRA and build a driver": {
         "demo": ("sandbox", "Run a half-minute demo with simulated devices"),
         "sandbox": ("sandbox", "Run an embedded Kubernetes, without root or containers"),
-        "new-driver": ("new_driver", "Write the project of a new driver"),
+        "new-driver": ("new_driver", "Create a new driver project"),
         "conformance": ("conformance", "Check that a driver in any language behaves correctly"),
     },
 }
@@ -117,7 +119,7 @@ def _print_usage(error: click.UsageError) -> int:
         terminal.text(error.format_message())
         return 0
     command = error.ctx.command_path if error.ctx else PROGRAM
-    return _print_error(f"{error.format_message().rstrip('.')} (see {command} --help)")
+    return _print_error(f"{usage_errors.message(error)} (see {command} --help)")
 
 
 def _print_error(text: str) -> int:
@@ -129,7 +131,7 @@ def _print_error(text: str) -> int:
     return _USAGE
 
 
-class _Commands(click.Group):
+class _Commands(help_pages.Group):
     """A command group that imports a command only when it is used, to reduce startup time."""
 
     def __init__(self, *args: Any, **named: Any) -> None:
@@ -199,9 +201,24 @@ class _Commands(click.Group):
 @click.version_option(__version__, prog_name=PROGRAM)
 @click.pass_context
 def cli(context: click.Context) -> None:
-    """Work with the devices of Kubernetes: Dynamic Resource Allocation (DRA).
+    """Inspect and manage the devices of a Kubernetes cluster.
 
-    dra help COMMAND describes a command. dra completion sets up the completion of a shell.
+    dra works with any driver for Dynamic Resource Allocation (DRA). Run "dra COMMAND --help" to
+    learn more about a command, and "dra completion --help" to set up shell completion.
+
+    Examples:
+      # Find a free GPU or another device
+      dra devices --free
+
+      # Find out why the pod trainer is pending
+      dra explain pod trainer
+
+      # Take a device out of service, and return it later
+      dra drain gpu-0 --node node-1
+      dra undrain gpu-0 --node node-1
+
+      # Try DRA without a cluster
+      dra demo
     """
     if (name := context.invoked_subcommand) in _NOT_ON.get(sys.platform, ()):
         raise click.ClickException(f"dra {name} needs Linux; run it in a container or in WSL")
@@ -209,7 +226,12 @@ def cli(context: click.Context) -> None:
 
 @cli.command()
 def version() -> None:
-    """Show the version."""
+    """Print the version of dra.
+
+    Examples:
+      # Print the version, for example for a bug report
+      dra version
+    """
     terminal.line(f"{PROGRAM}, version {__version__}")
 
 
@@ -217,7 +239,15 @@ def version() -> None:
 @click.argument("words", nargs=-1, metavar="[COMMAND]...")
 @click.pass_context
 def show_help(context: click.Context, words: Sequence[str]) -> None:
-    """Show the help of a command."""
+    """Show the help of a command.
+
+    Examples:
+      # Show the help of dra drain
+      dra help drain
+
+      # Show the help of a subcommand
+      dra help host list
+    """
     context = context.find_root()
     for word in words:
         group = context.command
@@ -231,13 +261,20 @@ def show_help(context: click.Context, words: Sequence[str]) -> None:
 @cli.command()
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the script that completes dra in a shell.
+    """Print the completion script for a shell.
 
-    \b
-    bash, zsh:  source <(dra completion bash)
-    fish:       dra completion fish | source
+    To enable completion in every new shell, add one of the lines below to the shell's startup file.
+    "kubectl dra" needs no script, because kubectl's own completion covers it.
 
-    kubectl dra is completed by the completion of kubectl.
+    Examples:
+      # Enable completion in bash
+      source <(dra completion bash)
+
+      # Enable completion in zsh
+      source <(dra completion zsh)
+
+      # Enable completion in fish
+      dra completion fish | source
     """
     from click.shell_completion import get_completion_class  # noqa: PLC0415 - rarely needed
 

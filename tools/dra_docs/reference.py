@@ -13,6 +13,7 @@ import click
 
 from dra_docs import ROOT, python_api, surface
 from dra_docs.markdown import blocks, code, fence, help_text, plain, table
+from dra_service import help_pages
 
 FOLDER: Final = ROOT / "docs" / "reference"
 _NOTICE: Final = "<!-- Generated from the code by `make reference`. Do not edit. -->"
@@ -63,7 +64,7 @@ def _commands() -> str:
         parts += [
             f"{'#' * max(2, len(path))} {' '.join(path)}",
             fence(" ".join([*path, *context.command.collect_usage_pieces(context)])),
-            help_text(context.command.help),
+            _description(context.command),
             table(header, [row for row in own if not (connects and row in shared)]),
             "It also has the [connection flags](#connection-flags)." if connects else "",
         ]
@@ -74,8 +75,14 @@ def _commands() -> str:
     return blocks(*parts, "## Connection flags", intro, table(header, shared))
 
 
+def _description(command: click.Command) -> str:
+    if not isinstance(command, help_pages.Command):
+        raise TypeError(f"{command.name} has no examples; declare it with cls=help_pages.Command")
+    return blocks(help_text(command.help), "Examples:", fence(command.examples, "sh"))
+
+
 def _flag(flag: click.Option, context: click.Context) -> str:
-    *others, name = sorted(flag.opts, key=len)
+    *others, name = flag.opts
     if not flag.is_flag and not isinstance(flag.type, click.Choice):
         name += f" {flag.make_metavar(context).removesuffix(' RANGE')}"
     return code(*others, name, *flag.secondary_opts)
@@ -114,7 +121,7 @@ def _settings(program: str, *more: str) -> str:
         rows.append([name, *_meaning(flag)])
     return blocks(
         fence(f"{program} [OPTIONS]"),
-        help_text(context.command.help),
+        _description(context.command),
         "A setting is a flag, an environment variable, or a key in the YAML file of `--config`, in "
         "this order of precedence. The key is the name of the flag without `--`. A flag that can "
         "be repeated is a list in the file, and has values separated by spaces in the variable.",

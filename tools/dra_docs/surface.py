@@ -54,7 +54,7 @@ def commands() -> Iterator[click.Context]:
                 if command and not command.hidden:
                     yield from walk(click.Context(command, context, name))
 
-    return walk(click.Context(cli, info_name="dra"))
+    return walk(click.Context(cli, info_name="dra", **cli.context_settings))
 
 
 def settings(program: str) -> click.Context:

@@ -22,21 +22,31 @@ from dra_cli.outputs.cel_results import (
 )
 from dra_core.cel import MAX_COST, SHOWN_ERRORS, CompileError, Environment, ExpressionKind, excerpt
 from dra_core.errors import InvalidValue, counted
+from dra_service import help_pages
 
 _COST_WIDTH: Final = len(str(MAX_COST))
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @click.argument("expression", required=False)
-@click.option("--derived", is_flag=True, help="Evaluate a derived attribute, not a selector.")
+@click.option(
+    "--derived",
+    is_flag=True,
+    help="Evaluate the expression as a derived attribute instead of a selector.",
+)
 @click.option(
     "--device",
     "device_file",
     metavar="FILE|-",
-    help="One device, YAML or JSON: driver, attributes, capacity, allowMultipleAllocations.",
+    help="Evaluate the expression for the device in this YAML or JSON file, which has the keys "
+    "driver, attributes, capacity and allowMultipleAllocations.",
 )
-@options.files("Evaluate the expression for all devices of these ResourceSlices.")
-@click.option("--batch", metavar="FILE|-", help="Evaluate one JSON request per input line.")
+@options.files(
+    "Evaluate the expression for every device of the ResourceSlices in this file or directory."
+)
+@click.option(
+    "--batch", metavar="FILE|-", help="Evaluate the JSON request on each line of this file."
+)
 @click.option(
     "--new",
     is_flag=True,
@@ -48,7 +58,7 @@ _COST_WIDTH: Final = len(str(MAX_COST))
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="Maximum processor time for one evaluation.",
+    help="Stop an evaluation after this much CPU time.",
 )
 @options.output()
 def cel(
@@ -64,20 +74,30 @@ def cel(
     timeout: float,
     output: str,
 ) -> int:
-    """Evaluate a CEL EXPRESSION as the scheduler does.
+    """Evaluate a CEL expression as the scheduler does.
 
-    For each device this prints the value and the cost. Without devices it prints the type and the
-    maximum cost of the expression.
+    The command prints the value and the cost of EXPRESSION for each device. Without devices, it
+    prints the expression's type and maximum cost. Watch for errors: if an expression fails for even
+    one device, the scheduler allocates no devices for the claim.
 
-    If the evaluation fails for one device, the scheduler allocates no devices for the claim.
-
-    --batch reads one JSON object per line: {id, kind: selector|derived, expression, device:
-    {driver, attributes, capacity, allowMultipleAllocations}}. It prints one line per expression:
-    {id, match}, {id, attribute}, {id, compileError} or {id, evalError}, with cost, outputType and
-    maxCost. For an invalid line it prints {error}.
+    With --batch, each input line is a JSON object: {id, kind: selector|derived, expression, device:
+    {driver, attributes, capacity, allowMultipleAllocations}}. Each output line is {id, match}, {id,
+    attribute}, {id, compileError} or {id, evalError}, with cost, outputType and maxCost. An invalid
+    line produces {error}.
 
     Exit status: 0 if all evaluations succeed, 1 after a compile or evaluation error, 2 if an option
     or input is invalid. Invalid files and slices are skipped.
+
+    Examples:
+      # Check that a selector compiles
+      dra cel 'device.driver == "gpu.example.com"'
+
+      # Show which of the cluster's devices a selector matches
+      kubectl get resourceslices -o yaml > slices.yaml
+      dra cel -f slices.yaml 'device.attributes["gpu.example.com"].index < 2'
+
+      # Compute a derived attribute for each device
+      dra cel --derived -f slices.yaml 'device.driver.split(".")[0]'
     """
     if not timeout > 0:
         raise click.UsageError("--timeout must be a positive number of seconds")

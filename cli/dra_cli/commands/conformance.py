@@ -22,6 +22,7 @@ from dra_cli.inputs import options
 from dra_cli.inputs.servers import sandbox_options, target_server
 from dra_core import times
 from dra_core.errors import InvalidValue
+from dra_service import help_pages
 from dra_service.manifests import yaml_values
 
 if TYPE_CHECKING:
@@ -54,45 +55,50 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
         raise click.BadParameter(f"{text!r}: {error}") from error
 
 
-@click.command(context_settings={"allow_interspersed_args": False})
+@click.command(context_settings={"allow_interspersed_args": False}, cls=help_pages.Command)
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 @click.option(
     "--only",
     multiple=True,
     metavar="CHECK",
     callback=options.with_commas,
-    help="Run only these checks. Can be repeated, or a list with commas.",
+    help="Run only this check. Repeat the flag or use commas to give several checks.",
 )
 @click.option(
     "--waive",
     multiple=True,
     metavar="CHECK=REASON",
-    help="Leave out a check that does not hold for this driver. Can be repeated.",
+    help="Skip a check that does not apply to this driver, and report the reason. The flag can be "
+    "repeated.",
 )
 @click.option(
-    "--parameters", metavar="YAML", callback=_object, help="Opaque parameters of each claim."
+    "--parameters",
+    metavar="YAML",
+    callback=_object,
+    help="Add these opaque parameters to each claim.",
 )
 @click.option(
     "--request",
     metavar="YAML",
     callback=_object,
-    help="More fields of each request, such as selectors or capacity.",
+    help="Add these fields, such as selectors or capacity, to each request.",
 )
 @click.option(
     "--hardware",
     metavar="SHELL",
-    help="Shell command that prints a line for each thing that is set up on the hardware.",
+    help="Inspect the hardware with this shell command. It must print one line for each thing "
+    "that is set up there.",
 )
 @click.option(
     "--reset-hardware",
     metavar="SHELL",
-    help="Shell command that does to the hardware what a reboot does.",
+    help="Run this shell command to reset the hardware as a reboot would.",
 )
 @click.option(
     "--controller",
     metavar="COMMAND",
     callback=_words,
-    help="A program that the driver needs beside it, e.g. to publish its devices.",
+    help="Run this program alongside the driver, for example to publish its devices.",
 )
 @sandbox_options
 @click.option(
@@ -101,7 +107,7 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     show_default=True,
     metavar="DURATION",
     callback=_seconds,
-    help="Time that the driver has to start, and for each call.",
+    help="Wait this long for the driver to start, and for each call.",
 )
 @click.option(
     "--log",
@@ -116,12 +122,12 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     metavar="FILE",
     help="Also write the results to this file, as JUnit XML.",
 )
-@click.option("--durations", is_flag=True, help="Print how long each check has taken.")
+@click.option("--durations", is_flag=True, help="Print how long each check took.")
 @click.option(
     "--mount-namespace/--no-mount-namespace",
     default=True,
     show_default=True,
-    help="Give the driver its own /var/lib/kubelet, CDI folders and boot ID.",
+    help="Give the driver its own /var/lib/kubelet, CDI directories and boot ID.",
 )
 @options.output()
 def conformance(
@@ -139,14 +145,25 @@ def conformance(
     output: str,
     **more: Any,
 ) -> int:
-    """Check that a DRA driver in any language treats the kubelet and its claims right.
+    """Check that a DRA driver, written in any language, handles the kubelet's calls correctly.
 
-    COMMAND runs on a node of a new sandbox, with its own /var/lib/kubelet, /var/run/cdi and boot
-    ID. It gets the variables KUBECONFIG, NODE_NAME, CDI_ROOT, KUBELET_PLUGINS_DIRECTORY_PATH and
-    KUBELET_REGISTRAR_DIRECTORY_PATH. In its arguments, {kubeconfig}, {node}, {kubelet_root},
-    {plugins_dir}, {registry_dir}, {cdi_dir} and {boot_id_file} are replaced.
+    COMMAND starts the driver. It runs on a node of a new sandbox, with its own /var/lib/kubelet,
+    /var/run/cdi and boot ID. It receives the environment variables KUBECONFIG, NODE_NAME, CDI_ROOT,
+    KUBELET_PLUGINS_DIRECTORY_PATH and KUBELET_REGISTRAR_DIRECTORY_PATH. Its arguments can contain
+    the placeholders {kubeconfig}, {node}, {kubelet_root}, {plugins_dir}, {registry_dir}, {cdi_dir}
+    and {boot_id_file}.
 
-    Exit status 1 if a check has failed, or none has passed.
+    Exit status: 1 if a check fails, or if none passes.
+
+    Examples:
+      # Check the built-in driver for simulated GPUs
+      dra conformance -- dra-driver --profile gpu
+
+      # Check a driver that takes its settings as flags
+      dra conformance -- ./my-driver --node-name={node} --kubeconfig={kubeconfig}
+
+      # Run one check, and save the driver's output
+      dra conformance --only restart --log driver.log -- ./my-driver
     """
     from dra_sandbox.checks import junit, suite  # noqa: PLC0415 - its imports are slow
     from dra_sandbox.checks.outcomes import Result  # noqa: PLC0415

@@ -19,34 +19,46 @@ from dra_core.cluster import totals
 from dra_core.cluster.inventory import ListedDevice, State, list_devices, list_unpublished
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import DraError, InvalidValue
+from dra_service import help_pages
 from dra_service.kube import snapshots
 
 _STATES: Final = [state.value for state in State]
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @click.argument("names", nargs=-1, metavar="[DEVICE]...", shell_complete=completions.devices)
-@click.option("--driver", shell_complete=completions.drivers, help="Only devices of this driver.")
-@click.option("--pool", help="Only devices of this pool.")
-@click.option("--node", shell_complete=completions.nodes, help="Only devices of this node.")
-@click.option("--class", "class_name", help="Only devices that this DeviceClass selects.")
-@click.option("-n", "--namespace", help="Only devices that claims in this namespace use.")
 @click.option(
-    "-A", "--all-namespaces", is_flag=True, help="All devices, as without -n; it overrides -n."
+    "--driver", shell_complete=completions.drivers, help="List only the devices of this driver."
 )
-@click.option("--free", is_flag=True, help="Only devices that a claim can get, or a share of them.")
+@click.option("--pool", help="List only the devices in this pool.")
+@click.option(
+    "--node", shell_complete=completions.nodes, help="List only the devices on this node."
+)
+@click.option("--class", "class_name", help="List only the devices that this DeviceClass selects.")
+@click.option("-n", "--namespace", help="List only the devices that claims in this namespace use.")
+@click.option(
+    "-A",
+    "--all-namespaces",
+    is_flag=True,
+    help="List devices regardless of namespace. This is the default, and overrides -n.",
+)
+@click.option(
+    "--free", is_flag=True, help="List only the devices that a claim can get, in whole or in part."
+)
 @click.option(
     "--state",
     "states",
     multiple=True,
     metavar="STATE",
     callback=options.with_commas,
-    help="Only devices in this state. Can be repeated, or a list with commas.",
+    help="List only the devices in this state. Repeat the flag or use commas to give several "
+    "states.",
 )
 @click.option(
     "--by",
     type=click.Choice(list(totals.GROUPS)),
-    help="Print totals instead of devices. A device counts once, however many partitions it has.",
+    help="Print the totals of each such group instead of the devices. A device counts once, "
+    "however many partitions it has.",
 )
 @click.option(
     "-L",
@@ -55,13 +67,15 @@ _STATES: Final = [state.value for state in State]
     multiple=True,
     metavar="NAME",
     callback=options.with_commas,
-    help="Add a column with this attribute or capacity. Can be repeated, or a list with commas.",
+    help="Add a column for this attribute or capacity. Repeat the flag or use commas to give "
+    "several names.",
 )
 @options.output(
     "wide",
     "csv",
     "name",
-    text="wide: also the nodes and claims of devices. name: DRIVER/POOL/NAME, as for dra drain.",
+    text="'wide' adds the nodes and claims of each device. 'name' prints DRIVER/POOL/NAME, which "
+    "'dra drain' accepts.",
 )
 @options.no_headers
 @click.option(
@@ -99,31 +113,48 @@ def devices(
     files: Sequence[str],
     **connection: object,
 ) -> int:
-    """List the devices of the cluster: which are free, and which pods use the others.
+    """List the devices of the cluster, showing which are free and which pods use the others.
 
-    DEVICE is NAME, POOL/NAME, DRIVER/POOL/NAME, a UUID or a PCI address. All devices that have it
-    are listed.
+    DEVICE is NAME, POOL/NAME, DRIVER/POOL/NAME, a UUID or a PCI address, and limits the list to the
+    matching devices. Each device is in one of these states:
 
     \b
-    free         can be allocated
-    shared       in use, and other claims can use the rest
-    used         in use
-    tainted      only for claims that tolerate its taints
-    maintenance  drained, see dra drain
-    blocked      its pool is not valid, or other devices of the same hardware are in use
-    unknown      it may be in use: not all claims were read, or a device plugin offers it
+    free         It can be allocated.
+    shared       It is in use, but other claims can use its remaining capacity.
+    used         It is in use.
+    tainted      Only claims that tolerate its taints can get it.
+    maintenance  It is cordoned or drained. See "dra drain --help".
+    blocked      Its pool is invalid, or another device is using its hardware.
+    unknown      It may be in use, because some claims could not be read or a
+                 device plugin also offers it.
 
-    A device that is in use or blocked can also be tainted, or under maintenance. NOTES has
-    its taints, also those of effect None, and the phase of its repair.
+    A device that is in use or blocked can also be tainted or under maintenance. The NOTES column
+    shows its taints, including those with the effect None, and the phase of its repair.
 
-    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
-    reads files instead of a cluster, such as the output of:
+    The command works with any DRA driver on Kubernetes 1.34 or later, and changes nothing. With -f,
+    it reads the output of "dra snapshot" instead of a cluster, or the output of:
 
     \b
     kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules,pods
 
     Exit status: 0 on success, 1 if a DEVICE does not exist or the objects cannot be read, 2 for
     invalid options.
+
+    Examples:
+      # List all devices
+      dra devices
+
+      # Find a free GPU, and show its model and memory
+      dra devices --free --driver gpu.example.com -L model,memory
+
+      # Count the free and used devices on each node
+      dra devices --by node
+
+      # Show all attributes of a device, such as its UUID
+      dra devices gpu-0 --node node-1 -o yaml
+
+      # Watch the devices that the namespace ml uses
+      dra devices -n ml --watch
     """
     _check(states, watch=watch, by=bool(by), files=bool(files), page=page is not None)
     if by and attributes:

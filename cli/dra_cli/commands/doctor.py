@@ -20,6 +20,7 @@ from dra_cli.outputs import doctor_reports
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
+from dra_service import help_pages
 from dra_service.kube import snapshots
 
 #: Seconds after which the cluster is read again. Only findings that persist are reported.
@@ -27,14 +28,19 @@ _PAUSE: Final = 3.0
 _FOLDER: Final = click.Path(path_type=Path)
 
 
-@click.command()
-@click.option("--node", is_flag=True, help="Check this machine, a node, instead of the cluster.")
+@click.command(cls=help_pages.Command)
+@click.option(
+    "--node",
+    is_flag=True,
+    help="Check the node that this command runs on, instead of the cluster. The flag takes no "
+    "name.",
+)
 @click.option(
     "--kubelet-root",
     type=_FOLDER,
     default="/var/lib/kubelet",
     show_default=True,
-    help="Folder of the kubelet, for --node.",
+    help="With --node, check this root directory of the kubelet.",
 )
 @click.option(
     "--cdi-dir",
@@ -43,13 +49,14 @@ _FOLDER: Final = click.Path(path_type=Path)
     multiple=True,
     default=options.CDI_FOLDERS,
     show_default=True,
-    help="Folder with CDI files, for --node. Can be repeated.",
+    help="With --node, check the CDI files in this directory. The flag can be repeated.",
 )
 @click.option(
     "--containerd-config",
     "containerd",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Also check the CDI settings in this output of 'containerd config dump', for --node.",
+    help="With --node, also check the CDI settings in this file, which holds the output of "
+    "'containerd config dump'.",
 )
 @click.option(
     "--min-age",
@@ -57,17 +64,21 @@ _FOLDER: Final = click.Path(path_type=Path)
     default=300,
     show_default=True,
     metavar="SECONDS",
-    help="Report problems that can be transient, such as incomplete pools, only after this time.",
+    help="Report a problem that can be transient, such as an incomplete pool, only after it has "
+    "lasted this long.",
 )
 @click.option(
-    "-n", "--namespace", help="Read the claims of this namespace if those of all are forbidden."
+    "-n",
+    "--namespace",
+    help="Read the claims in this namespace if you are not allowed to list claims in all "
+    "namespaces.",
 )
 @click.option(
     "-A",
     "--all-namespaces",
     is_flag=True,
     expose_value=False,
-    help="Has no effect: all namespaces are checked.",
+    help="This flag has no effect, because all namespaces are always checked.",
 )
 @options.output()
 @cluster.source_options
@@ -83,14 +94,27 @@ def doctor(
     files: Sequence[str],
     **connection: object,
 ) -> int:
-    """Find out what is wrong with the devices of a cluster, and how to fix it.
+    """Diagnose problems with the devices of a cluster, and suggest a fix for each.
 
-    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. To check the
-    folders of the kubelet, drivers and container runtime, run it with --node as root on a node.
-    With -f, it reads files instead of a cluster, such as the output of dra snapshot.
+    The command works with any DRA driver on Kubernetes 1.34 or later, and changes nothing. To check
+    the directories of the kubelet, the drivers and the container runtime, log in to a node and run
+    it there as root with --node.
 
-    Exit status: 0 without errors (there may be warnings), 1 with errors, 2 if the objects cannot be
-    read, or for invalid options.
+    Exit status: 0 if it finds no errors (there may be warnings), 1 if it finds errors, 2 if the
+    objects cannot be read or an option is invalid.
+
+    Examples:
+      # Check the cluster
+      dra doctor
+
+      # Include problems that have only just appeared
+      dra doctor --min-age 0
+
+      # Check the node that you are logged in to, as root
+      dra doctor --node
+
+      # Check a cluster whose state was saved with dra snapshot
+      dra doctor -f cluster.json
     """
     notices: list[str] = []
     server: ApiFacts | None = None

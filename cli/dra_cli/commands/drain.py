@@ -41,6 +41,7 @@ from dra_core.control.maintenance import (
 from dra_core.errors import ApiConflict, ApiForbidden, counted, listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
+from dra_service import help_pages
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -59,43 +60,49 @@ _REASON: Final = click.option(
     "--reason",
     callback=_reason,
     metavar="TEXT",
-    help="Why; shown by kubectl get devicemaintenances -o wide, and in the Events of evicted pods.",
+    help="Record why the devices are out of service. The reason appears in 'kubectl get "
+    "devicemaintenances -o wide' and in the Events of evicted pods.",
 )
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @device_options(completions.devices)
 @_REASON
 @click.option(
-    "--wait",
     "--no-evict",
+    "--wait",
     "wait",
     is_flag=True,
-    help="Do not evict pods, but wait until they finish. From --deadline on they are evicted.",
+    help="Let the pods finish instead of evicting them. With --deadline, evictions begin at the "
+    "deadline. Unlike in kubectl, --wait is only an alias of this flag: the command always waits.",
 )
 @click.option(
     "--deadline",
     callback=parse_duration,
     metavar="DURATION",
-    help="After this time, such as 30m, taint with NoExecute: Kubernetes then deletes the "
-    "remaining pods, ignoring PodDisruptionBudgets. The same value again keeps the deadline.",
+    help="Force the drain after this time, such as 30m. The devices get a NoExecute taint, and "
+    "Kubernetes deletes the remaining pods, ignoring PodDisruptionBudgets. This requires the Helm "
+    "value operator.allowPodDeletion, which is off by default; without it, evictions still "
+    "respect the budgets. Repeating the command with the same value keeps the deadline.",
 )
 @click.option(
     "--max-terminating",
     type=click.IntRange(1, 1000),
     metavar="N",
-    help="How many pods may be terminating at a time. Default: 5.",
+    help="Allow at most this many pods to be terminating at once. Defaults to 5.",
 )
 @dry_run_option(
-    "Only show what would happen, and which pods would find no device. server, as for the flag "
-    "alone, lets the operator check the evictions; client writes nothing."
+    "Only show what would happen, and which pods would find no other device. With 'server', which "
+    "--dry-run alone implies, the operator also checks each eviction. With 'client', nothing is "
+    "written to the cluster."
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--timeout",
     callback=parse_duration,
     metavar="DURATION",
-    help="How long to wait. Default: no limit.",
+    help="Stop waiting after this time, such as 10m, while the drain continues. By default there "
+    "is no limit.",
 )
 def drain(
     *,
@@ -112,20 +119,34 @@ def drain(
     timeout: int | None,
     **connection: object,
 ) -> int:
-    """Take devices out of service, and evict their pods within PodDisruptionBudgets.
+    """Take devices out of service and evict their pods, respecting PodDisruptionBudgets.
 
-    DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as dra devices lists them. It can also be a UUID
-    or a PCI address, which stands for a whole card under any name that it has or gets. Without
-    DEVICE, all devices of --node or --driver are drained. Works with all DRA drivers, and needs
-    dra-operator.
+    DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as listed by "dra devices". To drain a whole
+    physical card, give its UUID or PCI address, which covers all its devices even if their names
+    change. Without DEVICE, all devices of --node or --driver are drained.
 
-    On a terminal, asks first if the drain evicts most pods that use devices, or pods that no
-    controller recreates.
+    The command creates a DeviceMaintenance, and waits while dra-operator carries it out. It works
+    with any DRA driver. On a terminal, it asks for confirmation if the drain would evict most of
+    the pods that use devices, or pods that no controller recreates.
 
-    If you stop the command, the drain continues. Run the command again to follow the drain or to
-    change its options, or end it with dra undrain.
+    If you interrupt the command, the drain continues. Run it again to follow the drain or to change
+    its options. The devices stay out of service until you run "dra undrain".
 
     Exit status: 0 when the devices are drained, 1 if they are not, 2 for invalid options.
+
+    Examples:
+      # Show which pods a drain of gpu-0 on node-1 would evict
+      dra drain gpu-0 --node node-1 --dry-run
+
+      # Drain the device, and return it to service afterwards
+      dra drain gpu-0 --node node-1 --reason "replace the fan"
+      dra undrain gpu-0 --node node-1
+
+      # Drain a whole card with all its partitions, by its PCI address
+      dra drain 0000:3b:00.0 --node node-1
+
+      # Drain all devices of a node, but let their pods finish
+      dra drain --node node-1 --no-evict
     """
     client = _begin(devices, node, driver, connection)
     with api_errors():
@@ -152,12 +173,12 @@ def drain(
         return follow(client, parts, timeout) or _tell_of_cards(client, selectors)
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @device_options(completions.devices)
 @_REASON
 @dry_run_option(
-    "Only show what would happen. server, as for the flag alone, asks the operator; client writes "
-    "nothing."
+    "Only show what would happen. With 'server', which --dry-run alone implies, the operator "
+    "checks the request. With 'client', nothing is written to the cluster."
 )
 def cordon(
     *,
@@ -169,11 +190,22 @@ def cordon(
     dry_run: str,
     **connection: object,
 ) -> int:
-    """Keep new pods away from devices, and leave the pods that use them alone.
+    """Mark devices as unschedulable, without evicting the pods that already use them.
 
-    Name the devices as for dra drain, which can evict the pods later. Needs dra-operator.
+    DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, or the UUID or PCI address of a whole card.
+    Without DEVICE, all devices of --node or --driver are cordoned.
+
+    The command creates a DeviceMaintenance, and requires dra-operator. You can evict the pods later
+    with "dra drain", or return the devices to service with "dra uncordon".
 
     Exit status: 0 when the devices are tainted, 1 if they are not, 2 for invalid options.
+
+    Examples:
+      # Keep new pods away from gpu-0 on node-1, and record why
+      dra cordon gpu-0 --node node-1 --reason "ECC errors"
+
+      # Cordon all devices of one driver on a node
+      dra cordon --node node-1 --driver gpu.example.com
     """
     client = _begin(devices, node, driver, connection)
     with api_errors():

@@ -38,15 +38,18 @@ _Completion = Callable[[click.Context, click.Parameter, str], list[str]]
 def device_options(complete: _Completion) -> _Decorator:
     devices = click.argument("devices", nargs=-1, metavar="[DEVICE]...", shell_complete=complete)
     node = click.option(
-        "--node", default="", shell_complete=completions.nodes, help="Only devices of this node."
+        "--node",
+        default="",
+        shell_complete=completions.nodes,
+        help="Select only devices on this node.",
     )
     driver = click.option(
         "--driver",
         default="",
         shell_complete=completions.drivers,
-        help="Only devices of this driver.",
+        help="Select only devices of this driver.",
     )
-    name = click.option("--name", help="Name of the DeviceMaintenance.")
+    name = click.option("--name", help="Use the DeviceMaintenance with this name.")
     return lambda command: devices(node(driver(name(server_options(command)))))
 
 

@@ -25,6 +25,7 @@ from dra_core.pending.waiting import explain_one, explain_waiting, explain_workl
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of, phase_of
 from dra_core.workloads import custom_workloads, workloads
+from dra_service import help_pages
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
@@ -49,18 +50,25 @@ def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[
     return [name for name in found if name.startswith(incomplete)]
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @click.argument("what", required=False, metavar="[KIND|KIND/NAME]", shell_complete=_kinds)
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=_names)
 @click.option(
     "-n",
     "--namespace",
-    help="Default: that of the context, or 'default'. With -f, also that of objects without one.",
+    help="Look in this namespace. Defaults to the namespace of the kubeconfig context, or else "
+    "'default'. With -f, objects without a namespace are placed in it.",
 )
-@click.option("-A", "--all-namespaces", is_flag=True, help="List the pods of all namespaces.")
-@click.option("-l", "--selector", metavar="LABELS", help="List only pods with these labels.")
+@click.option(
+    "-A", "--all-namespaces", is_flag=True, help="List the waiting pods in all namespaces."
+)
+@click.option(
+    "-l", "--selector", metavar="LABELS", help="List only the pods that match this label selector."
+)
 @cluster.source_options
-@options.output(text="json, yaml: an object with 'code', 'text', 'facts' and 'details'.")
+@options.output(
+    text="'json' and 'yaml' print an object with the keys code, text, facts and details."
+)
 @scheduler_options
 def explain(
     *,
@@ -77,19 +85,32 @@ def explain(
 ) -> int:
     """Explain why pods or a ResourceClaim get no devices.
 
-    Shows what the object waits for, why each device cannot be allocated (those that nearly fit come
-    first), and with which change the whole pod would fit. Without a name, lists the pods that wait
-    for devices, grouped by reason.
+    The command shows what the object is waiting for, why each device cannot be allocated (closest
+    matches first), and which change would make the whole pod fit. Without a name, it lists the pods
+    that are waiting for devices, grouped by reason.
 
     KIND is pod, claim, deployment, statefulset, replicaset, daemonset, job, cronjob, or another
-    kind that dra simulate knows, such as jobset. NAME can be NAMESPACE/NAME; without KIND it is a
-    pod.
+    kind that "dra simulate" supports, such as jobset. NAME can also be NAMESPACE/NAME. A single
+    NAME without KIND refers to a pod.
 
-    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
-    reads files instead of a cluster: manifests, or the output of dra snapshot.
+    The command works with any DRA driver on Kubernetes 1.34 or later, and changes nothing. With -f,
+    it reads manifests or the output of "dra snapshot" instead of a cluster.
 
     Exit status: 0 after an explanation, 1 if the object does not exist or cannot be read, 2 for
     invalid options.
+
+    Examples:
+      # Find out why the pod trainer in the namespace ml is pending
+      dra explain pod trainer -n ml
+
+      # List all pods that are waiting for devices
+      dra explain -A
+
+      # Explain the pods of a Deployment
+      dra explain deployment/inference
+
+      # Explain two pods from the saved state of a cluster
+      dra explain pod trainer-0 trainer-1 -f cluster.json
     """
     named = list(subjects.parse([] if what is None else [what, *names]))
     if named and (all_namespaces or selector is not None):

@@ -24,6 +24,7 @@ from dra_driver.profiles.host import (
 )
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.machine import Machine
+from dra_service import help_pages
 
 _FOLDER: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 _file = click.option(
@@ -31,19 +32,60 @@ _file = click.option(
     "--filename",
     "file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="File with device sets or a generic-device-plugin configuration. Default: built-in sets.",
+    help="Read device sets, or a generic-device-plugin configuration, from this file. By default, "
+    "only the built-in sets are used.",
 )
 
 
-@click.group()
+@click.group(cls=help_pages.Group)
 def host() -> None:
-    """Offer host devices to pods: /dev/fuse, render nodes, USB sticks."""
+    """Offer host devices, such as USB sticks, GPUs and /dev/fuse, to pods.
+
+    The driver's host profile, which the Helm chart runs by default, publishes these devices. The
+    commands below help you to configure it, and do not change the cluster.
+
+    A device set tells the driver which devices to offer under a name. For example, this sets.yaml
+    offers the USB stick that lsusb shows as 10c4:ea60, at /dev/stick in the container:
+
+    \b
+    sets:
+      stick:
+        usb: [{vendor: "10c4", product: "ea60"}]
+        alias: /dev/stick
+
+    Pass the file to the chart, which is in a checkout or in the directory that "dra manifests"
+    creates. A pod can then request the DeviceClass host-stick in a ResourceClaim. On Kubernetes
+    1.36 or later, it can instead set "devic.es/stick: 1" in a container's limits.
+
+    Examples:
+      # On the node with the stick, check that the set finds it
+      dra host list -f sets.yaml
+
+      # Offer the stick in a cluster where dragoman is installed
+      helm upgrade dragoman manifests/chart -n dragoman-system \\
+        --reset-then-reuse-values -f sets.yaml --wait
+
+      # Check that the driver has published the stick
+      dra devices --class host-stick
+    """
 
 
 @host.command("list")
 @_file
-@click.option("--dev", type=_FOLDER, default="/dev", show_default=True, help="Device folder.")
-@click.option("--sysfs", type=_FOLDER, default="/sys", show_default=True, help="sysfs mount.")
+@click.option(
+    "--dev",
+    type=_FOLDER,
+    default="/dev",
+    show_default=True,
+    help="Look for device files in this directory.",
+)
+@click.option(
+    "--sysfs",
+    type=_FOLDER,
+    default="/sys",
+    show_default=True,
+    help="Read sysfs from this directory.",
+)
 @click.option(
     "--cdi",
     "folders",
@@ -51,14 +93,15 @@ def host() -> None:
     multiple=True,
     default=("/etc/cdi", "/var/run/cdi"),
     show_default=True,
-    help="Folder with CDI specs to read. Can be repeated.",
+    help="Read CDI specs from this directory. The flag can be repeated.",
 )
 @click.option(
     "--plugin-dir",
     type=click.Path(path_type=Path),
     default=f"/var/lib/kubelet/plugins/{HostProfile.DRIVER_NAME}",
     show_default=True,
-    help="The driver's folder. If it can be read, devices have the names that they have there.",
+    help="Show the device names that the driver has stored in this plugin directory, if it is "
+    "readable.",
 )
 @options.no_headers
 def list_devices(
@@ -70,10 +113,20 @@ def list_devices(
     plugin_dir: Path,
     no_headers: bool,
 ) -> int:
-    """List the devices of this machine that the driver would publish.
+    """List the devices that the driver would publish on this machine.
 
-    Exit status: 1 if part of the configuration or a CDI spec has an error. The devices that the
-    error does not affect are still listed. A set that finds nothing is named, but is no error.
+    Run this command on a node to test device sets before you install them. "dra host --help" shows
+    how to write a set. A set that matches no device is reported, but is not an error.
+
+    Exit status: 1 if part of the configuration or a CDI spec is invalid. Devices that the error
+    does not affect are still listed.
+
+    Examples:
+      # List the devices of the built-in sets
+      dra host list
+
+      # Check which devices your own sets match
+      dra host list -f sets.yaml
     """
     found, specs = sets.read(file), CdiSpecs(folders)
     rows = [("DEVICE", "SHARES", "NODES", "MODEL")]
@@ -101,15 +154,23 @@ def list_devices(
     "--domain",
     "domains",
     multiple=True,
-    help=f"Domain of extended resources besides {sets.DOMAIN} and 'domain' in the file, e.g. "
-    "squat.ai for pods that used generic-device-plugin before 0.2.0. Can be repeated.",
+    help=f"Also offer the extended resources in this domain, in addition to {sets.DOMAIN} and the "
+    "file's 'domain'. For example, use squat.ai for pods written for generic-device-plugin "
+    "before 0.2.0. The flag can be repeated.",
 )
 def classes(*, file: Path | None, domains: Sequence[str]) -> int:
-    """Print a DeviceClass for each configured set of host devices.
+    """Print a DeviceClass for each device set.
 
-    Pipe the output to kubectl apply -f -. A pod can use a class in a ResourceClaim, or request the
-    extended resource DOMAIN/SET, or the set's resourceName, in the limits of a container
-    (Kubernetes 1.36 and newer).
+    You need this command only if you install without Helm, because the chart creates the classes
+    itself. A pod can use a class in a ResourceClaim. On Kubernetes 1.36 or later, it can instead
+    request the extended resource DOMAIN/SET, or the set's resourceName, in a container's limits.
+
+    Examples:
+      # Create the classes for your sets
+      dra host classes -f sets.yaml | kubectl apply -f -
+
+      # Also print classes for pods that request squat.ai/SET
+      dra host classes -f sets.yaml --domain squat.ai
     """
     found = sets.read(file)
     names = {item.name: item.resource_name for item in found.sets if item.resource_name}
@@ -130,20 +191,28 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
 @click.option(
     "--dev",
     type=_FOLDER,
-    help="Device folder of a node, in which to look up the patterns of smarter-device-manager. "
-    "Default: assume the numbers 0 to 3.",
+    help="Match the patterns of smarter-device-manager against this /dev directory of a node. By "
+    "default, the device numbers 0 to 3 are assumed.",
 )
 def convert_file(*, file: IO[bytes], dev: Path | None) -> int:
-    """Print device sets for the configuration of a device plugin.
+    """Convert a device plugin's configuration to device sets.
 
-    FILE, or - for standard input, configures generic-device-plugin, smarter-device-manager, akri
-    (udev rules) or KubeVirt (permitted host devices). It can be the tool's own file, Helm values,
-    or manifests such as a DaemonSet and its ConfigMap. The output serves as values of the chart
-    and as sets.yaml. Pods keep their resource names.
+    FILE is the configuration of generic-device-plugin, smarter-device-manager, akri (udev rules) or
+    KubeVirt (permitted host devices). It can be the tool's own file, Helm values, or manifests such
+    as a DaemonSet and its ConfigMap. Use - to read standard input.
 
-    Comments in the output, repeated on standard error, say what differs or was left out.
+    You can use the output both as Helm values and as sets.yaml. Pods keep their resource names.
+    Comments in the output, which are repeated on standard error, describe what behaves differently
+    or could not be converted.
 
-    Exit status: 1 if something was left out, 2 if the file has no such configuration.
+    Exit status: 1 if something could not be converted, 2 if the file has no such configuration.
+
+    Examples:
+      # Convert the manifest of a device plugin
+      dra host convert device-plugin.yaml > sets.yaml
+
+      # Convert a plugin that is running in the cluster
+      kubectl get ds generic-device-plugin -o yaml | dra host convert -
     """
     try:
         text = yaml_text.read_stream(file)

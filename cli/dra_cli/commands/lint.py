@@ -17,38 +17,46 @@ from dra_cli.outputs.lint_reports import Report, of_duplicate, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
 from dra_core.errors import InvalidValue, counted, listed
 from dra_core.wire.versions import GROUP, VERSIONS
+from dra_service import help_pages
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
-@options.files("File or folder to check, as in kubectl.")
+@options.files("Check this file or directory, as if it were given as an argument.")
 @click.option(
     "--exclude",
     multiple=True,
     metavar="PATTERN",
-    help="Ignore files and folders in a DIR: 'templates', 'charts/*/ci'. Can be repeated.",
+    help="Ignore the files and subdirectories of a DIR that match this pattern, such as "
+    "'templates' or 'charts/*/ci'. The flag can be repeated.",
 )
 @click.option(
     "--profile",
     "profiles",
     multiple=True,
     metavar="PROFILE[=DRIVER]",
-    help="Check opaque parameters as this installed driver does: a profile, or MODULE:CLASS. "
-    "Can be repeated.",
+    help="Validate opaque parameters as this locally installed driver does. Give the name of a "
+    "profile, or MODULE:CLASS. The flag can be repeated.",
 )
-@click.option("-n", "--namespace", default="", help="Namespace of objects without one.")
+@click.option(
+    "-n", "--namespace", default="", help="Assume this namespace for objects that have none."
+)
 @server_options
 @click.option(
     "--runtime-config",
     multiple=True,
     metavar="GROUP/VERSION",
     callback=options.with_commas,
-    help="Alpha and beta versions that the API server serves, such as resource.k8s.io/v1beta2.",
+    help="Assume that the API server serves these alpha or beta versions, such as "
+    "resource.k8s.io/v1beta2.",
 )
 @options.output(
-    "github", "sarif", text="github: annotations for GitHub Actions; sarif: for code scanning."
+    "github",
+    "sarif",
+    text="'github' prints annotations for GitHub Actions, and 'sarif' prints a report for code "
+    "scanning.",
 )
-@click.option("--strict", is_flag=True, help="Exit with status 1 also for warnings.")
+@click.option("--strict", is_flag=True, help="Exit with status 1 if there are warnings, too.")
 def lint(
     *,
     paths: Sequence[str],
@@ -62,30 +70,39 @@ def lint(
     output: str,
     strict: bool,
 ) -> int:
-    """Validate resource.k8s.io objects without a cluster.
+    """Validate DRA manifests without a cluster.
 
-    Reads YAML and JSON files, folders (recursively), or standard input (-).
+    The command reads YAML and JSON from files, directories (recursively) or standard input (-). It
+    checks resource.k8s.io objects, DeviceMaintenances, DeviceRepairPolicies and device sets. In
+    pods and in the pod specs of any other kind, it checks only the fields for claims. It skips
+    other objects, Helm templates and Kustomize patches.
 
-    Errors have the same field paths and types as those of the API server. Unknown fields are
-    errors, as for kubectl apply.
+    Errors have the same field paths and types as the API server's. Unknown fields are errors, as
+    they are for "kubectl apply". Warnings point out valid objects that probably do not work as
+    intended: incomplete or inconsistent pools, ambiguous names, useless tolerations, fields whose
+    feature gate is disabled, taint rules that evict all pods, and pods that request the same
+    resource twice.
 
-    Warnings concern valid objects that probably do not work as intended: incomplete or inconsistent
-    pools, ambiguous names, useless tolerations, fields whose feature gate is disabled, taint
-    rules that evict all pods, pods that request the same resource twice.
+    To check opaque parameters, use --profile, or include the output of the driver's
+    --admission-policy in the files. If a claim uses adminAccess, include its Namespace, which must
+    have the label resource.kubernetes.io/admin-access=true.
 
-    DeviceMaintenances, DeviceRepairPolicies and device sets are checked, too. In pods, and in the
-    pod specs of any other kind, only the fields for claims are checked. Other objects are skipped,
-    as are the templates of Helm charts and the patches of kustomize.
+    Exit status: 0 without errors, 1 with errors, 2 if there are no objects or if a file or document
+    cannot be read. The other documents are still checked. Within a directory, an unparsable file
+    that does not mention DRA only causes a notice, as does an invalid workload without claims.
 
-    Opaque parameters are checked if the files include the output of the driver's
-    --admission-policy, or with --profile.
+    Examples:
+      # Check one file
+      dra lint claim.yaml
 
-    If a claim uses adminAccess, include its Namespace in the files. The Namespace must have the
-    label resource.kubernetes.io/admin-access=true.
+      # Check a directory for Kubernetes 1.34, and fail on warnings
+      dra lint deploy/ --kubernetes-version 1.34 --strict
 
-    Exit status: 0 without errors, 1 with errors, 2 if there are no objects, or if a file or
-    document cannot be read. The other documents are still checked. In a folder, a file that cannot
-    be parsed and does not mention DRA only gets a notice, as does a faulty workload without claims.
+      # Check what a Helm chart renders
+      helm template ./chart | dra lint -
+
+      # Check a claim for a cluster that has an alpha feature enabled
+      dra lint claim.yaml --feature-gates DRADerivedAttributes=true
     """
     names = [*paths, *files]
     if not names:

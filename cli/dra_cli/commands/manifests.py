@@ -10,16 +10,26 @@ import click
 from dra_cli import terminal
 from dra_cli.outputs import new_folder, own_source
 from dra_core import __version__
+from dra_service import help_pages
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @click.argument("directory", type=click.Path(path_type=Path), default="dragoman")
 def manifests(directory: Path) -> None:
-    """Write the chart, examples and Dockerfile to a folder.
+    """Copy the Helm chart, the examples and the Dockerfile to a directory.
 
-    DIRECTORY must be new or empty; the default is dragoman. It also gets the overlays, the recipes
-    for repair, the files for kind, three example drivers, the source from which the image is built,
-    and the manual. Its commands work there as in a checkout.
+    Use this command to install dragoman without a git checkout. DIRECTORY defaults to "dragoman",
+    and must be new or empty. It also receives the Kustomize overlays, the repair recipes, the files
+    for kind, three example drivers, the source of the image, and the manual. The manual's commands
+    work there as they do in a checkout.
+
+    Examples:
+      # Create a kind cluster with simulated devices
+      dra manifests
+      make -C dragoman kind-up
+
+      # Copy the files to another directory
+      dra manifests vendor/dragoman
     """
     new_folder.write(directory, own_source.files(), option="DIRECTORY")
     terminal.lines(

@@ -14,6 +14,7 @@ from dra_cli import terminal
 from dra_cli.outputs import new_folder, own_origin, own_source
 from dra_core import __version__, names
 from dra_core.errors import InvalidValue
+from dra_service import help_pages
 
 _TEMPLATES: Final = Path(__file__).parents[1] / "outputs" / "driver_project"
 #: Leaves room for the endings of the names that Helm and the chart make of it.
@@ -22,24 +23,34 @@ _NAME_MAX: Final = 32
 _TAKEN: Final = ("dra", "dragoman", "host")
 
 
-@click.command("new-driver")
+@click.command("new-driver", cls=help_pages.Command)
 @click.argument("name")
 @click.option(
     "--driver-name",
     metavar="DOMAIN",
-    help="Name of the driver in Kubernetes, in a domain of yours.  [default: NAME.example.com]",
+    help="Give the driver this name in Kubernetes. Use a domain that you own.  [default: "
+    "NAME.example.com]",
 )
 @click.option(
     "--directory",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Folder of the project; it must be new or empty.  [default: NAME]",
+    help="Create the project in this directory, which must be new or empty.  [default: NAME]",
 )
 def new_driver(name: str, driver_name: str | None, directory: Path | None) -> None:
-    """Write the project of a new DRA driver.
+    """Create a new driver project.
 
-    It has a driver with simulated devices, tests that need no cluster, a Dockerfile, and values for
-    the Helm chart of dragoman. In the project, make kind runs the driver in a kind cluster.
+    The project contains a Python driver with simulated devices, tests that need no cluster, a
+    Dockerfile, and values for dragoman's Helm chart. Its README.md explains the next steps. NAME
+    consists of lower-case letters, digits and hyphens, and starts with a letter.
+
+    Examples:
+      # Create a project in ./acme, and run its driver in a kind cluster
+      dra new-driver acme
+      make -C acme kind
+
+      # Choose the driver's name in Kubernetes and the project's directory
+      dra new-driver fpga --driver-name fpga.example.org --directory fpga-driver
     """
     if len(name) > _NAME_MAX or not re.fullmatch(r"[a-z][a-z0-9]*(-[a-z0-9]+)*", name):
         raise InvalidValue(
@@ -72,12 +83,12 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
             f"    cd {shlex.quote(str(folder))}",
             "    make kind",
             "",
-            "That runs it in a kind cluster; repeat it after each edit.",
-            "Its tests need neither Docker nor a cluster. In the environment that has dragoman:",
+            "This runs the driver in a kind cluster. Run it again after each edit.",
+            "The tests need neither Docker nor a cluster. Where dragoman is installed, run:",
             "",
             "    pip install -e '.[test]' && python -m pytest",
             "",
-            "For another environment, as after uv tool install, see its README.md.",
+            "To use another environment, for example after uv tool install, see README.md.",
             "",
             *_about_origin(words["ORIGIN"]),
         ]

@@ -28,6 +28,7 @@ from dra_core.repair.repair_progress import maintenance_name
 from dra_core.repair.repair_states import Mode, Trigger
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of
+from dra_service import help_pages
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -36,11 +37,19 @@ if TYPE_CHECKING:
 _POLL: Final = 0.5
 
 
-@click.group()
+@click.group(cls=help_pages.Group)
 def repair() -> None:
-    """Start the repair of a card, and list past repairs.
+    """Repair a card, or list past repairs.
 
-    Needs dra-operator with repair turned on, and a DeviceRepairPolicy.
+    A card is a physical device, such as a GPU, with all its partitions. These commands require
+    dra-operator with repair enabled, and a DeviceRepairPolicy.
+
+    Examples:
+      # Drain, reset and test the card of gpu-0 on node-1
+      dra repair start gpu-0 --node node-1
+
+      # List current and past repairs
+      dra repair list
     """
 
 
@@ -50,28 +59,37 @@ def repair() -> None:
     "--node",
     default="",
     shell_complete=completions.nodes,
-    help="The node of the card, if its name is not unique.",
+    help="Look for the card on this node, if its name is not unique.",
 )
 @click.option(
     "--driver",
     default="",
     shell_complete=completions.drivers,
-    help="The driver of the card, if its name is not unique.",
+    help="Look for the card among this driver's devices, if its name is not unique.",
 )
-@click.option("--policy", default="", help="The DeviceRepairPolicy, if several select the card.")
-@click.option("--test-only", is_flag=True, help="Do not reset the card: test and return it.")
+@click.option(
+    "--policy", default="", help="Use this DeviceRepairPolicy, if several select the card."
+)
+@click.option(
+    "--test-only",
+    is_flag=True,
+    help="Skip the reset. Only test the card, and return it to service if it passes.",
+)
 @click.option(
     "--ignore-dry-run",
     is_flag=True,
-    help="Run although the policy has dryRun. The card must be unused.",
+    help="Repair the card even though the policy sets dryRun. The card must not be in use.",
 )
-@click.option("--reason", default="", metavar="TEXT", help="Why; kept in the history.")
+@click.option(
+    "--reason", default="", metavar="TEXT", help="Record this reason in the repair history."
+)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--timeout",
     callback=drain_setup.parse_duration,
     metavar="DURATION",
-    help="How long to wait. Default: no limit.",
+    help="Stop waiting after this time, such as 10m, while the repair continues. By default there "
+    "is no limit.",
 )
 @server_options
 def start(
@@ -87,16 +105,27 @@ def start(
     timeout: int | None,
     **connection: object,
 ) -> int:
-    """Drain, reset, test and return one card with the pods of a policy.
+    """Drain, reset and test a card, and return it to service.
 
-    Use it to prove a setup, or with --test-only to return a Failed card that you have mended. CARD
-    is a UUID, a PCI address, or one of its devices as for dra drain. PodDisruptionBudgets and the
-    limits of the policy apply.
+    Use this command to verify the configuration of a DeviceRepairPolicy, or with --test-only to
+    return a Failed card that you have fixed. CARD is a UUID, a PCI address, or one of the card's
+    devices as listed by "dra devices". The repair runs the policy's pods, and respects the policy's
+    limits and PodDisruptionBudgets.
 
-    Names the pods that it will stop, and on a terminal asks first. If you stop the command, the
-    repair continues; run it again to follow the repair.
+    The command lists the pods that it will stop and, on a terminal, asks for confirmation. If you
+    interrupt it, the repair continues. Run it again to follow the repair.
 
     Exit status: 0 when the card is back in service, 1 if it is not, 2 for invalid options.
+
+    Examples:
+      # Repair the card of gpu-0 on node-1
+      dra repair start gpu-0 --node node-1 --reason "ECC errors"
+
+      # Try a policy that still sets dryRun on an unused card
+      dra repair start gpu-0 --node node-1 --ignore-dry-run
+
+      # Test a card that you have fixed, and return it to service
+      dra repair start 0000:3b:00.0 --node node-1 --test-only
     """
     drain_setup.refuse_empty_flags()
     if len(reason) > REASON_MAX:
@@ -234,28 +263,43 @@ def _read(client: ApiClient, name: str) -> DeviceRepair | None:
 @repair.command("list")
 @click.argument("card", required=False, shell_complete=completions.devices)
 @click.option(
-    "--node", default="", shell_complete=completions.nodes, help="Only repairs on this node."
+    "--node",
+    default="",
+    shell_complete=completions.nodes,
+    help="List only the repairs on this node.",
 )
-@click.option("--policy", default="", help="Only repairs of this DeviceRepairPolicy.")
+@click.option("--policy", default="", help="List only the repairs of this DeviceRepairPolicy.")
 @click.option(
     "--by",
     type=click.Choice(["card"]),
-    help="One row for each card. Those with the most faults come first.",
+    help="Print one row for each card, starting with the cards that had the most faults.",
 )
 @click.option(
     "-o",
     "--output",
     type=click.Choice(["text", "wide", "json", "yaml"]),
     default="text",
-    help="wide adds the UUID, the owners of the evicted pods, and the message.",
+    help="Print the result in this format. 'wide' adds the UUID, the owners of the evicted pods, "
+    "and the message.",
 )
 @server_options
 def list_repairs(
     *, card: str | None, node: str, policy: str, by: str | None, output: str, **connection: object
 ) -> int:
-    """List present and past repairs, the newest last.
+    """List current and past repairs, oldest first.
 
-    CARD is a UUID, a PCI address, or the name that a device had at its fault.
+    CARD limits the list to one card. It is a UUID, a PCI address, or the name that the device had
+    when the fault occurred.
+
+    Examples:
+      # List all repairs
+      dra repair list
+
+      # Find the cards that fail most often
+      dra repair list --by card
+
+      # Show the details of one card's repairs
+      dra repair list gpu-0 --node node-1 -o wide
     """
     drain_setup.refuse_empty_flags()
     client, _ = connect(connection)

@@ -15,21 +15,36 @@ import click
 from dra_cli import terminal
 from dra_cli.inputs.servers import sandbox_options, target_server
 from dra_core.errors import InvalidValue
+from dra_service import help_pages
 
 if TYPE_CHECKING:
     from dra_sandbox.sandbox import Sandbox
 
 #: What `up` sets in a shell.
 _VARIABLES = ("KUBECONFIG", "DRA_DRIVER_NODE_NAME", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR")
-_NAME = click.option("--name", default="main", show_default=True, help="Name of the sandbox.")
+_NAME = click.option(
+    "--name", default="main", show_default=True, help="Use the sandbox with this name."
+)
 
 
-@click.group()
+@click.group(cls=help_pages.Group)
 def sandbox() -> None:
     """Try DRA drivers on an embedded Kubernetes, without root privileges or containers.
 
-    API server, scheduler, controllers and kubelets run in one process. Drivers and operators are
-    real programs. Containers are simulated: kubectl logs prints the devices of a container.
+    A sandbox runs an API server, a scheduler, controllers and kubelets in one process. Drivers and
+    operators run against it as real programs. Containers are simulated: "kubectl logs" prints the
+    devices that a container received.
+
+    Examples:
+      # Start a sandbox, and point this shell at it
+      eval "$(dra sandbox up)"
+
+      # Run a driver with simulated GPUs on its first node
+      dra-driver --profile gpu &
+
+      # Stop the driver and the sandbox
+      kill $!
+      dra sandbox down
     """
 
 
@@ -40,7 +55,7 @@ def sandbox() -> None:
     "nodes",
     multiple=True,
     metavar="NAME",
-    help="Name of a node. Can be repeated.  [default: node-1, node-2]",
+    help="Create a node with this name. The flag can be repeated.  [default: node-1, node-2]",
 )
 @sandbox_options
 @click.option(
@@ -51,9 +66,9 @@ def sandbox() -> None:
 @click.option(
     "--check-paths",
     is_flag=True,
-    help="Do not start containers whose device nodes, mounts or hooks containerd would refuse.",
+    help="Do not start containers whose device nodes, mounts or hooks containerd would reject.",
 )
-@click.option("--port", default=0, help="Port of the API server.  [default: a free port]")
+@click.option("--port", default=0, help="Serve the API on this port.  [default: a free port]")
 def up(
     *,
     name: str,
@@ -66,11 +81,22 @@ def up(
 ) -> None:
     """Start a sandbox.
 
-    This prints environment variables for kubectl and dra-driver. To set them in the current shell:
-    eval "$(dra sandbox up)"
+    The command prints the environment variables that point kubectl, dra and dra-driver at the
+    sandbox. Use eval to set them in the current shell.
 
-    If the sandbox does not start, this still sets KUBECONFIG, so that the next commands cannot
-    reach another cluster. If the sandbox is already running, it sets all variables.
+    If the sandbox is already running, the command still prints all the variables. If the sandbox
+    fails to start, it prints only KUBECONFIG, so that your next commands cannot reach another
+    cluster by accident.
+
+    Examples:
+      # Start a sandbox with two nodes, and point this shell at it
+      eval "$(dra sandbox up)"
+
+      # Start a second sandbox with one node and Kubernetes 1.36
+      eval "$(dra sandbox up --name old --node worker --kubernetes-version 1.36)"
+
+      # Start a sandbox with an alpha feature enabled
+      eval "$(dra sandbox up --feature-gates DRADerivedAttributes=true)"
     """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415 - its imports are slow
 
@@ -92,9 +118,19 @@ def up(
 @sandbox.command()
 @_NAME
 def down(name: str) -> int:
-    """Unprepare the claims of a sandbox, and stop it with its programs.
+    """Stop a sandbox and its programs.
 
-    Exit status 1 if something is still mounted in its folder. It is named, and not touched.
+    The sandbox's claims are unprepared first.
+
+    Exit status: 1 if something is still mounted in the sandbox's directory. The command reports
+    such a mount, and leaves it in place.
+
+    Examples:
+      # Stop the default sandbox
+      dra sandbox down
+
+      # Stop the sandbox named old
+      dra sandbox down --name old
     """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
 
@@ -110,14 +146,27 @@ def down(name: str) -> int:
         terminal.line(f"sandbox {name!r} stopped")
     if os.environ.get("KUBECONFIG") == str(found.kubeconfig):
         variables = " ".join(_VARIABLES)
-        terminal.notice(f"this shell still names it; open a new one, or run: unset {variables}")
+        terminal.notice(
+            "this shell still points at the stopped sandbox; open a new one, or run: unset "
+            f"{variables}"
+        )
     return 1 if left else 0
 
 
 @sandbox.command()
 @_NAME
 def status(name: str) -> int:
-    """Show a sandbox and its programs. Exit status 1 if it is not running."""
+    """Show a sandbox's environment variables and programs.
+
+    Exit status: 1 if the sandbox is not running.
+
+    Examples:
+      # Check whether the default sandbox is running
+      dra sandbox status
+
+      # Show the sandbox named old
+      dra sandbox status --name old
+    """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
 
     found = Sandbox.find(name)
@@ -164,23 +213,29 @@ def print_settings_after_failure(words: Sequence[str]) -> None:
         _print_export("KUBECONFIG", os.devnull)
 
 
-@click.command()
-@click.option("--keep", is_flag=True, help="Keep the cluster running and print how to use it.")
+@click.command(cls=help_pages.Command)
+@click.option(
+    "--keep", is_flag=True, help="Keep the cluster running after the demo, and print how to use it."
+)
 @click.option(
     "--without",
     multiple=True,
     metavar="COMPONENT",
-    help="Do not start a component, to see where the demo fails without it. Can be repeated.",
+    help="Leave out this component, to see where the demo fails without it. The flag can be "
+    "repeated.",
 )
 @click.option(
     "--kubeconfig",
+    cls=help_pages.ConnectionOption,
     type=click.Path(path_type=Path),
-    help="Use the API server of another test cluster.",
+    help="Use the API server of the test cluster in this kubeconfig file, instead of the embedded "
+    "one.",
 )
 @click.option(
     "--kubelet-certificate",
+    cls=help_pages.ConnectionOption,
     type=click.Path(path_type=Path),
-    help="With --kubeconfig: PEM file with the serving certificate and key of the kubelets.",
+    help="With --kubeconfig, read the kubelets' serving certificate and key from this PEM file.",
 )
 def demo(
     keep: bool, without: tuple[str, ...], kubeconfig: Path | None, kubelet_certificate: Path | None
@@ -188,8 +243,15 @@ def demo(
     """Run a half-minute demo of DRA with simulated devices.
 
     The demo allocates GPUs and CPUs to pods, explains a pending pod, changes a pool, repairs a
-    device, evicts a pod by a DeviceTaintRule, drains a device, and attaches a remote device to a
-    node.
+    device, evicts a pod with a DeviceTaintRule, drains a device, and attaches a remote device to a
+    node. It runs in a sandbox, so it needs no cluster, containers or root privileges.
+
+    Examples:
+      # Run the demo
+      dra demo
+
+      # Keep the demo's cluster running, to explore it afterwards
+      dra demo --keep
     """
     from dra_sandbox import demo as shown  # noqa: PLC0415
 

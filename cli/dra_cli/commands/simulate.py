@@ -27,29 +27,39 @@ from dra_core.simulation.simulation import REPLICAS_MAX, Simulation
 from dra_core.wire import JSON
 from dra_core.wire.pods import volume_claims
 from dra_core.workloads import rivals, workloads
+from dra_service import help_pages
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
 
 
-@click.command()
-@options.files("Pods or workloads, with their claims and templates.")
-@click.option("-n", "--namespace", help="Namespace of objects without one. Default: the context's.")
+@click.command(cls=help_pages.Command)
+@options.files(
+    "Read pods or workloads, with their claims and templates, from this file or directory."
+)
+@click.option(
+    "-n",
+    "--namespace",
+    help="Assume this namespace for objects that have none. Defaults to the namespace of the "
+    "kubeconfig context.",
+)
 @click.option(
     "--without",
     multiple=True,
     metavar="[node/|device/]NAME",
-    help="Take a node or device away first. Its pods look for another place. Can be repeated.",
+    help="Simulate the loss of this node or device first, and reschedule its pods. The flag can "
+    "be repeated.",
 )
 @click.option(
     "--replicas",
     type=click.IntRange(0, REPLICAS_MAX),
     metavar="N",
-    help="Replicas of each workload.",
+    help="Simulate this many replicas of each workload.",
 )
 @click.option(
     "--batch",
     metavar="FILE|-",
-    help="Allocate the claims of each JSON line on one node, and print a JSON line for each.",
+    help="Read one JSON request from each line of this file, allocate its claims on one node, and "
+    "print the result as a JSON line.",
 )
 @options.output()
 @scheduler_options
@@ -66,17 +76,31 @@ def simulate(
     feature_gates: str,
     **connection: object,
 ) -> int:
-    """Tell whether workloads would run, on which nodes and devices, and how many replicas fit.
+    """Predict whether workloads would run, on which nodes and devices, and how many replicas fit.
 
-    Places the pods of the files, one after the other, as the scheduler would, and changes nothing.
-    If the files contain Nodes or ResourceSlices, as the output of dra snapshot does, they stand for
-    the cluster; otherwise the cluster is read. Running pods stay where they are, unless their
-    template changes: then it tells whether the update can finish. What applies to a pod and is not
-    modelled is named.
+    The command places the pods from the files one by one, as the scheduler would, and changes
+    nothing. It reads the current cluster, unless the files contain Nodes or ResourceSlices, as the
+    output of "dra snapshot" does.
+
+    Running pods stay where they are. If the files change their template, the command reports
+    whether the update can finish. It also reports anything that affects a pod but is not simulated.
 
     Exit status: 0 if all pods would run; 1 if some would not, an update would hang, the API server
-    would refuse an object, or a kind is not simulated; 2 if the objects cannot be read, or for
-    invalid options. With --batch: 2 if a line is invalid, otherwise 0.
+    would reject an object, or a kind is not simulated; 2 if the objects cannot be read or an option
+    is invalid. With --batch, the status is 2 if a line is invalid, and 0 otherwise.
+
+    Examples:
+      # Check whether a workload would run in the current cluster
+      dra simulate -f deployment.yaml
+
+      # Check whether 20 replicas would fit
+      dra simulate -f deployment.yaml --replicas 20
+
+      # Check whether the pods of node-1 would find devices elsewhere
+      dra simulate --without node/node-1
+
+      # Use a cluster whose state was saved with dra snapshot
+      dra simulate -f cluster.json -f deployment.yaml
     """
     if batch is not None:
         if files or without or namespace or replicas is not None:

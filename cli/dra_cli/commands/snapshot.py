@@ -23,6 +23,7 @@ from dra_core.wire import JSON
 from dra_core.wire.pods import phase_of
 from dra_core.workloads import namespaces, revisions, volumes, workloads
 from dra_core.workloads.workloads import only, reduced_metadata
+from dra_service import help_pages
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
@@ -64,25 +65,37 @@ _ANNOTATIONS: Final = {
 }
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @click.argument("file", default="-", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option(
     "-o",
     "--output",
     type=click.Choice(["json", "yaml"]),
-    help="Default: yaml if FILE ends with .yaml or .yml, otherwise json.",
+    help="Write the snapshot in this format. Defaults to yaml if FILE ends with .yaml or .yml, "
+    "and to json otherwise.",
 )
 @server_options
 def snapshot(*, file: str, output: str | None, **connection: object) -> int:
-    """Write all that explain, simulate, devices and doctor read of a cluster to one file.
+    """Save the cluster's DRA state to a file.
 
-    Give it to these commands with -f, in a bug report or in CI. Without FILE, it is printed.
+    The file has everything that the explain, simulate, devices and doctor commands read from a
+    cluster. Pass it to them with -f, for example in CI, or attach it to a bug report. Without FILE,
+    the snapshot goes to standard output.
 
-    Variables, commands, images and annotations of pods and workloads are left out, and of volumes
-    all but their names, access modes and nodes. Names, labels, quotas, the configuration in claims
-    and classes, the state of repairs, and the Events about what does not start are in it.
+    A snapshot includes names, labels, quotas, the configuration in claims and classes, the state of
+    repairs, and the Events about anything that fails to start. It omits the environment variables,
+    commands, images and annotations of pods and workloads. For volumes, it keeps only their names,
+    access modes and nodes.
 
-    Exit status: 0 on success, 2 if the objects cannot be read, or for invalid options.
+    Exit status: 0 on success, 2 if the objects cannot be read or an option is invalid.
+
+    Examples:
+      # Save the state, and examine it later without the cluster
+      dra snapshot cluster.json
+      dra doctor -f cluster.json
+
+      # Print the state of another cluster as YAML
+      dra snapshot --context staging -o yaml
     """
     client, namespace = connect(connection)
     output = output or ("yaml" if file.endswith((".yaml", ".yml")) else "json")

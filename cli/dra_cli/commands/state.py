@@ -17,6 +17,7 @@ from dra_cli.inputs import options
 from dra_core import names
 from dra_core.errors import InvalidValue, counted
 from dra_core.names import ClaimUID
+from dra_service import help_pages
 
 if TYPE_CHECKING:
     from dra_driver.claims.inspection import ClaimFiles, Inspection
@@ -24,12 +25,20 @@ if TYPE_CHECKING:
 _Command = Callable[..., Any]
 
 
-@click.group()
+@click.group(cls=help_pages.Group)
 def state() -> None:
-    """Inspect and repair a driver's records of prepared claims.
+    """Inspect and repair a driver's checkpoints of prepared claims.
 
-    FOLDER is the driver's folder, e.g. /var/lib/kubelet/plugins/host.dragoman.internal, or a copy.
-    No running driver or API server is needed. The driver also repairs its files when it starts.
+    A driver built with dragoman keeps a checkpoint file for each claim that it has prepared. These
+    commands read the driver's plugin directory on a node, or a copy of it. They need neither a
+    running driver nor an API server. The driver also repairs its own files when it starts.
+
+    Examples:
+      # List the claims that the driver for host devices has prepared
+      dra state inspect /var/lib/kubelet/plugins/host.dragoman.internal
+
+      # Check their files for damage
+      dra state verify /var/lib/kubelet/plugins/host.dragoman.internal
     """
 
 
@@ -42,17 +51,29 @@ def _folder_options(command: _Command) -> _Command:
         show_default=True,
         envvar="DRA_DRIVER_CDI_DIR",
         show_envvar=True,
-        help="CDI folder of the container runtime.",
+        help="Look for the claims' CDI files in this directory of the container runtime.",
     )
-    name = click.option("--driver-name", help="Name of the driver.  [default: name of FOLDER]")
-    return click.argument("folder", type=folder)(cdi(name(command)))
+    name = click.option(
+        "--driver-name", help="Use this driver name.  [default: the name of DIRECTORY]"
+    )
+    return click.argument("folder", type=folder, metavar="DIRECTORY")(cdi(name(command)))
 
 
 @state.command()
 @_folder_options
 @options.no_headers
 def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None, no_headers: bool) -> None:
-    """List the claims with their devices."""
+    """List the prepared claims and their devices.
+
+    DIRECTORY is the driver's plugin directory on a node, or a copy of it.
+
+    Examples:
+      # List the claims that a driver has prepared on this node
+      dra state inspect /var/lib/kubelet/plugins/gpu.example.com
+
+      # Read copies of a node's directories
+      dra state inspect plugin --cdi-dir cdi --driver-name gpu.example.com
+    """
     rows = [("CLAIM", "UID", "STATE", "DEVICES")]
     for claim in _open(folder, cdi_dir, driver_name).claims():
         devices = ", ".join(f"{d.pool}/{d.device}".lstrip("/") for d in claim.devices)
@@ -63,9 +84,16 @@ def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None, no_headers:
 @state.command()
 @_folder_options
 def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
-    """Report damaged or missing files, and hardware prepared for two claims.
+    """Check the files of the prepared claims.
+
+    The command reports damaged or missing files, and hardware that is prepared for two claims.
+    DIRECTORY is the driver's plugin directory on a node, or a copy of it.
 
     Exit status: 1 if there is a problem.
+
+    Examples:
+      # Check a driver's files on this node
+      dra state verify /var/lib/kubelet/plugins/gpu.example.com
     """
     from dra_driver.claims.inspection import State
 
@@ -84,16 +112,28 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     "forgotten",
     multiple=True,
     metavar="UID",
-    help="Delete all files of this claim, to release its devices. Make sure that no "
-    "container uses these devices. Can be repeated.",
+    help="Delete all files of this claim to release its devices. First make sure that no "
+    "container uses them. The flag can be repeated.",
 )
-@click.option("--yes", is_flag=True, help="Change files. Without it, only say what would change.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Apply the changes. Without this flag, the command only prints them.",
+)
 def repair(
     *, folder: Path, cdi_dir: Path, driver_name: str | None, forgotten: Sequence[str], yes: bool
 ) -> None:
-    """Write missing CDI files, and rename damaged records.
+    """Restore missing CDI files, and rename damaged checkpoints.
 
-    Changes nothing without --yes. You do not need to stop the driver.
+    DIRECTORY is the driver's plugin directory on a node, or a copy of it. The command changes
+    nothing without --yes. You do not need to stop the driver.
+
+    Examples:
+      # Show what would be repaired
+      dra state repair /var/lib/kubelet/plugins/gpu.example.com
+
+      # Apply the repairs
+      dra state repair /var/lib/kubelet/plugins/gpu.example.com --yes
     """
     from dra_driver.claims.inspection import REPAIRS
 

@@ -27,6 +27,7 @@ from dra_core.control.maintenance import Maintenance, Selector
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.devices import DeviceId
 from dra_core.repair.repair_progress import repair_name
+from dra_service import help_pages
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -35,9 +36,12 @@ if TYPE_CHECKING:
 _NAMED: Final = 32
 
 
-@click.command()
+@click.command(cls=help_pages.Command)
 @device_options(completions.held_devices)
-@dry_run_option("Only show which devices would return. client and server do the same.")
+@dry_run_option(
+    "Only show which devices would return to service. The values 'client' and 'server' have the "
+    "same effect."
+)
 def undrain(
     *,
     devices: Sequence[str],
@@ -47,17 +51,28 @@ def undrain(
     dry_run: str,
     **connection: object,
 ) -> int:
-    """Put drained or cordoned devices back into service.
+    """Return drained or cordoned devices to service.
 
-    Name the devices as for dra drain, or the DeviceMaintenance with --name. Other devices that were
-    drained with them stay out, and their drain goes on. A drain of a whole node or card ends only
-    as a whole. Only --name ends a repair.
+    Specify the devices as you did for "dra drain", or give the name of their DeviceMaintenance with
+    --name. Other devices that were drained with them stay out of service, and their drain
+    continues. However, a drain of a whole node or card can only be undone as a whole, and a repair
+    can only be cancelled with --name.
 
-    Without DEVICE, --node and --driver undo only a drain or cordon with the same flags. Any other
-    DeviceMaintenance that holds one of the devices stays, and is listed.
+    Without DEVICE, --node and --driver undo only the drains and cordons that selected devices with
+    the same flags. Any other DeviceMaintenance that covers one of the devices is kept and reported.
 
     Exit status: 0 if the devices are in service, 1 if one is still under maintenance, 2 for invalid
     options.
+
+    Examples:
+      # Return gpu-0 on node-1 to service
+      dra undrain gpu-0 --node node-1
+
+      # Undo the drain of a whole node
+      dra undrain --node node-1
+
+      # Show which devices would return without the DeviceMaintenance firmware
+      dra undrain --name firmware --dry-run
     """
     refuse_empty_flags()
     if bool(devices or node or driver) == bool(name):
@@ -74,11 +89,21 @@ def undrain(
         return _return(client, selectors, holdings, dry_run=bool(dry_run))
 
 
-uncordon = click.Command(
+uncordon = help_pages.Command(
     "uncordon",
     params=undrain.params,
     callback=undrain.callback,
-    help="Put cordoned or drained devices back into service. The same as dra undrain.",
+    help="""Return cordoned or drained devices to service.
+
+    This command is an alias of "dra undrain", whose help has the details.
+
+    Examples:
+      # Make gpu-0 on node-1 schedulable again
+      dra uncordon gpu-0 --node node-1
+
+      # Undo the cordon of one driver's devices on a node
+      dra uncordon --node node-1 --driver gpu.example.com
+    """,
 )
 
 
@@ -197,7 +222,7 @@ def _advice_for_items(
     if holder.policy or len(items) in (0, len(holder.selectors)):
         return ""
     held = _listed(holdings.held[holder.name] & wanted) or "the devices"
-    text = f"DeviceMaintenance {holder.name} still holds {held}"
+    text = _still_holds(holder, held)
     if further := holdings.released(holder.name, items) - wanted:
         text += f", together with {_listed(further)}"
     written = ", ".join(json.dumps(item.to_json()) for item in items)
@@ -207,6 +232,12 @@ def _advice_for_items(
     if all(commands):
         return f"{text}; to return them, run: {'; '.join(commands)}"
     return f"{text}; to return them, remove {written}: kubectl edit devicemaintenance {holder.name}"
+
+
+def _still_holds(holder: Maintenance, devices: str) -> str:
+    """Includes the reason, because the advice that follows could return a broken device."""
+    text = f"DeviceMaintenance {holder.name} still holds {devices}"
+    return f"{text} (reason: {holder.reason})" if holder.reason else text
 
 
 def _command_for(item: Selector) -> str:
@@ -231,7 +262,7 @@ def _advice(
     own = _with_name(holder.name, holdings)
     held = holdings.held_by(own)
     further = held - wanted - holdings.held_by(holdings.held.keys() - ending - own)
-    what = f"DeviceMaintenance {holder.name} still holds {_listed(held & wanted)}"
+    what = _still_holds(holder, _listed(held & wanted))
     if holder.policy:
         what = f"a repair keeps the card out ({holder.reason})"
     command = f"run: dra undrain --name {holder.name}"

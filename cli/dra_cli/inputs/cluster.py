@@ -56,7 +56,7 @@ class Subject:
 
 
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
-    files = options.files("Read all objects from files instead of a cluster.")
+    files = options.files("Read all objects from this file or directory instead of a cluster.")
     return files(server_options(command))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -12,6 +13,7 @@ import click
 from dra_cli import terminal
 from dra_core import times
 from dra_core.errors import ApiError, ApiUnreachable, DraError, InvalidValue
+from dra_service.help_pages import ConnectionOption
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -22,40 +24,49 @@ _RETRIES: Final = 10
 _NO_LIMIT: Final = 86400.0
 #: By flag: what it sets (the name of an entry, or a field of the cluster or user), and its help.
 _FLAGS: Final = {
-    "context": ("names", "NAME", "Context of the kubeconfig. Default: the current one."),
-    "cluster": ("names", "NAME", "Cluster of the kubeconfig."),
-    "user": ("names", "NAME", "User of the kubeconfig."),
-    "server": ("cluster", "URL", "Address of the API server."),
-    "certificate-authority": ("cluster", "FILE", "Certificate of the cluster's authority."),
-    "insecure-skip-tls-verify": ("cluster", "", "Do not check the server's certificate."),
-    "tls-server-name": ("cluster", "NAME", "Name that the server's certificate must have."),
-    "proxy-url": ("cluster", "URL", "Proxy: http, https or socks5."),
-    "disable-compression": ("cluster", "", "Do not ask the server to compress its answers."),
-    "token": ("user", "TOKEN", "Bearer token."),
-    "client-certificate": ("user", "FILE", "Client certificate."),
-    "client-key": ("user", "FILE", "Key of the client certificate."),
-    "username": ("user", "NAME", "User for basic authentication."),
-    "password": ("user", "TEXT", "Password for basic authentication."),
-    "as": ("user", "USER", "User to impersonate."),
-    "as-group": ("user", "GROUP", "Group of that user. Can be repeated."),
-    "as-uid": ("user", "UID", "UID of that user."),
-    "as-user-extra": ("user", "KEY=VALUE", "Extra field of that user. Can be repeated."),
+    "context": ("names", "NAME", "Use this kubeconfig context instead of the current one."),
+    "cluster": ("names", "NAME", "Use this cluster from the kubeconfig."),
+    "user": ("names", "NAME", "Use this user from the kubeconfig."),
+    "server": ("cluster", "URL", "Connect to the API server at this address."),
+    "certificate-authority": ("cluster", "FILE", "Trust the certificate authority in this file."),
+    "insecure-skip-tls-verify": ("cluster", "", "Do not verify the server's certificate."),
+    "tls-server-name": ("cluster", "NAME", "Expect this name in the server's certificate."),
+    "proxy-url": ("cluster", "URL", "Connect through this http, https or socks5 proxy."),
+    "disable-compression": ("cluster", "", "Do not ask the server to compress its responses."),
+    "token": ("user", "TOKEN", "Authenticate with this bearer token."),
+    "client-certificate": ("user", "FILE", "Authenticate with this client certificate."),
+    "client-key": ("user", "FILE", "Read the client certificate's key from this file."),
+    "username": ("user", "NAME", "Use this username for basic authentication."),
+    "password": ("user", "TEXT", "Use this password for basic authentication."),
+    "as": ("user", "USER", "Impersonate this user."),
+    "as-group": ("user", "GROUP", "Impersonate this group. The flag can be repeated."),
+    "as-uid": ("user", "UID", "Impersonate this UID."),
+    "as-user-extra": (
+        "user",
+        "KEY=VALUE",
+        "Impersonate this extra field. The flag can be repeated.",
+    ),
 }
 
 
 def server_options(command: Callable[..., int]) -> Callable[..., int]:
     """Adds the flags. The command gets them as keyword arguments, for :func:`connect`."""
-    timeout = "Time for one request, such as 5s or 2m; 0 is no limit. Default: 20s."
-    command = click.option("--request-timeout", metavar="TIME", help=timeout)(command)
+    option = partial(click.option, cls=ConnectionOption)
+    timeout = (
+        "Give up on a request after this time, such as 5s or 2m. Defaults to 20s. Use 0 for no "
+        "limit."
+    )
+    command = option("--request-timeout", metavar="TIME", help=timeout)(command)
     for name, (_, metavar, text) in reversed(_FLAGS.items()):
         options: dict[str, Any] = {"metavar": metavar, "multiple": text.endswith("repeated.")}
         options = options if metavar else {"is_flag": True}
         short = ["-s"] if name == "server" else []
-        command = click.option(*short, f"--{name}", _parameter(name), help=text, **options)(command)
+        command = option(*short, f"--{name}", _parameter(name), help=text, **options)(command)
     path = click.Path(path_type=Path)
-    kuberc = "Preferences of kubectl that limit credential plugins. Default: $KUBERC."
-    command = click.option("--kuberc", type=path, help=kuberc)(command)
-    return click.option("--kubeconfig", type=path, help="Default: $KUBECONFIG.")(command)
+    kuberc = "Read kubectl's policy for credential plugins from this file. Defaults to $KUBERC."
+    command = option("--kuberc", type=path, help=kuberc)(command)
+    kubeconfig = "Use this kubeconfig file. Defaults to $KUBECONFIG, or else ~/.kube/config."
+    return option("--kubeconfig", type=path, help=kubeconfig)(command)
 
 
 def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:

@@ -14,7 +14,7 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 #: Where container runtimes look for CDI files by default.
 CDI_FOLDERS: Final = ("/etc/cdi", "/var/run/cdi")
 
-no_headers = click.option("--no-headers", is_flag=True, help="Print only the rows of the table.")
+no_headers = click.option("--no-headers", is_flag=True, help="Do not print the table's header.")
 
 
 def files(text: str) -> Callable[[_Command], _Command]:
@@ -27,14 +27,14 @@ def files(text: str) -> Callable[[_Command], _Command]:
         metavar="FILE|DIR|-",
         callback=_file_names,
         shell_complete=lambda _context, _, incomplete: [CompletionItem(incomplete, type="file")],
-        help=f"{text} Can be repeated, or a list with commas.",
+        help=f"{text} Repeat the flag or use commas to give several paths.",
     )
     recursive = click.option(
         "-R",
         "--recursive",
         is_flag=True,
         expose_value=False,
-        help="Has no effect: folders are always read with their subfolders.",
+        help="This flag has no effect, because directories are always read recursively.",
     )
     return lambda command: names(recursive(command))
 
@@ -43,7 +43,12 @@ def output(*formats: str, text: str = "") -> Callable[[_Command], _Command]:
     """Adds ``-o`` with ``text``, ``json``, ``yaml`` and these formats."""
     choice = click.Choice(["text", "json", "yaml", *formats])
     return click.option(
-        "-o", "--output", type=choice, default="text", show_default=True, help=text or None
+        "-o",
+        "--output",
+        type=choice,
+        default="text",
+        show_default=True,
+        help=f"Print the result in this format. {text}".strip(),
     )
 
 

@@ -24,13 +24,13 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
         default=f"1.{DEFAULT_MINOR}",
         show_default=True,
         metavar="VERSION",
-        help=f"Version of the API server: {', '.join(_VERSIONS)}.",
+        help=f"Apply the rules of this API server version: {', '.join(_VERSIONS)}.",
     )
     gates = click.option(
         "--feature-gates",
         default="",
         metavar="NAME=true,…",
-        help="Feature gates of the API server that differ from their defaults.",
+        help="Assume these feature gates on the API server. The others keep their defaults.",
     )
     return version(gates(command))
 
@@ -41,13 +41,13 @@ def sandbox_options(command: Callable[..., _T]) -> Callable[..., _T]:
         type=click.Choice(["1.36", "1.37"]),
         default="1.37",
         show_default=True,
-        help="Version of the Kubernetes API.",
+        help="Serve this version of the Kubernetes API.",
     )
     gates = click.option(
         "--feature-gates",
         default="",
         metavar="NAME=true,…",
-        help="Feature gates of DRA that differ from their defaults.",
+        help="Enable or disable these DRA feature gates. The others keep their defaults.",
     )
     return version(gates(command))
 
@@ -68,13 +68,15 @@ def scheduler_options(command: Callable[..., int]) -> Callable[..., int]:
     version = click.option(
         "--kubernetes-version",
         metavar="VERSION",
-        help=f"Version of kube-scheduler. Default: that of the cluster, or 1.{DEFAULT_MINOR}.",
+        help="Assume this version of kube-scheduler. Defaults to the cluster's version, or to "
+        f"1.{DEFAULT_MINOR} if that is unknown.",
     )
     gates = click.option(
         "--feature-gates",
         default="",
         metavar="NAME=true,…",
-        help="Feature gates of kube-scheduler. Default: all on, except DRAFractionalCapacityRange.",
+        help="Assume these feature gates on kube-scheduler. By default all are enabled, except "
+        "that DRAFractionalCapacityRange is disabled before Kubernetes 1.38.",
     )
     return version(gates(command))
 

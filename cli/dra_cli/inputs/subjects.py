@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -58,17 +59,31 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
         *namespace, name = parts[1:] if own else parts
         if not name:
             raise click.UsageError(f"the name of the {parts[0]} is missing")
-        bare = len(parts) == 1 and not kind and len(words) > 1
-        if bare or len(namespace) > 1 or not all(map(_is_name, parts)) or "." in "".join(namespace):
+        if len(namespace) > 1 or not all(map(_is_name, parts)) or "." in "".join(namespace):
             raise click.UsageError(
                 f"unknown object {word!r}; use pod/NAME, NAMESPACE/NAME, claim/NAME, or a workload "
                 "such as deployment/NAME or job/NAME; other kinds are not supported"
             )
+        if len(parts) == 1 and not kind and len(words) > 1:
+            raise click.UsageError(_kind_missing(words))
         doubt = _OTHER_KIND.format(*namespace) if namespace and not (own or kind) else ""
         as_pod = None
         if own in custom_workloads.BY_NAME and not namespace and parts[0].isalpha():
             as_pod = Subject("Pod", parts[0], name)
         yield Subject(own or kind or "Pod", "".join(namespace), name, doubt, as_pod)
+
+
+def _kind_missing(words: Sequence[str]) -> str:
+    """Only a single name stands for a pod: the first of several could be a mistyped kind."""
+    if any("/" in word for word in words):
+        named = [word if "/" in word else f"pod/{word}" for word in words]
+        return (
+            f"each of several names needs its kind; for pods, use: dra explain {shlex.join(named)}"
+        )
+    return (
+        f"{words[0]!r} is not a supported kind, such as pod, claim, deployment or job; to explain "
+        f"several pods, use: dra explain pod {shlex.join(words)}"
+    )
 
 
 def _is_name(text: str) -> bool:

@@ -25,6 +25,7 @@ from dra_core.errors import DraError, InvalidValue
 from dra_core.names import DriverName, NodeName, PodUID
 from dra_driver.interfaces import Option, Profile
 from dra_driver.process import flags
+from dra_service import help_pages
 from dra_service.process import settings, vendor_code
 
 PROGRAM: Final = "dra-driver"
@@ -108,7 +109,7 @@ class Settings:
     config: Path | None
 
 
-class _Help(click.Command):
+class _Help(help_pages.Command):
     def __init__(self, profiles: Profiles, **kwargs: Any) -> None:
         super().__init__(**kwargs)
         self._profiles = profiles
@@ -154,6 +155,10 @@ class Profiles:
     def default(self) -> str | None:
         """Returns the default profile, or None if the vendor passed several to ``main()``."""
         return next(iter(self._given), "gpu") if len(self._given) <= 1 else None
+
+    @property
+    def is_vendor_program(self) -> bool:
+        return bool(self._given)
 
     def names(self) -> list[str]:
         """Returns the profiles to show to users: a vendor's program shows only its own."""
@@ -204,12 +209,21 @@ def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
         name=profiles.program,
         params=flags.parameters(profiles.default),
         callback=partial(_settings, profiles),
-        help="Kubelet plugin for Dynamic Resource Allocation: publishes the devices of a node as "
-        "ResourceSlices and prepares ResourceClaims. With --no-node it only publishes devices, for "
-        "the whole cluster.",
+        help=_help_text(profiles),
     )
     result = settings.parsed(command, arguments, PROGRAM, profiles.version)
     return result if isinstance(result, Settings) else int(result or 0)
+
+
+def _help_text(profiles: Profiles) -> str:
+    """Returns the description and examples. Those of a vendor's program use its own profiles."""
+    command = profiles.program
+    if profiles.default is None:
+        command += f" --profile {profiles.names()[0]}"
+    text = flags.HELP.format(command=command)
+    if profiles.is_vendor_program:
+        return text
+    return text + flags.PROFILE_EXAMPLES.format(command=command)
 
 
 def _settings(

@@ -2,23 +2,58 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import click
 
 from dra_driver.linux.files import BOOT_ID
 from dra_service.process.settings import PATH, choice, flag, number
 
+HELP: Final = """Run a kubelet plugin for Dynamic Resource Allocation (DRA).
+
+The driver publishes the devices of a node as ResourceSlices, and prepares them for the pods that
+claim them. Its profile determines which devices these are. With --no-node, it only publishes
+devices, for the whole cluster.
+
+Examples:
+  # Try the driver in a sandbox, which sets the node's name and directories
+  eval "$(dra sandbox up)"
+  {command}
+
+  # Run on a node, and serve health probes and metrics
+  {command} --node-name node-1 --http-address :8080
+"""
+#: Further examples, which need the built-in profiles.
+PROFILE_EXAMPLES: Final = """
+  # Simulate four GPUs
+  {command} --node-name node-1 --profile gpu --option count=4
+
+  # Offer the host devices that a file of device sets selects
+  {command} --node-name node-1 --profile host --option sets=sets.yaml
+
+  # Publish simulated network ports that belong to no node
+  {command} --no-node --profile ports --lease-namespace default
+"""
+
 
 def parameters(profile: str | None) -> list[click.Parameter]:
     return [
-        flag("--profile", profile, "Driver to run: one of the profiles below, or MODULE:CLASS."),
-        click.Option(["--driver-name"], help="Name of the driver.  [default: set by the profile]"),
+        flag(
+            "--profile",
+            profile,
+            "Run this driver. Give one of the profiles below, or MODULE:CLASS.",
+        ),
+        click.Option(
+            ["--driver-name"],
+            help="Register the driver under this name.  [default: set by the profile]",
+        ),
         click.Option(
             ["--admission-policy"],
             is_flag=True,
             is_eager=True,  # like --help, it is no key of the settings file
             allow_from_autoenv=False,
-            help="Print a ValidatingAdmissionPolicy that refuses wrong parameters for this driver, "
-            "and exit.",
+            help="Print a ValidatingAdmissionPolicy that rejects invalid parameters for this "
+            "driver, and exit.",
         ),
         *_on_node(),
         *_without_node(),
@@ -28,71 +63,79 @@ def parameters(profile: str | None) -> list[click.Parameter]:
 
 def _on_node() -> list[click.Parameter]:
     return [
-        click.Option(["--node-name"], help="Name of this node's Node object.  [required]"),
+        click.Option(["--node-name"], help="Serve the Node with this name.  [required]"),
         flag(
             "--kubelet-root",
             "/var/lib/kubelet",
-            "The kubelet's --root-dir, which contains the sockets.",
+            "Create the sockets below this directory, which must be the kubelet's --root-dir.",
             type=PATH,
         ),
-        flag("--cdi-dir", "/var/run/cdi", "CDI folder of the container runtime.", type=PATH),
+        flag(
+            "--cdi-dir",
+            "/var/run/cdi",
+            "Write CDI files to this directory, where the container runtime reads them.",
+            type=PATH,
+        ),
         number(
             "--registration-timeout",
             0.0,
             (0.0, 86400.0),
-            "Publish no new pool until a kubelet has registered the driver, and after this long "
-            "withdraw the unused devices of an earlier instance. 0: publish without a kubelet.",
+            "Publish no new pool until a kubelet has registered the driver. If that takes longer "
+            "than this, withdraw the unused devices that an earlier instance published. With 0, "
+            "the driver publishes without waiting for a kubelet.",
         ),
         number(
             "--claim-timeout",
             40.0,
             (0.1, 44.0),
-            "Time to prepare or unprepare a claim before the kubelet gets an error and retries. "
-            "The operation keeps running. Must be below the kubelet's own timeout of 45 seconds.",
+            "Return an error to the kubelet if preparing or unpreparing a claim takes longer than "
+            "this. The operation keeps running, and the kubelet retries. The value must be below "
+            "the kubelet's own timeout of 45 seconds.",
         ),
         choice(
             "--on-orphan",
             ["report", "unprepare"],
-            "What to do with a claim that is still prepared after it was deleted. unprepare "
-            "releases its devices, even if a container still uses them.",
+            "Choose what happens to an orphaned claim, which was deleted but is still prepared. "
+            "'unprepare' releases its devices, even if a container still uses them.",
         ),
         number(
             "--orphan-interval",
             600.0,
             (0.1, 86400.0),
-            "Interval between checks for orphaned claims. --on-orphan applies when two "
-            "consecutive checks find the same claim.",
+            "Check for orphaned claims at this interval. --on-orphan applies when two consecutive "
+            "checks find the same claim.",
         ),
         number(
             "--health-interval",
             10.0,
             (0.1, 3600.0),
-            "Interval between health checks, if the profile has them.",
+            "Check the health of the devices at this interval, if the profile supports it.",
         ),
         number(
             "--health-recovery",
             60.0,
             (0.0, 86400.0),
-            "How long a device must be healthy before its taint is lifted. The time doubles with "
-            "each fault that follows within an hour of a recovery.",
+            "Remove a device's taint after it has been healthy for this long. The time doubles "
+            "with each fault that occurs within an hour of a recovery.",
         ),
         flag(
             "--boot-id-file",
             str(BOOT_ID),
-            "File whose content changes with each boot. The sandbox sets it to simulate reboots.",
+            "Detect reboots from this file, whose content changes with each boot. The sandbox "
+            "uses this flag to simulate reboots.",
             type=PATH,
         ),
         click.Option(
             ["--repeat-calls"],
             is_flag=True,
-            help="Pass each call of the kubelet to the profile, also for a claim that is already "
-            "prepared or unprepared. The conformance checks set it.",
+            help="Pass every call from the kubelet to the profile, even if the claim is already "
+            "prepared or unprepared. The conformance checks use this flag.",
         ),
         click.Option(
             ["--pod-uid"],
-            help="UID of this pod. Sockets get unique names, so that two instances can run at the "
-            "same time during a rolling update (kubelet 1.33 or newer). With --no-node: Events are "
-            "about this pod.",
+            help="Set the UID of the driver's pod. The sockets then get unique names, so that two "
+            "instances can overlap during a rolling update (kubelet 1.33 or later). With "
+            "--no-node, the driver records its Events on this pod.",
         ),
     ]
 
@@ -102,25 +145,29 @@ def _without_node() -> list[click.Parameter]:
         click.Option(
             ["--no-node"],
             is_flag=True,
-            help="Only publish devices that belong to no node, once for the whole cluster. Not "
-            "with --node-name, --kubelet-root, --cdi-dir, and the flags about claims and health.",
+            help="Only publish the devices that belong to no node, once for the whole cluster. "
+            "This flag cannot be combined with --node-name, --kubelet-root, --cdi-dir, or the "
+            "flags for claims and health.",
         ),
         flag(
             "--leader-election/--no-leader-election",
             True,
-            "With --no-node: only the instance that holds the Lease publishes.",
+            "With --no-node, publish only while this instance holds the Lease.",
         ),
         click.Option(
             ["--lease-namespace"],
-            help="Namespace of the Lease and of the pod.  [required with --no-node]",
+            help="Keep the Lease in this namespace, which must also be the pod's namespace.  "
+            "[required with --no-node]",
         ),
         click.Option(
-            ["--lease-name"], help="Name of the Lease.  [default: driver name and '-publisher']"
+            ["--lease-name"],
+            help="Use the Lease with this name.  [default: the driver's name followed by "
+            "'-publisher']",
         ),
         click.Option(
             ["--identity"],
-            help="Name of this instance in the Lease, usually the pod name.  [default: host name "
-            "and a random suffix]",
+            help="Hold the Lease under this name, which is usually the pod's name.  [default: the "
+            "host name and a random suffix]",
         ),
     ]
 
@@ -131,24 +178,26 @@ def _publishing() -> list[click.Parameter]:
             ["--option"],
             multiple=True,
             metavar="NAME=VALUE",
-            help="Option of the profile, see below. Can be repeated.",
+            help="Set one of the profile's options, which are listed below. The flag can be "
+            "repeated.",
         ),
         number(
             "--rescan-interval",
             60.0,
             (0.1, 86400.0),
-            "Interval between scans for devices.",
+            "Scan for devices at this interval.",
         ),
         choice(
             "--generations",
             ["as-needed", "strict"],
-            "strict: every change of a pool rewrites all its slices with a new generation. "
-            "as-needed: a change within one of several slices writes only that slice.",
+            "Choose when a pool gets a new generation. With 'as-needed', a change within one of "
+            "several slices updates only that slice. With 'strict', every change rewrites all "
+            "slices with a new generation.",
         ),
         choice(
             "--on-stop",
             ["keep", "withdraw"],
-            "What SIGTERM does with the ResourceSlices. withdraw: delete them, to uninstall "
-            "the driver. keep: leave them, for restarts and updates.",
+            "Choose what happens to the ResourceSlices on SIGTERM. 'keep' leaves them in place, "
+            "for restarts and updates. 'withdraw' deletes them, for uninstalling the driver.",
         ),
     ]

@@ -55,15 +55,31 @@ def _devices(text: str) -> str:
 
 
 OPTIONS: Final = (
-    api.Option("topology", "", "simulated NUMA nodes and CPUs of each node, e.g. 2x8", _topology),
-    api.Option("sysfs", "/sys", "where sysfs is mounted", _folder),
-    api.Option("devices", "numa", "cpu: each CPU is a device cpu-N, which claims count", _devices),
-    api.Option("capacity", "cpus", "name of the capacity of a NUMA node"),
-    api.Option("multiplier", "1", "allocatable cpu that each CPU takes", api.Quantity.parse),
+    api.Option(
+        "topology",
+        "",
+        "Simulate NUMA nodes and their CPUs, such as 2x8. By default, the real CPUs are published.",
+        _topology,
+    ),
+    api.Option("sysfs", "/sys", "Read sysfs from this directory.", _folder),
+    api.Option(
+        "devices",
+        "numa",
+        "With 'numa', each NUMA node is a device. With 'cpu', each CPU is a device cpu-N, and "
+        "claims request a count.",
+        _devices,
+    ),
+    api.Option("capacity", "cpus", "Give the capacity of a NUMA node this name."),
+    api.Option(
+        "multiplier",
+        "1",
+        "Count each CPU as this much of the node's allocatable cpu.",
+        api.Quantity.parse,
+    ),
     api.Option(
         "pcie",
         "no",
-        "yes: attribute pcieRoot; a list if a NUMA node has several",
+        "Publish the attribute pcieRoot, as a list if a NUMA node has several roots.",
         simulation.yes,
     ),
     simulation.VARIABLES,

@@ -55,12 +55,12 @@ class FabricProfile:
     SUMMARY: ClassVar[str] = "devices of a simulated fabric"
     DRIVER_NAME: ClassVar[str] = "fabric.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("url", "http://127.0.0.1:8600", "URL of the fabric manager", Client),
-        api.Option("pool", "fabric", "pool name in the ResourceSlices"),
+        api.Option("url", "http://127.0.0.1:8600", "Reach the fabric manager at this URL.", Client),
+        api.Option("pool", "fabric", "Publish the devices in this pool."),
+        api.Option("confirm", "no", "Bind a pod only after its node has found the device.", _yes),
         api.Option(
-            "confirm", "no", "yes: bind a pod only after its node has found the device", _yes
+            "local", "0", "Publish this many node-local devices outside the fabric.", _count
         ),
-        api.Option("local", "0", "number of node-local devices outside the fabric", _count),
     )
 
     def __init__(self, context: api.Context) -> None:

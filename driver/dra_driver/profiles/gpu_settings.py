@@ -86,56 +86,77 @@ def _amounts(text: str) -> dict[str, api.Quantity]:
 
 
 OPTIONS: Final = (
-    api.Option("count", "8", f"number of GPUs, 0 to {COUNT_MAX}", simulation.number(COUNT_MAX)),
-    api.Option("model", "SIM-100", "attribute 'model'", _short),
     api.Option(
-        "driver-version", "1.0.0", "attribute 'driverVersion', a semantic version", _version
+        "count",
+        "8",
+        f"Simulate this many GPUs, from 0 to {COUNT_MAX}.",
+        simulation.number(COUNT_MAX),
+    ),
+    api.Option("model", "SIM-100", "Set the attribute 'model'.", _short),
+    api.Option(
+        "driver-version",
+        "1.0.0",
+        "Set the attribute 'driverVersion' to this semantic version.",
+        _version,
     ),
     api.Option(
-        "uuid-seed", "", "any text; gives a second driver of this profile on a node other UUIDs"
+        "uuid-seed",
+        "",
+        "Derive the UUIDs from this text, so that a second driver with this profile on a node "
+        "gets different ones.",
     ),
-    api.Option("memory", "80Gi", "capacity 'memory', a quantity", api.Quantity.parse),
+    api.Option("memory", "80Gi", "Set the capacity 'memory' to this quantity.", api.Quantity.parse),
     api.Option(
         "failed",
         "",
-        "indices of GPUs with the taint gpu.example.com/failed:NoExecute",
+        "Give the GPUs with these indices the taint gpu.example.com/failed:NoExecute.",
         _indices,
     ),
     api.Option(
         "fault-effect",
         "NoSchedule",
-        f"effect of the taint of a GPU with a file in {FAULTS_DIR}; empty for no taint",
+        f"Taint a GPU with this effect while it has a file in {FAULTS_DIR}. Leave it empty for no "
+        "taint.",
         _effect,
     ),
     api.Option(
         "partitions",
         "0",
-        "number of partitions of each GPU, which share its counters with the device gpu-N-full",
+        "Divide each GPU into this many partitions, which share its counters with the device "
+        "gpu-N-full.",
         simulation.number(16),
     ),
     api.Option(
         "shared",
         "no",
-        "yes: claims share the capacities 'memory' and 'compute'",
+        "Let claims share the capacities 'memory' and 'compute'.",
         simulation.yes,
     ),
     api.Option(
         "pod-overhead",
         "",
-        "what a pod takes of the node for each of its GPUs, e.g. cpu=100m,memory=64Mi",
+        "Reserve these node resources for each GPU of a pod, such as cpu=100m,memory=64Mi.",
         _amounts,
     ),
-    api.Option("container-overhead", "", "the same for a container and each of its GPUs", _amounts),
+    api.Option(
+        "container-overhead",
+        "",
+        "Reserve these node resources for each GPU of a container.",
+        _amounts,
+    ),
     api.Option(
         "binding-condition",
         "",
-        "condition that pods wait for, e.g. Ready; the attacher 'delay' sets it",
+        "Make pods wait for this condition, such as Ready. The attacher 'delay' sets it.",
     ),
     simulation.NUMA,
-    api.Option("ring", "no", "yes: list attribute 'links', to the two neighbours", simulation.yes),
     api.Option(
-        "status", "no", "yes: claims get data about the GPU in their status", simulation.yes
+        "ring",
+        "no",
+        "Publish the list attribute 'links', which connects each GPU to its two neighbours.",
+        simulation.yes,
     ),
+    api.Option("status", "no", "Write data about the GPU to each claim's status.", simulation.yes),
     simulation.METADATA,
     simulation.VARIABLES,
 )

@@ -56,9 +56,11 @@ class NetProfile:
     DRIVER_NAME: ClassVar[str] = "net.example.com"
     CONFIG: ClassVar[type] = NetConfig
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("count", "4", "number of cards, 0 to 10000", simulation.number(10_000)),
+        api.Option(
+            "count", "4", "Simulate this many cards, from 0 to 10000.", simulation.number(10_000)
+        ),
         simulation.NUMA,
-        api.Option("status", "yes", "yes: claims get network data in their status", simulation.yes),
+        api.Option("status", "yes", "Write network data to each claim's status.", simulation.yes),
         simulation.METADATA,
         simulation.VARIABLES,
     )

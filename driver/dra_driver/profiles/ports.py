@@ -34,13 +34,14 @@ class PortsProfile:
         api.Option(
             "count",
             "8",
-            f"number of ports in each pool, 0 to {_COUNT_MAX}",
+            f"Simulate this many ports in each pool, from 0 to {_COUNT_MAX}.",
             simulation.number(_COUNT_MAX),
         ),
         api.Option(
             "zones",
             "",
-            f"values of {_ZONE}, separated by commas; empty: one pool for all nodes",
+            f"Publish a pool for each of these comma-separated values of {_ZONE}. By default, one "
+            "pool serves all nodes.",
             _zones,
         ),
     )

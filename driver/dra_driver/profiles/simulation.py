@@ -46,14 +46,16 @@ def _variables(text: str) -> str:
 NUMA: Final = api.Option(
     "numa",
     "0",
-    "number of NUMA nodes, each with a PCIe root, for the attributes numaNode and pcieRoot",
+    "Simulate this many NUMA nodes, each with a PCIe root, and publish the attributes numaNode "
+    "and pcieRoot.",
     number(16),
 )
-METADATA: Final = api.Option("metadata", "no", "yes: containers get a device metadata file", yes)
+METADATA: Final = api.Option("metadata", "no", "Give containers a device metadata file.", yes)
 VARIABLES: Final = api.Option(
     "variables",
     "default",
-    "example-driver: containers get the variables of kubernetes-sigs/dra-example-driver",
+    "With 'example-driver', containers get the same environment variables as from "
+    "kubernetes-sigs/dra-example-driver.",
     _variables,
 )
 

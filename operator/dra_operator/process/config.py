@@ -20,6 +20,7 @@ from dra_core.errors import InvalidValue
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator import deprecated
 from dra_operator.process.interfaces import Mode
+from dra_service import help_pages
 from dra_service.process import settings
 from dra_service.process.settings import choice, flag, number
 
@@ -28,6 +29,24 @@ HISTORY_DAYS: Final = 90
 HISTORY_LIMIT: Final = 5000
 _DAY: Final = 86400.0
 _NAMESPACE_VARIABLES: Final = ("DRA_OPERATOR_NAMESPACE", "DRA_OPERATOR_NAMESPACES")
+_HELP: Final = """Evict pods from tainted devices, and drain, repair and attach devices.
+
+The operator works with any DRA driver. It usually runs as a Deployment that the Helm chart
+installs, but it can also run outside the cluster with a kubeconfig.
+
+Examples:
+  # Run a single instance that only logs which pods the taints would evict
+  dra-operator --mode observe --no-leader-election
+
+  # Evict pods, in a cluster whose own eviction controller is disabled
+  dra-operator --mode evict --http-address :8080
+
+  # Also carry out DeviceRepairPolicies
+  dra-operator --repair-namespace dragoman-repair
+
+  # Also run your own kopf handlers
+  dra-operator --handlers handlers.py
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,11 +95,11 @@ def parse(arguments: Sequence[str]) -> Settings | int:
 
     Raises InvalidValue if a setting is not valid.
     """
-    command = click.Command(
+    command = help_pages.Command(
         name=PROGRAM,
         params=_parameters(),
         callback=_settings,
-        help="Evicts pods from tainted devices, and drains, repairs and attaches devices.",
+        help=_HELP,
         epilog="Every flag can also be an environment variable (DRA_OPERATOR_POOL_SHARE) or a key "
         "in the YAML file of --config (pool-share: 0.1). Flags take precedence over the "
         "environment, which takes precedence over the file.",
@@ -96,116 +115,122 @@ def _parameters() -> list[click.Parameter]:
         choice(
             "--mode",
             [mode.value for mode in (Mode.AUTO, Mode.OBSERVE, Mode.EVICT)],
-            "evict: evict pods; observe: only log which pods would be evicted; auto: evict unless "
-            "kube-controller-manager does.",
+            "Choose how to handle pods on devices with a NoExecute taint. 'evict' evicts them, "
+            "and 'observe' only logs them. 'auto' evicts unless kube-controller-manager does. "
+            "Before Kubernetes 1.37, 'auto' always observes, so use 'evict' there if Kubernetes' "
+            "own eviction controller is disabled. Drains work in every mode.",
         ),
         click.Option(
             ["--namespace", "namespaces"],
             multiple=True,
             callback=_namespaces,
-            help="Watch pods and claims in this namespace only; can be repeated. An empty value is "
-            "an error.  [default: all]",
+            help="Watch pods and claims only in this namespace. The flag can be repeated. An "
+            "empty value is an error.  [default: all]",
         ),
         number(
             "--pods-per-second",
             20.0,
             (0.01, 1000.0),
-            "Maximum rate of eviction requests.",
+            "Send at most this many eviction requests per second.",
             "NUMBER",
         ),
         number(
             "--pool-share",
             0.25,
             (0.0, 1.0),
-            "Maximum share of the pods using a device pool that one DeviceTaintRule or "
-            "ResourceSlice evicts at a time. One pod is always allowed.",
+            "Let one DeviceTaintRule or ResourceSlice evict at most this fraction of a device "
+            "pool's pods at a time. One pod is always allowed.",
             "SHARE",
         ),
         number(
             "--hold-share",
             0.5,
             (0.0, 1.0),
-            "If a DeviceTaintRule would evict over 10 pods and over this share of all pods with "
-            f'devices, it evicts none until it has the annotation {CONFIRMED}: "true".',
+            "Require confirmation for a DeviceTaintRule that would evict more than 10 pods and "
+            "more than this fraction of all pods with devices. Such a rule evicts nothing until "
+            f'it has the annotation {CONFIRMED}: "true".',
             "SHARE",
         ),
         number(
             "--delete-after",
             None,
             (0.0, 1e9),
-            "If a pod still cannot be evicted after this time, delete it, ignoring "
-            "PodDisruptionBudgets.  [default: never]",
+            "Delete a pod that still cannot be evicted after this time, ignoring "
+            "PodDisruptionBudgets. This requires the permission that the Helm value "
+            "operator.allowPodDeletion grants.  [default: never]",
         ),
         number(
             "--report-pending-after",
             120.0,
             (0.0, _DAY),
-            "Write the Event DeviceDriverMissing if a pod has not started after this time and the "
-            "driver does not publish its devices. 0: never.",
+            "Record a DeviceDriverMissing Event if a pod has not started after this time and the "
+            "driver does not publish its devices. Use 0 to disable the Event.",
         ),
         number(
             "--explain-pending-after",
             0.0,
             (0.0, _DAY),
-            "Write the Event DevicesUnavailable, with the reason, if a pod has not been scheduled "
-            "after this time because of its devices. 0: never.",
+            "Record a DevicesUnavailable Event, with the reason, if a pod is still unscheduled "
+            "after this time because of its devices. Use 0 to disable the Event.",
         ),
         choice(
             "--empty-effect",
             ("matches-all", "in-tree"),
-            "matches-all: a toleration without an effect tolerates NoExecute, as the API reference "
-            "says; in-tree: it does not, as in kube-controller-manager before 1.38.",
+            "Choose whether a toleration without an effect tolerates NoExecute. With "
+            "'matches-all' it does, as the API reference says. With 'in-tree' it does not, as in "
+            "kube-controller-manager before 1.38.",
         ),
         number(
             "--resync-interval",
             300.0,
             (1.0, _DAY),
-            "Interval at which the cache is compared with the API server.",
+            "Compare the cache with the API server at this interval.",
         ),
         click.Option(
             ["--attacher", "attachers"],
             multiple=True,
             metavar="DRIVER=NAME",
-            help="Attach the devices of this driver with this attacher; can be repeated.  "
-            "[default: none]",
+            help="Attach this driver's devices with the named attacher. The flag can be "
+            "repeated.  [default: none]",
         ),
         click.Option(
             ["--attacher-option", "attacher_options"],
             multiple=True,
             metavar="DRIVER:KEY=VALUE",
-            help="An option for the attacher of this driver; can be repeated.",
+            help="Pass an option to this driver's attacher. The flag can be repeated.",
         ),
         number(
             "--attach-deadline",
             540.0,
             (1.0, _DAY),
-            "Give up on a device that is not attached this long after its allocation. Must be less "
-            "than the scheduler's bindingTimeout.",
+            "Give up on a device that is not attached this long after its allocation. The value "
+            "must be less than the scheduler's bindingTimeout.",
         ),
         click.Option(
             ["--repair-namespace"],
-            help="Carry out DeviceRepairPolicies, with the PodTemplates of this namespace. Their "
-            "pods run there, too.  [default: policies are ignored]",
+            help="Carry out DeviceRepairPolicies, using the PodTemplates in this namespace. The "
+            "repair pods also run there.  [default: policies are ignored]",
         ),
         click.Option(
             ["--driver-daemonset", "driver_daemonsets"],
             multiple=True,
             metavar="DRIVER=NAMESPACE/NAME",
-            help="The DaemonSet whose pod a repair with restartDriver or pauseClients evicts; can "
-            "be repeated for other drivers.  [default: none]",
+            help="Identify the driver's DaemonSet, whose pod a repair with restartDriver or "
+            "pauseClients evicts. Repeat the flag for other drivers.  [default: none]",
         ),
         click.Option(
             ["--client-daemonset", "client_daemonsets"],
             multiple=True,
             metavar="DRIVER=NAMESPACE/NAME",
-            help="Another DaemonSet that keeps this driver's devices open, and that pauseClients "
-            "takes off the node; can be repeated.  [default: none]",
+            help="Identify another DaemonSet that keeps this driver's devices open, so that "
+            "pauseClients also stops its pod on the node. The flag can be repeated.  [default: "
+            "none]",
         ),
         flag(
             "--pause-priority-class",
             "dragoman-operator",
-            "PriorityClass of the pods that no workload may preempt during a pause. It should be "
-            "the highest below the system's.",
+            "Use this PriorityClass for the pods that workloads must not preempt while "
+            "pauseClients is in effect. It should be the highest class below the system classes.",
         ),
         flag(
             "--request-reboots/--no-request-reboots",
@@ -215,56 +240,59 @@ def _parameters() -> list[click.Parameter]:
         flag(
             "--max-rebooting-nodes",
             1,
-            "How many nodes have that condition at a time.",
+            "Set the condition DeviceNeedsReboot on at most this many nodes at a time.",
             type=click.IntRange(0, 100),
             metavar="NUMBER",
         ),
         flag(
             "--repair-history-days",
             HISTORY_DAYS,
-            "How long finished DeviceRepairs stay.",
+            "Keep finished DeviceRepairs for this many days.",
             type=click.IntRange(1, 3650),
             metavar="DAYS",
         ),
         flag(
             "--repair-history-limit",
             HISTORY_LIMIT,
-            "How many of them stay at most. Those of a card that is out of service always stay.",
+            "Keep at most this many finished DeviceRepairs. Those of a card that is out of "
+            "service are always kept.",
             type=click.IntRange(1, 50000),
             metavar="NUMBER",
         ),
         click.Option(
             ["--prometheus-url"],
             metavar="URL",
-            help="The Prometheus that has the alerts of DeviceRepairPolicies.  [default: none]",
+            help="Read the alerts that DeviceRepairPolicies refer to from this Prometheus "
+            "server.  [default: none]",
         ),
         click.Option(
             ["--prometheus-token-file"],
             type=settings.PATH,
-            help="File with a bearer token for Prometheus.  [default: none]",
+            help="Authenticate to Prometheus with the bearer token in this file.  [default: none]",
         ),
         click.Option(
             ["--prometheus-ca-file"],
             type=settings.PATH,
-            help="File with the CA of Prometheus.  [default: the system's]",
+            help="Verify Prometheus with the certificate authority in this file.  [default: the "
+            "system's authorities]",
         ),
-        number("--prometheus-interval", 10.0, (0.1, 60.0), "Interval at which alerts are read."),
+        number("--prometheus-interval", 10.0, (0.1, 60.0), "Read the alerts at this interval."),
         click.Option(
             ["--handlers"],
             type=settings.PATH,
-            help="A Python file with kopf handlers of your own. They run on the instance that "
-            "holds the Lease.  [default: none]",
+            help="Load your own kopf handlers from this Python file. They run on the instance "
+            "that holds the Lease.  [default: none]",
         ),
         flag(
             "--leader-election/--no-leader-election",
             True,
-            "Only the instance that holds the Lease evicts and attaches.",
+            "Evict pods and attach devices only while this instance holds the Lease.",
         ),
-        flag("--lease-namespace", "dragoman-system", "Namespace of the Lease."),
-        flag("--lease-name", "dragoman-operator", "Name of the Lease."),
+        flag("--lease-namespace", "dragoman-system", "Keep the Lease in this namespace."),
+        flag("--lease-name", "dragoman-operator", "Use the Lease with this name."),
         click.Option(
             ["--identity"],
-            help="Name of this instance in the Lease.  [default: host name and a random part]",
+            help="Hold the Lease under this name.  [default: the host name and a random suffix]",
         ),
     ]
 

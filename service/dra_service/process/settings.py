@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from dra_core.errors import InvalidValue
+from dra_service.help_pages import ConnectionOption
 from dra_service.process import settings_file
 
 PATH: Final = click.Path(path_type=Path)
@@ -72,16 +73,32 @@ def add_old_name(command: click.Command, old: str, new: str) -> None:
 
 
 def _common_flags() -> list[click.Parameter]:
-    credentials = "Credentials.  [default: $KUBECONFIG, ~/.kube/config, the pod's service account]"
-    probes = "Serve /healthz, /readyz and /metrics, e.g. at :8080.  [default: off]"
+    credentials = (
+        "Connect to the cluster with this kubeconfig file.  [default: $KUBECONFIG, "
+        "~/.kube/config, the pod's service account]"
+    )
+    probes = "Serve /healthz, /readyz and /metrics at this address, such as :8080.  [default: off]"
     return [
         flag(
-            "--config", None, "YAML file with settings.", type=PATH, is_eager=True, callback=_load
+            "--config",
+            None,
+            "Read settings from this YAML file.",
+            type=PATH,
+            is_eager=True,
+            callback=_load,
         ),
-        flag("--kubeconfig", None, credentials, type=PATH),
+        ConnectionOption(["--kubeconfig"], default=None, help=credentials, type=PATH),
         flag("--http-address", None, probes, metavar="HOST:PORT", callback=_address),
-        choice("--log-level", ("info", "debug", "warning", "error"), "Minimum level of messages."),
-        choice("--log-format", ("auto", "json", "text"), "auto: text on a terminal, else JSON."),
+        choice(
+            "--log-level",
+            ("info", "debug", "warning", "error"),
+            "Log only messages of this level or higher.",
+        ),
+        choice(
+            "--log-format",
+            ("auto", "json", "text"),
+            "Write logs in this format. 'auto' selects text on a terminal, and JSON otherwise.",
+        ),
     ]
 
 

@@ -68,6 +68,14 @@ def named(node, device, driver=GPU):
     return {"driver": driver, "pool": node, "device": device}
 
 
+@pytest.mark.parametrize("manager", ["dra", "helm"])
+@pytest.mark.parametrize("others", [[], [named("node-1", "gpu-0")]])
+def test_the_advice_to_return_a_device_shows_why_it_was_cordoned(cluster, manager, others):
+    cluster.maintain("broken", named("node-2", "gpu-0"), *others, manager=manager)
+    cluster.change(f"{PATH}/broken", lambda stored: stored["spec"].update(reason="ecc"))
+    assert "still holds node-2/gpu-0 (reason: ecc); " in cluster.dra("undrain --node=node-2").err
+
+
 def test_the_advice_for_a_whole_node_names_what_else_it_returns(cluster):
     cluster.maintain("node", {"node": "node-2"})
     done = cluster.dra("undrain gpu-2")

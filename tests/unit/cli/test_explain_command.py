@@ -284,7 +284,7 @@ def test_manifests_without_a_namespace_are_in_the_one_that_is_given(case: Case) 
     ("words", "message"),
     [
         (["deployment"], "the name of the deployment is missing"),
-        (["service", "web"], "unknown object 'service'"),
+        (["service", "web"], "'service' is not a supported kind"),
         (["widget.example.com/a"], "unknown object"),
         (["pod/p", "-A"], "leave out the name"),
         (["-l", "a=b=c"], "is not a label selector"),

@@ -65,10 +65,19 @@ class HostProfile:
     SUMMARY: ClassVar[str] = "device nodes of the host: /dev/fuse, render nodes, USB sticks"
     DRIVER_NAME: ClassVar[str] = "host.dragoman.internal"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("sets", "", "YAML file with device sets; empty: only the default sets"),
-        api.Option("dev", "/dev", "where /dev of the host is mounted", _folder),
-        api.Option("sysfs", "/sys", "where sysfs is mounted", _folder),
-        api.Option("cdi", "/etc/cdi", "folder with CDI specs, besides --cdi-dir", _folder),
+        api.Option(
+            "sets",
+            "",
+            "Read device sets from this YAML file. By default, only the built-in sets are used.",
+        ),
+        api.Option("dev", "/dev", "Read the host's /dev from this directory.", _folder),
+        api.Option("sysfs", "/sys", "Read sysfs from this directory.", _folder),
+        api.Option(
+            "cdi",
+            "/etc/cdi",
+            "Read CDI specs from this directory, in addition to --cdi-dir.",
+            _folder,
+        ),
     )
 
     def __init__(

@@ -1,0 +1,66 @@
+"""Adds the working form to the error for a command line that people often type by analogy."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+#: By group and subcommand: words that mean the same. click would suggest one that looks the same.
+_SYNONYMS: Final = {
+    "dra": {
+        "devices": ("get", "list", "ls"),
+        "explain": ("describe", "why"),
+        "lint": ("validate",),
+        "new-driver": ("new", "init"),
+    },
+    "dra host": {"list": ("get", "ls", "show", "devices")},
+    "dra repair": {
+        "list": ("get", "ls", "show", "status", "history"),
+        "start CARD": ("run", "create"),
+    },
+    "dra sandbox": {
+        "up": ("start", "create", "run", "new", "init"),
+        "down": ("stop", "delete", "destroy", "remove", "rm", "kill"),
+        "status": ("get", "list", "ls", "show", "info", "env"),
+    },
+    "dra state": {
+        "inspect DIRECTORY": ("get", "list", "ls", "show"),
+        "verify DIRECTORY": ("check",),
+        "repair DIRECTORY": ("fix",),
+    },
+}
+#: By command: the flag that an extra argument is usually meant for, and what it does.
+_FLAG_FOR_ARGUMENT: Final = {
+    "dra doctor": ("-f FILE", "read a file"),
+    "dra simulate": ("-f FILE", "read a file"),
+    "dra host list": ("-f FILE", "read a file"),
+    "dra host classes": ("-f FILE", "read a file"),
+    "dra sandbox up": ("--name NAME", "name the sandbox"),
+    "dra sandbox down": ("--name NAME", "name the sandbox"),
+    "dra sandbox status": ("--name NAME", "name the sandbox"),
+}
+_NODE_WITH_NAME: Final = (
+    "--node takes no name here, because it checks the machine that dra runs on; log in to the "
+    "node, and run as root: dra doctor --node"
+)
+
+
+def message(error: click.UsageError) -> str:
+    text = error.format_message().rstrip(".")
+    if error.ctx is None:
+        return text
+    command = error.ctx.command_path
+    if isinstance(error, click.NoSuchCommand):
+        for meant, words in _SYNONYMS.get(command, {}).items():
+            if error.command_name in words:
+                return f"No such command {error.command_name!r}; use: {command} {meant}"
+    has_extra_argument = text.startswith("Got unexpected extra argument")  # click has no class
+    if command == "dra doctor":
+        has_value = isinstance(error, click.BadOptionUsage) and error.option_name == "--node"
+        if has_value or (has_extra_argument and error.ctx.params.get("node")):
+            return _NODE_WITH_NAME
+    if has_extra_argument and command in _FLAG_FOR_ARGUMENT:
+        flag, purpose = _FLAG_FOR_ARGUMENT[command]
+        return f"{text}; to {purpose}, use: {command} {flag}"
+    return text
