@@ -1,7 +1,6 @@
 """Runs the commands of a page in one shell, as a reader would type them.
 
 * A block ``sh`` has a command or a comment on each line. A command may have a text in ``<<EOF``.
-  The lines from ``if`` to ``fi`` are one command.
 * A block ``console`` has commands after ``$``, each followed by its output, if that is to be
   compared. ``…`` stands for any text.
 * A block ``python`` or ``yaml`` whose first line is a comment with a file name is saved there.
@@ -31,9 +30,7 @@ from dra_docs import ROOT
 #: Commands that change nothing. They are repeated until the cluster has reached the shown state.
 _READS: Final = re.compile(r"(kubectl )?(dra (devices|explain|doctor)|get|logs)\b")
 _ATTEMPTS: Final = 200
-_COMMAND: Final = re.compile(
-    r"^(?!#)(?:[^\n]*<<EOF\n.*?^EOF$|if [^\n]*then\n.*?^fi$|[^\n]+)", re.MULTILINE | re.DOTALL
-)
+_COMMAND: Final = re.compile(r"^(?!#)(?:[^\n]*<<EOF\n.*?^EOF$|[^\n]+)", re.MULTILINE | re.DOTALL)
 #: The environment exists and is in use, so make leaves it alone. Tests cannot run all tests,
 #: and kind has a test of its own.
 _MAKE: Final = """

@@ -171,7 +171,8 @@ def status(name: str) -> int:
 
     found = Sandbox.find(name)
     if found is None:
-        terminal.line(f"sandbox {name!r} is not running; start it with: dra sandbox up")
+        # As a comment, because a shell may evaluate this output.
+        terminal.line(f"# sandbox {name!r} is not running; start it with: dra sandbox up")
         return 1
     _print_settings(found)
     for program, pid in found.programs().items():

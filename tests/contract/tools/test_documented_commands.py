@@ -5,6 +5,7 @@ import re
 import pytest
 
 from dra_docs import ROOT, sessions
+from dra_driver import api
 from dra_testing import pods
 from testcluster import build
 from testcluster.errors import Unavailable
@@ -20,12 +21,14 @@ PAGES = [
     "docs/start/getting-started.md",
     "docs/build/write-a-driver.md",
     "docs/build/conformance.md",
+    "docs/use/request-devices.md",
     "docs/use/lint.md",
     "docs/use/cel.md",
     "docs/reference/cel-rules.md",
     "docs/build/binding.md",
     "docs/build/node-resources.md",
 ]
+REQUESTS = "docs/use/request-devices.md"
 KOPF = "docs/build/kopf.md"
 #: The other pages are variations: they start sandboxes for features that have tests of their own.
 MARKS = {"docs/use/lint.md": (), "docs/use/cel.md": ()}
@@ -67,7 +70,7 @@ def steps_without_kubectl(page):
     [
         pytest.param(page, marks=MARKS.get(page, pytest.mark.variation))
         for page in PAGES
-        if steps_without_kubectl(page)
+        if steps_without_kubectl(page) and page != REQUESTS  # all but its cleanup needs kubectl
     ],
 )
 def test_the_sections_that_need_python_alone(page, short_path):
@@ -125,29 +128,44 @@ def test_the_readme_has_the_handler_that_helm_installs():
     assert saved in [step.command for step in sessions.steps(ROOT / KOPF)]
 
 
-@pytest.mark.parametrize(
-    ("section", "missing", "called"),
-    [
-        ("Write a driver", "dra", ""),
-        ("Write a driver", None, "dra sandbox up\n"),
-        ("Add a kopf handler", "dra", ""),
-        ("Add a kopf handler", "kubectl", ""),
-        ("Add a kopf handler", "kopf", ""),
-        ("Add a kopf handler", None, "dra sandbox up\n"),
-    ],
-)
-def test_the_readme_stops_if_a_program_is_missing_or_fails(section, missing, called, short_path):
+def blocks(page, language):
+    return re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / page).read_text())
+
+
+@pytest.mark.parametrize("dra", ["missing", "failing"])
+def test_no_block_of_the_readme_reaches_the_cluster_of_a_new_terminal(dra, short_path):
     with sessions.shell(short_path) as shell:
-        (short_path / "calls").touch()
-        for name in {"dra", "kopf", "kubectl", "python"} - {missing}:
+        for name in ["kopf", "kubectl", "python"] + ["dra"] * (dra == "failing"):
             program = short_path / "bin" / name
-            program.write_text(f'#!/bin/sh\necho {name} "$@" >>calls\nexit 1\n')
+            script = f'[ "$1" = sandbox ] || echo {name} "$KUBECONFIG" >>calls; exit 1'
+            program.write_text(f"#!/bin/sh\n{script}\n")
             program.chmod(0o755)
-        shell.run(f"PATH={short_path}/bin")
-        for step in readme_section(section):
-            shell.run(step.command)
-        assert shell.run("wait; echo open") == (0, "open\n")
-        assert (short_path / "calls").read_text() == called
+        for block in blocks("README.md", "sh"):
+            if "kind-dragoman" not in block:
+                shell.run(f"export KUBECONFIG=production PATH={short_path}/bin\n{block}wait")
+    calls = [line.split() for line in (short_path / "calls").read_text().splitlines()]
+    assert {name for name, _ in calls} >= {"kopf", "kubectl", "python"}
+    assert {kubeconfig for _, kubeconfig in calls} == {"/dev/null"}
+
+
+def test_the_status_of_a_stopped_sandbox_can_be_evaluated(short_path):
+    with sessions.shell(short_path) as shell:
+        assert shell.run('eval "$(dra sandbox status)"') == (0, "")
+
+
+def test_the_mapping_of_the_readme_is_half_a_cpu():
+    (code,) = (block for block in blocks("README.md", "python") if "node_allocatable" in block)
+    names = {"api": api}
+    exec(code, names)  # noqa: S102 - our own page
+    assert str(names["device"].node_allocatable["cpu"].mapping.device_multiplier) == "500m"
+
+
+def test_the_claims_of_the_page_on_requests_are_those_of_the_examples_that_it_runs():
+    shown = blocks(REQUESTS, "yaml")[1:]
+    applied = re.findall(r"kubectl apply -k (\S+)", (ROOT / REQUESTS).read_text())
+    assert len(shown) == 6
+    for claim, example in zip(shown, applied, strict=True):
+        assert claim in (ROOT / example / "example.yaml").read_text().split("---\n")
 
 
 def test_the_readme_reaches_no_other_cluster_if_kind_has_not_started():
