@@ -116,11 +116,11 @@ dra-operator:
   RepairBraking:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: More devices have failed than [`maxUnavailable`](../operate/repair-policy.md#how-many-cards-are-out-at-once) allows to take out of service.
+    meaning: More devices have failed than [`maxUnavailable`](../operate/repair.md#limit-how-many-cards-are-out-of-service) allows to take out of service.
   RepairHeld:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A [mass fault](../operate/repair-policy.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
+    meaning: A [mass fault](../operate/repair-operations.md#resume-after-the-circuit-breaker-trips) waits for a person. The note has the command that confirms it.
   RepairCardMoved:
     type: Warning
     object: DeviceRepairPolicy

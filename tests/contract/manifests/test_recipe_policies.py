@@ -77,7 +77,7 @@ def test_a_missing_metric_is_in_the_status_and_keeps_no_card_out(names_the_card)
 @pytest.mark.go
 @pytest.mark.parametrize("recipe", POLICIES)
 def test_the_overlay_of_the_page_asks_for_one_reboot_of_a_node_with_gpu_lost(recipe, tmp_path):
-    page = (ROOT / "docs/operate/repair-recipes.md").read_text()
+    page = (ROOT / "docs/operate/repair-nvidia.md").read_text()
     (overlay,) = re.findall(r"```yaml\n(resources:.*?)```", page, re.DOTALL)
     shutil.copytree(RECIPES, tmp_path / "dragoman" / "manifests" / "repair")
     (tmp_path / "mine").mkdir()
