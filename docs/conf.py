@@ -49,7 +49,12 @@ def adapt(_, name, source):
         target = (ROOT / name).parent / match[2]
         if (target / "README.md").exists():
             return f"[{match[1]}]({match[2]}/README.md)"
-        return match[1] if target.exists() and target.suffix != ".md" else match[0]
+        if not target.exists() or target.suffix == ".md":
+            return match[0]
+        path = target.resolve().relative_to(ROOT).as_posix()
+        if path.endswith(match[1].strip("`")):  # without the link, a part of a path is no help
+            return f"`{path}`"
+        return match[1]
 
     text = LINK.sub(link, source[0])
     if name == root_doc:
