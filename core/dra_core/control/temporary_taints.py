@@ -37,11 +37,11 @@ class TemporaryTaint:
     device: DeviceId
     until: datetime
     #: The device is sound, but attached to another node. It can have a rule of each kind.
-    is_held: bool = False
+    is_attached_elsewhere: bool = False
 
     @property
     def name(self) -> str:
-        prefix = HELD_RULE_PREFIX if self.is_held else _NAME_PREFIX
+        prefix = HELD_RULE_PREFIX if self.is_attached_elsewhere else _NAME_PREFIX
         return prefix + hashlib.sha256("\0".join(self.device).encode()).hexdigest()[:16]
 
 
@@ -64,5 +64,7 @@ def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
         until = datetime.strptime(taint.value, _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:
         return None
-    found = TemporaryTaint(device, until, is_held=rule.metadata.name.startswith(HELD_RULE_PREFIX))
+    found = TemporaryTaint(
+        device, until, is_attached_elsewhere=rule.metadata.name.startswith(HELD_RULE_PREFIX)
+    )
     return found if rule.metadata.name == found.name else None

@@ -183,13 +183,14 @@ class AttachmentController:
         clock, result = self._dependencies.clock, "listed"
         listed_at = clock.monotonic()
         with self._lock:
-            held_rules = self._taints.held_rules(driver)  # the list may be older than a later rule
+            # Read first, because the list of attachments may be older than a later rule.
+            rules = self._taints.attached_elsewhere_rules(driver)
         try:
             attachments = list(self._attachers[driver].list_attachments(self._limits.call))
             with self._lock:
                 self._records.compare(driver, attachments, listed_at, clock.now())
-                for device in held_rules.keys() - {item.device for item in attachments}:
-                    self._taints.end_early(held_rules[device])
+                for device in rules.keys() - {item.device for item in attachments}:
+                    self._taints.end_early(rules[device])
         except Exception as error:  # noqa: BLE001 - an attacher can raise and return anything
             result = "failed"
             _log.warning("failed to list attachments", driver=driver, error=describe(error))

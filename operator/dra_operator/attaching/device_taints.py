@@ -4,7 +4,7 @@ Each taint is a DeviceTaintRule with effect NoSchedule for one device. The value
 time at which it expires, so that any instance of the operator can delete the rule then. If the
 scheduler allocates the device nevertheless, the next attempt to attach it is delayed.
 
-A device that is held on another node is tainted only to make the scheduler choose another one. That
+A device that is attached elsewhere is tainted only to make the scheduler choose another one. That
 counts as no failure and delays no attempt, and the taint ends when the device is detached.
 """
 
@@ -53,10 +53,10 @@ class DeviceTaints:
         self._rules: dict[str, tuple[TemporaryTaint, str]] = {}
         #: By UID of a rule: the number of attempts to delete it, and when the next one is due.
         self._deletions: dict[str, tuple[int, datetime]] = {}
-        self._held_duration = timedelta(seconds=limits.held_taint)
-        #: The UID of the claim for which each held device was last tainted.
+        self._attached_elsewhere_duration = timedelta(seconds=limits.attached_elsewhere_taint)
+        #: For each device attached elsewhere, the UID of the claim that it last turned away.
         self._tainted_for: dict[DeviceId, str] = {}
-        #: The UIDs of rules whose device is no longer held.
+        #: The UIDs of rules whose device is no longer attached elsewhere.
         self._ended: set[str] = set()
         self._logged = False
         for result in ("tainted", "no rule"):
@@ -119,10 +119,12 @@ class DeviceTaints:
             )
         return f"the next attempt to attach {device} starts in {delay:g} s"
 
-    def taint_held(self, target: AttachTarget) -> str | None:
+    def taint_attached_elsewhere(self, target: AttachTarget) -> str | None:
         """Returns the text for an Event, or None if no taint keeps the claim from the device."""
         device = target.device
-        taint = TemporaryTaint(device, self._now() + self._held_duration, is_held=True)
+        taint = TemporaryTaint(
+            device, self._now() + self._attached_elsewhere_duration, is_attached_elsewhere=True
+        )
         if _is_tolerated(taint, target):
             return None
         try:
@@ -139,12 +141,12 @@ class DeviceTaints:
         _log.info("held device tainted", device=str(device), rule=taint.name)
         return f"{device} is in use on another node, and tainted by DeviceTaintRule {taint.name}"
 
-    def held_rules(self, driver: str) -> dict[DeviceId, str]:
-        """Returns the UID of the rule of each held device."""
+    def attached_elsewhere_rules(self, driver: str) -> dict[DeviceId, str]:
+        """Returns the UID of the rule of each device that is attached elsewhere."""
         return {
             taint.device: uid
             for uid, (taint, _) in self._rules.items()
-            if taint.is_held and taint.device.driver == driver
+            if taint.is_attached_elsewhere and taint.device.driver == driver
         }
 
     def end_early(self, uid: str) -> None:
@@ -152,10 +154,14 @@ class DeviceTaints:
             self._ended.add(uid)
 
     def _searching_claims(self, now: datetime) -> set[str]:
-        """Returns the UIDs of the claims that have lately been turned away from a held device."""
+        """Returns the UIDs of the claims that have lately met a device attached elsewhere."""
         found = set()
         for taint, _ in self._rules.values():
-            if taint.is_held and now < taint.until and taint.device in self._tainted_for:
+            if (
+                taint.is_attached_elsewhere
+                and now < taint.until
+                and taint.device in self._tainted_for
+            ):
                 found.add(self._tainted_for[taint.device])
         return found
 
@@ -169,7 +175,9 @@ class DeviceTaints:
         found = []
         for uid, (taint, name) in self._rules.items():
             # The scheduler tries one device after another, and must not return to the first.
-            is_needed = taint.is_held and self._tainted_for.get(taint.device) in searching
+            is_needed = (
+                taint.is_attached_elsewhere and self._tainted_for.get(taint.device) in searching
+            )
             if (now < taint.until or is_needed) and uid not in self._ended:
                 continue
             attempts, next_at = self._deletions.get(uid, (0, now))

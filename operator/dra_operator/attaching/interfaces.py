@@ -72,8 +72,8 @@ class Limits:
     list_interval: float = 15.0
     #: How long a device is tainted after failures.
     taint: Backoff = field(default_factory=lambda: Backoff(60.0, 900.0))
-    #: How long a device is tainted because it is held on another node.
-    held_taint: float = 60.0
+    #: How long a device is tainted because it is attached elsewhere.
+    attached_elsewhere_taint: float = 60.0
     #: Longest delay of the next attempt, if the scheduler allocates a tainted device nevertheless.
     max_delay: float = 120.0
     #: Pauses after failed calls.

@@ -165,7 +165,7 @@ class Reconciler:
         self, record: AttachmentRecord, target: AttachTarget, reason: str, error: Exception
     ) -> Again:
         can_give_up = isinstance(error, RetryLater) and bool(target.failure_conditions)
-        if can_give_up and self._give_up_if_held(record, target):
+        if can_give_up and self._give_up_if_attached_elsewhere(record, target):
             return Again.now()
         message = describe(error)
         _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
@@ -203,8 +203,10 @@ class Reconciler:
             raise RetryLater("the device is still attached for a claim that has ended")
         return None
 
-    def _give_up_if_held(self, record: AttachmentRecord, target: AttachTarget) -> bool:
-        """Taint a device that is held on another node, and fail the allocation.
+    def _give_up_if_attached_elsewhere(
+        self, record: AttachmentRecord, target: AttachTarget
+    ) -> bool:
+        """Taint a device that is attached elsewhere, and fail the allocation.
 
         Without the taint the claim would get the same device again, so it then keeps waiting.
         """
@@ -213,7 +215,7 @@ class Reconciler:
         holder = next(filter(self._conditions.is_allocated, holders), None)
         if holder is None or not self._conditions.is_allocated(target):
             return False
-        note = self._taints.taint_held(target)
+        note = self._taints.taint_attached_elsewhere(target)
         if note is None:
             return False
         self._record_event(record, "Normal", "DeviceTainted", note)
@@ -289,7 +291,7 @@ class Reconciler:
         The taint comes first, so that the scheduler does not allocate the same device again. A
         device that was attached, for this claim or another, is sound: that counts as no failure.
         """
-        if record.failure is None and not self._give_up_if_held(record, target):
+        if record.failure is None and not self._give_up_if_attached_elsewhere(record, target):
             self._set_failure(record, target, self._timeout(record))
         failure, api_error = record.failure, None
         if failure is None:
@@ -350,14 +352,14 @@ class Reconciler:
             if not progress.done:
                 return Again.after(self._limits.poll)
             if record.attachment is not None:
-                self._end_held_taint(record.device)
+                self._end_attached_elsewhere_taint(record.device)
         with self._lock:
             record.attachment = None
         return Again.on_change()
 
-    def _end_held_taint(self, device: DeviceId) -> None:
+    def _end_attached_elsewhere_taint(self, device: DeviceId) -> None:
         with self._lock:
-            if uid := self._taints.held_rules(device.driver).get(device):
+            if uid := self._taints.attached_elsewhere_rules(device.driver).get(device):
                 self._taints.end_early(uid)
 
     def _is_used_by_others(self, record: AttachmentRecord, owner: AttachmentOwner) -> bool:

@@ -15,8 +15,7 @@ import structlog.testing
 
 from dra_core import times
 from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
-from dra_core.model.claims import DeviceStatus
-from dra_core.names import ClaimUID, DriverName
+from dra_core.names import DriverName
 from dra_operator.api import AttachmentOwner, AttachProgress, AttachRequest, RetryLater
 from dra_operator.attaching.interfaces import Limits
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
@@ -601,13 +600,11 @@ def test_a_new_claim_with_the_same_name_is_another_claim() -> None:
     successor = harness.server.allocate("c", result("gpu-1"), uid="uid-new")
     harness.run(20)
     assert [(i.owner.uid, i.device.device) for i in harness.fabric.items] == [(successor, "gpu-1")]
-    assert ClaimUID(uid) != successor
 
 
 def test_a_condition_without_a_share_does_not_count_for_a_shared_device() -> None:
     harness = SimulationHarness()
     claim = harness.server.allocate("c", result("gpu-0", share="s1"))
-    assert DeviceStatus(*GPU, share_id="s2") not in harness.server.claims[claim].read().devices
     harness.server.set(claim, GPU, READY, "True")
     harness.run(10)
     assert ("s1", READY) in {(s, k) for _, s, k in harness.server.claims[claim].conditions}

@@ -1,0 +1,30 @@
+"""The commands tell a device that is held on one node from one that has failed to attach."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from dra_core import wire
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
+from dra_core.model.devices import DeviceId
+from dra_testing.command_line import dra, write
+from dra_testing.small_clusters import GPU, node, pod, running, template
+
+pytestmark = pytest.mark.parametrize("is_attached_elsewhere", [True, False])
+
+
+def tainted_cluster(tmp_path, is_attached_elsewhere, *objects):
+    taint = TemporaryTaint(DeviceId(GPU, "a", "gpu-0"), datetime.now(UTC), is_attached_elsewhere)
+    return write(tmp_path / "a.yaml", *node("a", 1), wire.write(taint_rule(taint)), *objects)
+
+
+def test_doctor_does_not_advise_to_move_the_holder(tmp_path, is_attached_elsewhere):
+    file = tainted_cluster(tmp_path, is_attached_elsewhere, *running("holder", "a/gpu-0"))
+    assert ("tainted-in-use" in dra("doctor", "-f", file).out) is not is_attached_elsewhere
+
+
+def test_explain_says_why_a_device_attached_elsewhere_is_tainted(tmp_path, is_attached_elsewhere):
+    file = tainted_cluster(tmp_path, is_attached_elsewhere, template(), pod("p"))
+    assert (
+        "attached to one node" in dra("explain", "ml/p", "-f", file).out
+    ) is is_attached_elsewhere
