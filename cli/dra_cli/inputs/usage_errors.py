@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 #: By group and subcommand: words that mean the same. click would suggest one that looks the same.
-_SYNONYMS: Final = {
+_SYNONYMS: Final[dict[str, dict[str, tuple[str, ...]]]] = {
     "dra": {
         "devices": ("get", "list", "ls"),
         "explain": ("describe", "why"),
