@@ -41,7 +41,8 @@ def run(
     output = StepPrinter(total=story.STEPS + 1)
     with output.step(
         "Start a Kubernetes cluster with two simulated nodes",
-        "This sandbox needs no root: it simulates containers, but drivers and operator are real.",
+        "The cluster is a sandbox that needs no root privileges. Its containers are simulated, "
+        "but the drivers and the operator are the real programs.",
     ):
         sandbox = Sandbox.start(
             "demo",
@@ -68,13 +69,15 @@ def run(
         else:
             sandbox.stop()
     if keep:
-        output.write(f"Next, see who has which device:\n  {_dra()} devices")
+        output.write(f"Next, see which pod uses which device:\n  {_dra()} devices")
     else:
-        output.write("docs/start/getting-started.md has the first steps to type yourself.")
+        output.write("To try the first steps yourself, follow docs/start/getting-started.md.")
         if not Path("docs/start/getting-started.md").exists():
             output.write(f"To get that manual: {_dra()} manifests dragoman && cd dragoman")
         output.write(f"To write a driver: {_dra()} new-driver acme")
-        output.write(f"Next, keep this cluster and look around in it:\n  {_dra()} demo --keep")
+        output.write(
+            f"To run the demo again and explore its cluster afterwards:\n  {_dra()} demo --keep"
+        )
 
 
 def _dra() -> str:

@@ -81,7 +81,7 @@ class ChartEnvironment:
     def create_namespace(self) -> None:
         """From here on, all objects with the demo's names are its own."""
         if self._kubectl("get", "namespaces", f"--selector={_LABEL}", "-o=name"):
-            self._output.write("Removing what an interrupted demo has left")
+            self._output.write("Removing the objects that an interrupted demo left behind")
             self.remove_all()
         taken = self._kubectl("get", f"namespace/{_NAMESPACE}", *self._outside, "-o=name").split()
         if taken:
@@ -219,7 +219,10 @@ def run(
     try:
         Story(environment, cluster, output).run()
     finally:
-        with output.step("Remove what the demo has created", "Then it can run again."):
+        with output.step(
+            "Remove what the demo has created",
+            "The demo deletes only its own objects. You can run it again afterwards.",
+        ):
             environment.remove_all()
 
 

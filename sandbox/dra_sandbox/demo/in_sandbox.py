@@ -70,7 +70,9 @@ class SandboxEnvironment:
         if "driver" not in self._without:
             self._write_gpu_config(count=2)
             command = f"dra-driver --profile gpu --config {self._gpu_config}"
-            self._output.write(f"$ {command}   # on each node; likewise cpu and fabric")
+            self._output.write(
+                f"$ {command}   # started on each node, as are the cpu and fabric drivers"
+            )
             for node in self._sandbox.nodes:
                 self._run_driver(node, "gpu", config=self._gpu_config)
                 self._run_driver(node, "cpu", CPU_OPTIONS)
@@ -113,7 +115,8 @@ class SandboxEnvironment:
     def set_gpu_count(self, count: int) -> None:
         self._write_gpu_config(count)
         self._output.write(
-            f"{self._gpu_config.name} now has count: {count}; the drivers get SIGHUP"
+            f"Setting count: {count} in {self._gpu_config.name}, and reloading the drivers with "
+            "SIGHUP"
         )
         for node in self._sandbox.nodes:
             self._sandbox.signal_program(f"gpu-driver-{node}", signal.SIGHUP)

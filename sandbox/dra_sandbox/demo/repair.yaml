@@ -1,4 +1,4 @@
-# The sandbox runs no commands; the annotations say how a pod ends.
+# The sandbox does not run a container's command. The annotations tell it how each pod terminates.
 apiVersion: v1
 kind: PodTemplate
 metadata:

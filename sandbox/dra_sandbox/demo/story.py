@@ -70,74 +70,80 @@ class Story:
         """Raises StepFailed at the first step whose title does not come true."""
         step = self._output.step
         with step(
-            "Start a DRA driver on each node; it publishes simulated GPUs",
-            "The scheduler knows only those devices that a driver lists in a ResourceSlice.",
+            "Start a DRA driver on each node to publish simulated GPUs",
+            "A driver lists its node's devices in a ResourceSlice. The scheduler can only "
+            "allocate devices that are listed there.",
         ):
             self._publish()
         with step(
-            "Create two pods that request one GPU each; the driver prepares their claims",
-            "A ResourceClaim says what a pod needs; the scheduler writes its choice into the "
-            "claim's status, and the kubelet asks the driver to make that device ready.",
+            "Create two pods that request one GPU each",
+            "A ResourceClaim describes the devices that a pod needs. The scheduler records its "
+            "choice in the claim's status, and the kubelet then asks the driver to prepare that "
+            "device.",
         ):
             self._prepare()
         with step(
-            "A pod asks for a larger GPU than any node has; dra explain tells why it is pending",
-            "A pod waits until a node has devices for all its claims; dra explain names the "
-            "selector that fails, and tries what would fit.",
+            "Find out why a pod is pending",
+            "This pod requests a larger GPU than any node has, so it cannot be scheduled. dra "
+            "explain shows which selector fails, and which change would make the pod fit.",
         ):
             self._explain()
         with step(
-            "Each node gets two more GPUs; the generation of its pool rises",
-            "The scheduler uses only the slices of a pool's highest generation, so it never mixes "
-            "old and new ones.",
+            "Add two GPUs to each node",
+            "A node's GPUs form a pool, and the driver increments the pool's generation for this "
+            "change. The scheduler uses only the latest generation, so it never mixes old and new "
+            "slices.",
         ):
             self._grow_pools()
         with step(
-            "A claim takes CPUs from the node's allocatable",
-            "Without a mapping, the scheduler would give the same CPUs to a claim and to the "
-            "requests of other containers.",
+            "Claim CPUs that count against the node's allocatable resources",
+            "The driver maps these devices to the node's cpu resource. Without that mapping, the "
+            "scheduler could give the same CPUs both to this claim and to other containers.",
         ):
             self._claim_cpus()
         with step(
-            f"GPU {self._gpu} hangs; its pod's status says so, and it gets a taint",
-            "Only the driver sees the fault: it tells the kubelet, and its taint keeps new pods "
-            "away from this one GPU.",
+            f"Simulate a failure of GPU {self._gpu}",
+            "The driver detects the fault and reports it to the kubelet, which updates the pod's "
+            "status. The driver also taints this GPU, so that new pods do not get it.",
         ):
             self._hang()
         with step(
-            "A policy drains the GPU, repairs and tests it with pods, and returns it",
-            "Kubernetes repairs no device, so dragoman's operator does, while the node's other "
-            "GPUs stay in service.",
+            "Repair the GPU automatically with a DeviceRepairPolicy",
+            "Kubernetes does not repair devices, but dragoman's operator can. It drains the GPU, "
+            "runs a repair pod and a test pod, and returns the GPU to service. The node's other "
+            "GPUs keep working.",
         ):
             self._repair()
         with step(
-            f"A DeviceTaintRule taints GPU {self._gpu}; the operator evicts its pod",
-            "With a rule, an administrator taints a device without its driver; the effect "
-            "NoExecute also removes the pods that have it.",
+            f"Evict a pod by tainting GPU {self._gpu} with a DeviceTaintRule",
+            "A rule lets an administrator taint a device without involving its driver. This taint "
+            "has the effect NoExecute, so the operator evicts the pod that uses the GPU.",
         ):
             self._evict()
         with step(
-            f"Drain GPU {self._gpu} for maintenance; its pod moves, too",
-            "Planned work can wait, so a drain respects PodDisruptionBudgets, and tells when the "
-            "device is free.",
+            f"Drain GPU {self._gpu} for maintenance",
+            "A drain evicts the device's pods while respecting PodDisruptionBudgets, and reports "
+            "when the device is free. The replacement pod gets another GPU.",
         ):
             self._drain()
         with step(
-            "A pod waits for a binding condition: its device must first be attached",
-            "This device is in no node yet, so the scheduler allocates it, but holds the pod back "
-            "until the condition is true.",
+            "Request a remote device that must first be attached",
+            "The device is not attached to a node yet. The scheduler allocates it, and delays "
+            "binding the pod until the device's binding condition is True.",
         ):
             self._wait_for_binding()
         with step(
-            f"The device of {FABRIC} is attached; the pod starts",
-            "The operator has set the condition in the claim, so the scheduler binds the pod.",
+            "Start the pod now that its device is attached",
+            f"The operator has attached the {FABRIC} device and set the condition in the claim, "
+            "so the scheduler binds the pod to the node.",
         ):
             self._start_attached()
 
     def _publish(self) -> None:
         nodes = self._environment.start_programs()
         self._output.wait(
-            "a slice of each node", lambda: nodes <= self._cluster.pools(self._driver).keys()
+            "a ResourceSlice from each node",
+            lambda: nodes <= self._cluster.pools(self._driver).keys(),
         )
         self._cluster.print_table(SLICES)
 
@@ -152,7 +158,7 @@ class Story:
     def _explain(self) -> None:
         self._apply("pending.yaml")
         message = self._output.wait(
-            "the scheduler's answer", lambda: self._cluster.why_unschedulable("picky")
+            "the scheduler's decision", lambda: self._cluster.why_unschedulable("picky")
         )
         self._output.write(f"Status of pod picky: {message}")
         if self._dra("explain", "pod/picky", f"--namespace={self._cluster.namespace}"):
@@ -177,7 +183,7 @@ class Story:
                 raise StepFailed(f"the generation of pool {name} has not risen")
 
     def _claim_cpus(self) -> None:
-        pools = self._output.wait(f"a slice of {CPU}", lambda: self._cluster.pools(CPU))
+        pools = self._output.wait(f"a ResourceSlice from {CPU}", lambda: self._cluster.pools(CPU))
         devices = [device for spec in pools.values() for device in spec.get("devices") or []]
         device = next(filter(_suits_cpu_claim, devices), None)
         if device is None:  # a user's own driver, or options
@@ -211,16 +217,11 @@ class Story:
 
     def _repair(self) -> None:
         self._apply("repair.yaml", NAMESPACE=self._environment.repair_namespace)
-        previous = ""
         for reason in ("RepairDraining", "RepairRunning", "RepairTesting", "RepairSucceeded"):
             event = self._output.wait(
                 f"the Event {reason}", partial(self._cluster.events, reason, POLICY)
             )
-            if event == previous:
-                self._output.write(f"Event {reason}")
-            else:
-                self._output.write(f"Event {reason} for policy {event}")
-            previous = event
+            self._output.write(f"Event {reason} for policy {event}")
             if reason == "RepairRunning":
                 self._environment.mend_gpu()  # what the command of a real repair pod would do
         self._cluster.print_table(repair_policy.PATH)
@@ -288,7 +289,9 @@ class Story:
     def _print_allocation(self, pod: str) -> None:
         claim = self._cluster.claim_of(pod)
         name = claim["metadata"]["name"]
-        self._output.write(f"Each pod gets a ResourceClaim from the template. That of {pod}:")
+        self._output.write(
+            f"Each pod gets its own ResourceClaim from the template. This is the claim of {pod}:"
+        )
         self._output.write(f"$ kubectl get resourceclaim {name} -o yaml   # shortened")
         status = {
             "allocation": {"devices": claim["status"]["allocation"]["devices"]},
@@ -305,7 +308,7 @@ class Story:
                 return None
             return pods if len(set(pods.values())) == 2 else None
 
-        pods = self._output.wait("two running pods with a sound GPU each", running)
+        pods = self._output.wait("two running pods with a healthy GPU each", running)
         self._print_devices(pods)
         self._pod = min(pods)
         self._gpu = pods[self._pod]

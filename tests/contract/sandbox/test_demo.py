@@ -24,7 +24,7 @@ STEPS = {
     "driver": "Start a DRA driver on each node",
     "controllers": "Create two pods",
     "scheduler": "Create two pods",
-    "operator": "A policy drains",
+    "operator": "Repair the GPU",
     "fabric": "must first be attached",
 }
 
@@ -62,6 +62,9 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path, monkeypa
     assert "its 3 simulated CPUs take 300m" in output
     assert "NoExecute of DeviceTaintRule overheated-gpu" in output
     assert "fabric.example.com/Attached=True" in output
+    events = re.findall(r"^Event .*", output, re.MULTILINE)
+    assert len(events) == 5
+    assert [event for event in events if not event.partition(": ")[2]] == []
     assert "Demo completed" in output
     assert re.search(r"one-gpu in that file:\n(  .*\n)+ +deviceClassName: gpu.example.com", output)
     assert re.search(r"allocation:\n(  .*\n)+ +device: gpu-\d\n", output)
