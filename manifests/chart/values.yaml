@@ -1,24 +1,28 @@
-# docs/start/install.md in the repository explains how to install.
+# The default values of the dragoman chart. For installation instructions, see docs/start/install.md in the repository.
 
 image:
-  # One image has the driver and the operator. The nodes must be able to pull it.
+  # The repository of the image, which contains both the driver and the operator. The nodes must be able to pull from
+  # it.
   repository: localhost/dragoman
-  # In quotes, since YAML reads 1.10 as the number 1.1. Empty: the appVersion of the chart; for localhost/dragoman
-  # it is dev, which `make image` builds.
+  # The image tag. Defaults to the chart's appVersion, except that localhost/dragoman defaults to dev, which
+  # `make image` builds. Quote the tag, because YAML reads 1.10 as the number 1.1.
   tag: ""
-  # sha256:…; takes precedence over the tag.
+  # The image digest, in the form sha256:…. If set, it takes precedence over the tag.
   digest: ""
+  # The pull policy for the image.
   pullPolicy: IfNotPresent
-# For example [{name: registry-credentials}].
+# The Secrets for pulling the image, such as [{name: registry-credentials}].
 imagePullSecrets: []
 
-# k0s, k3s, rke2, microk8s, talos, gke or openshift: sets the paths on the nodes, and for OpenShift the SCC and the UIDs.
+# The Kubernetes distribution: k0s, k3s, rke2, microk8s, talos, gke or openshift. It selects the paths on the nodes,
+# which default to those of upstream Kubernetes. For OpenShift, it also configures the SCC and the UIDs.
 distribution: ""
 
-# The devices that profile host offers (docs/use/host-devices.md). Each set gets the DeviceClass host-NAME, with the
-# extended resource devic.es/NAME or its resourceName. For these four, {} is the built-in definition, and any other
-# replaces it. `enabled: false` turns a set off. So does null, but not in the values of a parent chart or of a GitOps
-# resource, where Helm or kubectl can drop it before this chart sees it.
+# The device sets that the host profile offers (docs/use/host-devices.md). Each set gets the DeviceClass host-NAME,
+# and the extended resource devic.es/NAME unless it has a resourceName. For the four default sets, {} selects the
+# built-in definition, and any other definition replaces it. To disable a set, use `enabled: false`. null also works,
+# except in the values of a parent chart or a GitOps resource, where Helm or kubectl can drop it before this chart
+# sees it.
 sets:
   fuse: {}
   tun: {}
@@ -28,189 +32,252 @@ sets:
   #   usb: [{vendor: "10c4", product: "ea60"}]
   #   give: [tty]
   #   alias: /dev/zigbee
-# More sets, as in the configuration file of generic-device-plugin.
+# Additional device sets, in the format of generic-device-plugin's configuration file.
 devices: []
-# A second domain for the extended resources, such as squat.ai.
+# A second domain for the extended resources, such as squat.ai. By default, only devic.es is used.
 domain: ""
 
 driver:
+  # Whether to install the driver's DaemonSet.
   enabled: true
-  # host; gpu or net (simulated); cpu (counts the node's CPUs, pins none); or the profile of a vendor's image.
+  # The profile, which determines the devices that the driver publishes. The default, host, offers the device sets
+  # above. gpu and net simulate devices, and cpu publishes the node's CPUs without pinning them. With a vendor's
+  # image, use that image's profile.
   profile: host
-  # The name of the DRA driver. Empty: that of the built-in profile.
+  # The name of the DRA driver. Defaults to the built-in profile's driver name, such as gpu.example.com. You must set
+  # it for a vendor's profile.
   name: ""
-  # Empty: the entry point of the image.
+  # The command of the driver's container. Defaults to the image's entry point.
   command: []
-  # Options of the profile, such as {count: 4}. Quote text that YAML reads as another value: "1.10", "0660", "on".
+  # The profile's options, such as {count: 4}. Quote strings that YAML would read as another type, such as "1.10",
+  # "0660" and "on".
   options: {}
-  # Other settings (docs/reference/driver-settings.md), such as [--log-level=debug].
+  # Additional flags for the driver (docs/reference/driver-settings.md), such as [--log-level=debug].
   extraArgs: []
+  # Additional environment variables for the driver's container.
   extraEnv: []
+  # Additional volumes for the driver's pod.
   extraVolumes: []
+  # Additional volume mounts for the driver's container.
   extraVolumeMounts: []
-  # Containers that run before the driver, as in a pod. One without `image` gets the driver's image, but not its
-  # securityContext. They can mount extraVolumes, and the driver's folder as the volume `plugin`.
+  # Init containers for the driver's pod. They can mount extraVolumes, and the driver's plugin directory as the volume
+  # `plugin`. A container without `image` uses the driver's image, but it does not inherit the driver's
+  # securityContext. To write to `plugin` on a node with SELinux, it needs `seLinuxOptions: {type: spc_t}` in its own
+  # securityContext.
   initContainers: []
-  # The same for containers that run beside the driver.
+  # Additional containers that run alongside the driver. The rules for initContainers, including spc_t, apply to them
+  # too.
   extraContainers: []
-  # More rules for the driver's ClusterRole, such as [{apiGroups: [acme.com], resources: [cards], verbs: [get]}].
+  # Additional RBAC rules for the driver's ClusterRole, such as
+  # [{apiGroups: [acme.com], resources: [cards], verbs: [get]}].
   extraRules: []
-  # The driver sees the node's network interfaces. Its port is then one of the node, so maxSurge must be 0.
+  # Whether the driver runs in the node's network namespace, where it sees the node's interfaces. It then listens on a
+  # port of the node, so maxSurge must be 0.
   hostNetwork: false
-  # The driver sees the node's processes.
+  # Whether the driver runs in the node's PID namespace, where it sees the node's processes.
   hostPID: false
-  # The port of probes and metrics. With hostNetwork, choose one that nothing else on the nodes has.
+  # The port for health probes and metrics. With hostNetwork, choose a port that is free on every node.
   port: 8080
-  # Of the driver's folder: None, HostToContainer, or Bidirectional. Pods get what the driver mounts there only with
-  # Bidirectional, which needs `privileged: true`.
+  # Mount propagation for the driver's plugin directory: None, HostToContainer or Bidirectional. Pods see what the
+  # driver mounts there only with Bidirectional, which requires `privileged: true`.
   mountPropagation: None
-  # Paths on the nodes. Empty: those of the distribution.
-  # The kubelet's --root-dir.
+  # The kubelet's --root-dir on the nodes. Defaults to the distribution's path, usually /var/lib/kubelet.
   kubeletRoot: ""
-  # A folder from which the container runtime reads CDI specs. The driver writes to it.
+  # The directory on the nodes where the driver writes CDI specs for the container runtime. Defaults to the
+  # distribution's path, usually /var/run/cdi.
   cdiDir: ""
-  # Profile host: the folder with other vendors' CDI specs, or `none`.
+  # The directory on the nodes where the host profile reads other vendors' CDI specs. Defaults to the distribution's
+  # path, usually /etc/cdi. Use `none` to mount no such directory.
   vendorSpecsDir: ""
-  # A driver publishes no new pool until a kubelet has registered it, and after so many seconds it withdraws the
-  # unused devices of an earlier instance. 0: it publishes without a kubelet.
+  # The number of seconds that the driver waits for the kubelet to register it before it withdraws the unused devices
+  # that an earlier instance published. The driver publishes no new pool until it is registered. With 0, it publishes
+  # without waiting for a kubelet.
   registrationTimeout: 60
-  # Other profiles than host: a DeviceClass with the name of the driver, for all its devices.
+  # A DeviceClass that is named after the driver and selects all its devices. The host profile ignores these values,
+  # because each device set has its own class.
   deviceClass:
+    # Whether to create the class.
     create: true
-    # For example example.com/widget.
+    # The extended resource with which containers can request the class's devices, such as example.com/widget. By
+    # default there is none.
     extendedResourceName: ""
-  # Lets the driver set binding conditions of claims on its node (docs/build/binding.md).
+  # Allow the driver to set the binding conditions of claims on its node (docs/build/binding.md).
   allowConditions: false
-  # Lets the driver write data about prepared devices into the status of claims on its node (docs/build/claims.md).
+  # Allow the driver to write data about prepared devices to the status of claims on its node (docs/build/claims.md).
   allowDeviceStatus: false
-  # Lets the driver publish pools that are not named after its node. It can then evict the pods of other nodes.
+  # Allow the driver to publish pools that are not named after its node. Such a driver can cause the eviction of pods
+  # on other nodes.
   allowOtherPoolNames: false
+  # The resource requests and limits of the driver's container.
   resources:
     requests: {cpu: 20m, memory: 100Mi}
     limits: {memory: 300Mi}
-  # Pods with claims stay Terminating without their driver, so it must be evicted last.
+  # The PriorityClass of the driver's pods. The driver must be evicted last, because pods with claims stay Terminating
+  # without it.
   priorityClassName: system-node-critical
+  # The tolerations of the driver's pods. By default, they tolerate every taint.
   tolerations:
     - operator: Exists
+  # The node selector of the driver's pods.
   nodeSelector:
     kubernetes.io/os: linux
+  # The affinity rules of the driver's pods.
   affinity: {}
+  # Additional annotations for the driver's pods.
   podAnnotations: {}
+  # Additional labels for the driver's pods.
   podLabels: {}
-  # Root owns the sockets and the CDI folder; no capabilities are needed. A vendor's driver can add some, or `privileged: true`.
+  # The security context of the driver's container. By default, the driver runs as root, which owns the sockets and
+  # the CDI directory, and has no capabilities. A vendor's driver can add capabilities or `privileged: true`.
   securityContext:
     runAsUser: 0
     allowPrivilegeEscalation: false
     readOnlyRootFilesystem: true
     capabilities: {drop: [ALL]}
     seccompProfile: {type: RuntimeDefault}
-    # SELinux keeps other types out of the folders of the kubelet and of CDI. Nodes without SELinux ignore it.
+    # The SELinux type of the driver. Keep spc_t: without it, SELinux denies access to the kubelet's and the CDI
+    # directories, even to root. Nodes without SELinux ignore it.
     seLinuxOptions: {type: spc_t}
-  # On how many nodes, or which percentage, an upgrade replaces the driver at a time. The old one stops first.
+  # The number or percentage of nodes on which an upgrade replaces the driver at the same time. The old pod stops
+  # before the new one starts.
   maxUnavailable: 1
-  # If not 0, it counts in place of maxUnavailable, and the new driver starts before the old one stops. On a full node
-  # that preempts a pod.
+  # The number or percentage of nodes on which an upgrade starts the new pod before it stops the old one. Any value
+  # other than 0 overrides maxUnavailable. On a full node, the additional pod preempts another pod.
   maxSurge: 0
 
-# One operator serves all DRA drivers of a cluster. Turn it off in every other release.
 operator:
+  # Whether to install the operator. One operator serves all DRA drivers in a cluster, so disable it in every other
+  # release.
   enabled: true
-  # One replica leads; the others take over within 20 seconds.
+  # The number of replicas. One is the leader, and another takes over within 20 seconds if the leader fails.
   replicas: 2
-  # evict, observe, or auto: evict the pods of tainted devices unless kube-controller-manager does.
+  # How the operator handles pods on devices with a NoExecute taint: evict evicts them, and observe only logs them.
+  # The default, auto, evicts unless kube-controller-manager does. Before Kubernetes 1.37, auto always observes, so
+  # set evict there if Kubernetes' own eviction controller is disabled. Drains work in every mode.
   mode: auto
-  # Seconds after which an Event tells why a pod gets no devices; 0: never. Lets the operator list Nodes.
+  # The number of seconds after which the operator records an Event that explains why a pod gets no devices. The
+  # default, 0, disables these Events. Any other value also allows the operator to list Nodes.
   explainPendingAfter: 0
-  # Lets the operator delete any pod, ignoring PodDisruptionBudgets: for deadlines of drains, and for --delete-after.
+  # Allow the operator to delete any pod, ignoring PodDisruptionBudgets. It needs this permission to enforce the
+  # deadline of a drain, and for --delete-after.
   allowPodDeletion: false
-  # DeviceRepairPolicies (docs/operate/repair.md). Lets the operator create pods in this one namespace.
   repair:
+    # Whether the operator carries out DeviceRepairPolicies (docs/operate/repair.md). This allows it to create pods in
+    # the repair namespace only.
     enabled: false
+    # The namespace for repair pods and their PodTemplates.
     namespace: dragoman-repair
-    # The namespace stays when repair is turned off, and after an uninstall.
+    # Whether to create the namespace. It is kept when you disable repair or uninstall the chart.
     createNamespace: true
-    # The Pod Security level of the namespace. A repair that needs the host needs privileged.
+    # The Pod Security level of the namespace. Use privileged if repair pods need access to the host.
     podSecurity: baseline
-    # For policies with restartDriver or pauseClients: the DaemonSet of each driver, as NAMESPACE/NAME.
+    # The DaemonSet of each driver, as NAMESPACE/NAME. Policies with restartDriver or pauseClients require it.
     driverDaemonSets: {}
     #   gpu.nvidia.com: dra-driver-nvidia-gpu/dra-driver-nvidia-gpu-kubelet-plugin
-    # For policies with pauseClients: the other DaemonSets that keep the devices of each driver open.
+    # The other DaemonSets that keep each driver's devices open. A policy with pauseClients stops their pods on the
+    # node during a repair.
     clientDaemonSets: {}
     #   gpu.nvidia.com: [monitoring/dcgm-exporter]
-    # Finished DeviceRepairs stay for so many days, and at most so many of them. null: 90 and 5000.
     history:
+      # The number of days for which finished DeviceRepairs are kept. Defaults to 90.
       days: null
+      # The maximum number of finished DeviceRepairs that are kept. Defaults to 5000.
       limit: null
-    # Lets the operator set the Node condition DeviceNeedsReboot (docs/operate/repair-reboots.md).
     reboots:
+      # Allow the operator to request a reboot by setting the Node condition DeviceNeedsReboot
+      # (docs/operate/repair-reboots.md).
       enabled: false
-      # How many nodes have it at a time. null: 1.
+      # The maximum number of nodes that have this condition at the same time. Defaults to 1.
       maxNodes: null
-    # For policies with alerts. The files are paths in the operator's pod; see extraVolumes.
     prometheus:
+      # The URL of the Prometheus server. Only policies that use alerts require it.
       url: ""
+      # The path of a bearer token for Prometheus in the operator's pod. Mount the file with extraVolumes.
       tokenFile: ""
+      # The path of Prometheus' CA certificate in the operator's pod. Defaults to the system's authorities.
       caFile: ""
-  # Attachers by the name of their driver (docs/build/binding.md). Lets the operator write the status of these drivers' claims.
+  # The attachers to run, by driver name (docs/build/binding.md). This allows the operator to write the status of
+  # these drivers' claims.
   attachers: {}
   #   fabric.example.com:
   #     name: fabric
   #     options: {url: "http://fabric-manager.default:8600"}
-  # Your own kopf handlers (docs/build/kopf.md): --set-file operator.handlers=my_handlers.py. Lets the operator patch claims.
+  # The Python source of your own kopf handlers (docs/build/kopf.md). This allows the operator to patch claims. Set it
+  # with --set-file operator.handlers=my_handlers.py.
   handlers: ""
-  # More rules for the operator's ClusterRole, such as [{apiGroups: [""], resources: [configmaps], verbs: [create]}].
+  # Additional RBAC rules for the operator's ClusterRole, such as
+  # [{apiGroups: [""], resources: [configmaps], verbs: [create]}].
   extraRules: []
-  # Other settings (docs/reference/operator-settings.md), such as [--pods-per-second=5].
+  # Additional flags for the operator (docs/reference/operator-settings.md), such as [--pods-per-second=5].
   extraArgs: []
+  # Additional environment variables for the operator's container.
   extraEnv: []
+  # Additional volumes for the operator's pod.
   extraVolumes: []
+  # Additional volume mounts for the operator's container.
   extraVolumeMounts: []
+  # The resource requests and limits of the operator's container.
   resources:
     requests: {cpu: 50m, memory: 200Mi}
     limits: {memory: 700Mi}
-  # The chart creates this class. It has the highest priority below the system's, and preempts no pod. With one that
-  # preempts, such as system-cluster-critical, an upgrade on full nodes can cost a pod.
+  # The PriorityClass of the operator's pods. The chart creates the default class, which has the highest priority
+  # below the system classes and never preempts pods. With a class that does, such as system-cluster-critical, an
+  # upgrade on full nodes can preempt a pod.
   priorityClassName: dragoman-operator
+  # The tolerations of the operator's pods.
   tolerations: []
+  # The node selector of the operator's pods.
   nodeSelector:
     kubernetes.io/os: linux
+  # The affinity rules of the operator's pods.
   affinity: {}
+  # Additional annotations for the operator's pods.
   podAnnotations: {}
+  # Additional labels for the operator's pods.
   podLabels: {}
 
 crds:
-  # The CRDs of maintenances, policies and repairs, upgraded with the release. null: if the operator is
-  # enabled. When they are turned off, `helm upgrade` keeps a CRD that still has objects.
+  # Whether to install the CRDs for maintenances, policies and repairs, and upgrade them with the release. Defaults to
+  # the value of operator.enabled. If you disable them, `helm upgrade` keeps any CRD that still has objects.
   enabled: null
-  # Keep them and their objects after an uninstall. Drained devices then stay out of service.
+  # Whether to keep the CRDs and their objects when you uninstall the chart. Drained devices then stay out of service.
   keep: false
 
-# GKE creates pods with a system-… priority class only in namespaces that have a ResourceQuota for it. It limits nothing.
 resourceQuota:
+  # Whether to create a ResourceQuota for the system-… priority classes. It limits nothing, but GKE admits pods with
+  # such a class only in a namespace that has this quota.
   enabled: true
 
 monitoring:
-  # Scrapes driver and operator. This and the alerts need the Prometheus Operator.
   podMonitor:
+    # Whether to create a PodMonitor that scrapes the driver and the operator. It requires the Prometheus Operator.
     enabled: false
-    # The labels by which your Prometheus selects it, such as {release: kube-prometheus-stack}.
+    # The labels by which your Prometheus selects the PodMonitor, such as {release: kube-prometheus-stack}.
     labels: {}
   alerts:
+    # Whether to create a PrometheusRule with dragoman's alerts. It requires the Prometheus Operator, and is created
+    # only in the release that has dragoman's operator.
     enabled: false
+    # The labels by which your Prometheus selects the PrometheusRule.
     labels: {}
-  # A ConfigMap for the sidecar of Grafana's chart.
   dashboard:
+    # Whether to create a ConfigMap with a dashboard, which the sidecar in Grafana's chart loads.
     enabled: false
+    # The labels by which the sidecar selects the ConfigMap.
     labels: {grafana_dashboard: "1"}
 
 tests:
-  # `helm test` starts a pod with a device of this class. Empty: host-fuse, or the class of another profile.
+  # The DeviceClass from which the pod of `helm test` requests a device. Defaults to host-fuse for the host profile,
+  # and to the driver's class for other profiles.
   deviceClass: ""
 
-# For `helm template | kubectl apply`: adds the Namespace, and leaves out the test and the labels of Helm.
+# Whether to render the chart for `helm template | kubectl apply`. This adds the Namespace, and omits the test and
+# Helm's labels.
 standalone: false
-# Added to all objects.
+# Labels to add to all objects.
 commonLabels: {}
-# Names of objects begin with the name of the release, and `dragoman` unless it contains that.
+# The name to use instead of `dragoman` in the names of objects.
 nameOverride: ""
+# The prefix for the names of objects. Defaults to the release name followed by `-dragoman`, or to the release name
+# alone if it already contains `dragoman`.
 fullnameOverride: ""
