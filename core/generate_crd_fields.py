@@ -50,7 +50,7 @@ DEFAULTS: dict[str, object] = {
     "REPAIR.trigger": "Manual",
 }
 #: A description may say this of a field that has no value when it is left out.
-_NO_VALUE = r"The default is (all|never)\b"
+_NO_VALUE = r"Defaults to (all|no)\b"
 
 Schema = dict[str, Any]
 
@@ -76,7 +76,7 @@ def _default(path: str, schema: Schema) -> object:
         if not re.search(_NO_VALUE, description):
             raise ValueError(f"{path}: its description names a default; add that to DEFAULTS")
         return None
-    sentence = f"The default is {default if isinstance(default, str) else json.dumps(default)}"
+    sentence = f"Defaults to {default if isinstance(default, str) else json.dumps(default)}"
     if not re.search(rf"{re.escape(sentence)}[.,](\s|$)", description):
         raise ValueError(f'{path}: its description must say "{sentence}."; or change DEFAULTS')
     return default

@@ -45,10 +45,11 @@ def test_what_is_derived_from_the_crds_is_up_to_date():
 @pytest.mark.parametrize(
     ("path", "kind", "description"),
     [
-        ("POLICY.maxUnavailable", "string", "The default is 1.5h."),
+        ("POLICY.maxUnavailable", "string", "Defaults to 1.5h."),
         ("POLICY.waitTimeout", "string", "How long to wait."),
-        ("POLICY.new", "string", "The default is 1.5h."),
+        ("POLICY.new", "string", "Defaults to 1.5h."),
         ("POLICY.new", "boolean", "Defaults to true."),
+        ("POLICY.new", "boolean", "True by default."),
     ],
 )
 def test_a_description_that_differs_from_the_default_is_refused(path, kind, description):
@@ -72,7 +73,7 @@ def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_non
     count = 0
     for path, field in fields_of(POLICY["spec"]):
         assert "default" not in field
-        found = re.search(r"The default is (?!all|never)([\w%]+)[.,]", field["description"])
+        found = re.search(r"Defaults to (?!all|no )([\w%]+)[.,]", field["description"])
         if found:
             part = written
             for name in path[:-1]:
