@@ -74,13 +74,13 @@ def listed(names: Iterable[str], most: int = 3) -> str:
 
 
 class DraError(Exception):
-    """Base class of all errors that dragoman raises on purpose."""
+    """The base class of all errors that dragoman raises deliberately."""
 
     retryable: ClassVar[bool] = False
 
 
 class InvalidValue(DraError):
-    """A setting or input is not valid. At the start of a program it means exit status 2."""
+    """A setting or input is invalid. During startup, it makes the program exit with status 2."""
 
 
 class InvalidName(InvalidValue):
@@ -88,7 +88,7 @@ class InvalidName(InvalidValue):
 
 
 class InvalidQuantity(InvalidValue):
-    """A text is not a quantity such as ``80Gi``, or an amount has too many digits."""
+    """A string is not a quantity such as ``80Gi``, or an amount has too many digits."""
 
 
 class InvalidVersion(InvalidValue):
@@ -112,7 +112,7 @@ class ClaimError(DraError):
 
 
 class ClaimGone(ClaimError):
-    """A claim was deleted, or another one has its name now."""
+    """A claim was deleted, or was replaced by another claim with the same name."""
 
 
 class ClaimNotAllocated(ClaimError):
@@ -124,24 +124,25 @@ class DeviceInUse(ClaimError):
 
 
 class UnknownDevice(ClaimError):
-    """A claim has a device that the driver does not have."""
+    """A claim was allocated a device that the driver does not know."""
 
 
 class PreparationFailed(DraError):
-    """A device cannot be prepared or unprepared now. The kubelet calls again."""
+    """A device cannot be prepared or unprepared at the moment. The kubelet retries the call."""
 
     retryable = True
 
 
 class DeviceAbsent(PreparationFailed):
-    """A device is gone for now, so the edits that a claim already has may lead to other hardware.
+    """A device is temporarily missing, so a claim's existing edits may refer to other hardware.
 
-    No container of the claim can start until ``prepare`` succeeds again. Running ones stay.
+    No container of the claim can start until ``prepare`` succeeds again. Containers that are
+    already running are not affected.
     """
 
 
 class StorageError(DraError):
-    """A file or folder cannot be read or written."""
+    """A file or directory cannot be read or written."""
 
     retryable = True
 
@@ -151,12 +152,13 @@ class ThreadLimitReached(DraError):
 
 
 class ApiError(DraError):
-    """The API server has refused a request, or has not answered it."""
+    """The API server rejected a request, or did not respond."""
 
-    #: The HTTP status of the server's answer, and the path of the request, if there was an answer.
+    #: The HTTP status of the response, if there was a response.
     status = 0
+    #: The path of the request, if there was a response.
     path = ""
-    #: The server's own words, without request and status.
+    #: The server's own message, without the request and the status.
     detail = ""
 
 

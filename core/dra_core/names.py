@@ -45,6 +45,10 @@ def _check(what: str, value: str, valid: bool, rule: str) -> str:
 
 
 def check_dns_label(what: str, value: str) -> str:
+    """Checks that ``value`` is a DNS label, as a device name must be, and returns it.
+
+    Otherwise it raises InvalidValue, with a message that refers to the value as ``what``.
+    """
     rule = "use a DNS label, at most 63 of a-z, 0-9 and '-', e.g. 'gpu-0'"
     return _check(what, value, formats.is_dns_label(value), rule)
 

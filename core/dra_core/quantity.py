@@ -68,11 +68,14 @@ _MAX_BITS: Final = (10**_MAX_DIGITS).bit_length()
 @total_ordering
 @dataclass(frozen=True, slots=True, eq=False, init=False)
 class Quantity:
-    """An exact amount: ``Quantity("80Gi")`` or ``Quantity(8)``. Raises InvalidValue if invalid."""
+    """An exact Kubernetes quantity, such as ``Quantity("80Gi")`` or ``Quantity(8)``.
 
-    #: The amount is ``unscaled * 10**exponent``.
+    The constructor raises InvalidValue if the amount is invalid.
+    """
+
+    #: The digits of the amount, which equals ``unscaled * 10**exponent``.
     unscaled: int
-    #: The power of ten: -3 for thousandths.
+    #: The power of ten, such as -3 for thousandths.
     exponent: int = 0
     #: The kind of suffix with which it is printed: ``M``, ``Mi`` or ``e6``.
     format: Format = Format.DECIMAL_SI
@@ -165,6 +168,7 @@ class Quantity:
         return self.written or _text(self.unscaled, self.exponent, self.format, fast=self.fast)
 
     def compare(self, other: Quantity) -> int:
+        """Returns -1, 0 or 1 if this quantity is less than, equal to or greater than ``other``."""
         if self.exponent == other.exponent:
             return _order(self.unscaled, other.unscaled)
         if self.sign() != other.sign() or not self.unscaled:
@@ -190,6 +194,7 @@ class Quantity:
     is_zero = deprecated.quantity_is_zero
 
     def sign(self) -> int:
+        """Returns -1, 0 or 1 if this quantity is negative, zero or positive."""
         return _order(self.unscaled, 0)
 
     @property
@@ -251,6 +256,7 @@ class Quantity:
         return Quantity(_bounded(left + right), low, form, fast=fast)
 
     def sub(self, other: Quantity) -> Quantity:
+        """Returns this quantity minus ``other``."""
         if self.fast and other.fast:
             total = self.add(other.neg())
             if total.fast:
@@ -258,6 +264,7 @@ class Quantity:
         return self.add(Quantity(-other.unscaled, other.exponent, other.format, fast=False))
 
     def mul(self, factor: int) -> Quantity:
+        """Returns this quantity multiplied by an integer."""
         if self.fast:
             if not self.unscaled or not factor:
                 exponent = self.exponent if not self.unscaled else 0
@@ -287,6 +294,7 @@ class Quantity:
         return Quantity(product, exponent, self.format, fast=False)
 
     def neg(self) -> Quantity:
+        """Returns this quantity with the opposite sign."""
         number = _wrap(-self.unscaled, 64) if self.fast else -self.unscaled
         return Quantity(number, self.exponent, self.format, self.fast)
 

@@ -47,9 +47,9 @@ def text(moment: datetime) -> str:
 
 
 def duration(text: str) -> float:
-    """Returns the seconds of a duration such as ``90s``, ``1h30m``, ``1.5h`` or ``500ms``.
+    """Converts a duration such as ``90s``, ``1h30m``, ``1.5h`` or ``500ms`` to seconds.
 
-    Raises ValueError for any other text, also for a number without a unit.
+    Raises ValueError for any other text, including a number without a unit.
     """
     if not re.fullmatch(f"(?:{_PART})+", text):
         raise ValueError(f"{text!r} is not a duration such as 90s, 30m or 1h30m")

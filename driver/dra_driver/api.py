@@ -3,7 +3,9 @@
 A driver reports the devices of a node and prepares them for containers::
 
     class MyDriver:
-        DRIVER_NAME, SUMMARY, OPTIONS = "gpu.example.com", "my GPUs", ()
+        DRIVER_NAME = "gpu.example.com"
+        SUMMARY = "my GPUs"
+        OPTIONS = ()
 
         def __init__(self, context: Context) -> None: ...
         def pools(self) -> Sequence[Pool]: ...
@@ -163,12 +165,14 @@ def main(
     name: str = "dra-driver",
     version: str = "",
 ) -> int:
-    """Run ``dra-driver`` until it stops; returns the exit status.
+    """Run the driver until it stops, and return the exit status.
 
-    ``profiles`` are the vendor's drivers, by the name that users give to ``--profile``. A
-    ``DriverClass`` is a driver's class with the constants of a :class:`Profile`. ``name``
-    and ``version`` are those of the vendor's program, for ``--help``, ``--version`` and the log.
-    What the driver logs with :mod:`logging` or structlog appears in the log of the framework.
+    ``arguments`` are the flags of ``dra-driver``, and default to the process's command line.
+    ``profiles`` maps the names that users pass to ``--profile`` to your drivers. Each is a
+    ``DriverClass``, which is a driver's class with the constants of a :class:`Profile`. ``name``
+    and ``version`` identify your program in ``--help``, ``--version`` and the log.
+
+    Messages that the driver logs with :mod:`logging` or structlog appear in the framework's log.
     """
     from dra_driver import app  # noqa: PLC0415 - importing this module must not import gRPC
 

@@ -33,13 +33,13 @@ class Option:
 
     #: The ``NAME`` that users write.
     name: str
-    #: The value if the user sets none.
+    #: The value that applies if the user does not set the option.
     default: str
-    #: One line for ``--help``.
+    #: A short description of the option for ``--help``.
     help: str
-    #: Gets the value as text, and must raise ``ValueError`` if it is not valid. The user sees its
-    #: message, for example "option count='x' of profile 'gpu' is not valid: expected a whole number
-    #: from 0 to 10000".
+    #: A function that validates the value. It receives a string, and must raise ``ValueError`` if
+    #: that is invalid. The user sees the error's message, for example "option count='x' of profile
+    #: 'gpu' is not valid: expected a whole number from 0 to 10000".
     check: Callable[[str], object] = str
 
 
@@ -49,17 +49,17 @@ class BindingConditionUpdate:
 
     #: The claim to which the device is allocated.
     claim: ClaimReference
-    #: The pool that has the device.
+    #: The name of the device's pool.
     pool: PoolName
     #: The name of the device in its pool.
     device: DeviceName
     #: The type of the condition.
     condition: str
-    #: Whether its status becomes "True" or "False".
+    #: Whether the condition's status becomes "True" instead of "False".
     met: bool
-    #: One word in CamelCase, such as ``DeviceFound``.
+    #: The reason for the status, as one CamelCase word such as ``DeviceFound``.
     reason: str
-    #: Details for people.
+    #: A human-readable explanation of the status.
     message: str = ""
 
 
@@ -87,64 +87,72 @@ class Context:
     driver_name: DriverName
     #: The name of the node.
     node: NodeName | None
-    #: The driver's own folder on the node, which survives restarts and reboots.
+    #: The driver's plugin directory on the node, which survives restarts and reboots.
     folder: Path | None
     #: Returns the current options. After a SIGHUP the framework reads the options again and then
     #: calls ``pools``.
     options: Callable[[], Mapping[str, str]]
-    #: The driver may call this when its devices have changed. The framework then calls ``pools``
-    #: soon, instead of at the next rescan.
+    #: Makes the framework call ``pools`` soon, instead of at the next rescan. Call it when the
+    #: devices have changed.
     pools_changed: Callable[[], None] = lambda: None
-    #: The driver may call this when :meth:`Driver.prepare` would now return other items, e.g. since
-    #: a device node has another number. The framework then calls it again for all prepared claims.
-    #: Running containers do not change, restarted ones get the new items.
+    #: Makes the framework call :meth:`Driver.prepare` again for all prepared claims. Call it when
+    #: ``prepare`` would now return different edits, for example because a device node has a new
+    #: number. Running containers do not change, and restarted containers get the new edits. The
+    #: exception is ``cdi_devices``: the kubelet keeps the names that it first received, so a
+    #: restarted container gets the old CDI devices. Use names that always refer to the same
+    #: hardware, such as UUIDs.
     edits_changed: Callable[[], None] = lambda: None
-    #: Returns ``status.capacity`` of the Node, e.g. what device plugins advertise; raises ApiError.
+    #: Returns the Node's ``status.capacity``, which includes the resources that device plugins
+    #: advertise. Raises ApiError if the Node cannot be read.
     node_capacity: Callable[[], Mapping[str, str]] = dict
-    #: The folder in which the container runtime finds the CDI files of this driver, and of others.
+    #: The directory where the container runtime finds the CDI files of this and other drivers.
     cdi_folder: Path | None = None
     #: Sets a binding condition in the status of a claim. Returns False if the condition already had
     #: this status. Raises ClaimGone, ApiError, and InvalidValue if the device is not allocated to
     #: the claim or does not have this condition.
     set_binding_condition: Callable[[BindingConditionUpdate], bool] = lambda _: False
-    #: The driver may call this when it learns of a fault or a recovery. The framework then calls
-    #: ``health`` at once, instead of after ``--health-interval``.
+    #: Makes the framework call ``health`` immediately, instead of after ``--health-interval``. Call
+    #: it when the driver learns of a fault or a recovery.
     health_changed: Callable[[], None] = lambda: None
-    #: Runs a function in a thread with this name, e.g. to watch the devices. It should return when
-    #: ``stopping`` is set. If it raises an exception, the driver exits with status 1.
+    #: Runs a function in a thread with the given name, for example to watch the devices. The
+    #: function should return when ``stopping`` is set. If it raises an exception, the driver exits
+    #: with status 1.
     start_thread: Callable[[str, Callable[[], object]], None] = _start_thread
-    #: Set when the driver stops, after the last call of ``prepare`` and ``unprepare``. The driver
-    #: waits 25 seconds for those that run.
+    #: An event that is set when the driver stops, after the last call of ``prepare`` or
+    #: ``unprepare``. The driver waits up to 25 seconds for calls that are still running.
     stopping: threading.Event = field(default_factory=threading.Event)
-    #: Registers a function to call when the driver stops, after its threads have ended; the last
-    #: one first. Together they have 5 seconds. Pods keep their devices, so release none.
+    #: Registers a function to call when the driver stops, after its threads have finished. The
+    #: functions run in reverse order, and have 5 seconds in total. Do not release devices there,
+    #: because pods keep using them.
     at_shutdown: Callable[[Callable[[], object]], None] = lambda _: None
-    #: Metrics in this registry of prometheus-client are served at ``/metrics``.
+    #: The prometheus-client registry whose metrics are served at ``/metrics``.
     metrics: CollectorRegistry = field(default_factory=_registry)
-    #: Returns the pods (``namespace/name``) that have devices of device plugins, by extended
-    #: resource. None if the kubelet's folder ``pod-resources`` is not mounted; raises DraError.
+    #: Returns the pods (``namespace/name``) that use devices from device plugins, by extended
+    #: resource. Returns None if the kubelet's ``pod-resources`` directory is not mounted, and
+    #: raises DraError if the query fails.
     device_plugin_users: Callable[[], Mapping[str, Sequence[str]] | None] = lambda: None
-    #: Call this in the constructor to learn which hardware other DRA drivers publish on the node.
-    #: It returns a function for ``pools``, which takes UUIDs and PCI addresses, and returns for
-    #: each the devices of other drivers that have it; it raises ApiError. After a change the
-    #: framework calls ``pools``.
+    #: Starts watching the hardware that other DRA drivers publish on the node. Call it in the
+    #: constructor. It returns a lookup function to use in ``pools``, which takes UUIDs and PCI
+    #: addresses, returns the other drivers' devices for each, and can raise ApiError. The framework
+    #: calls ``pools`` whenever those devices change.
     watch_other_drivers: Callable[[], FindDevices] = lambda: lambda _: {}
-    #: Changes with each boot of the machine; empty if it is unknown.
+    #: An ID that changes each time the machine boots. It is empty if it is unknown.
     boot_id: str = ""
-    #: Returns whether the claim with this UID is prepared on the node, or is being prepared.
-    #: Another instance of the driver, or ``dra state repair``, can end one without ``unprepare``.
+    #: Returns whether the claim with this UID is prepared, or is being prepared, on the node.
+    #: Another instance of the driver, or ``dra state repair``, can release a claim without a call
+    #: of your ``unprepare``.
     is_prepared: Callable[[str], bool] = lambda _: True
 
     @property
     def node_name(self) -> NodeName:
-        """The name of the node; raises InvalidValue with ``--no-node``."""
+        """The name of the node. With ``--no-node``, reading it raises InvalidValue."""
         if self.node is None:
             raise self._no_node("a node name")
         return self.node
 
     @property
     def plugin_dir(self) -> Path:
-        """The driver's folder on the node; raises InvalidValue with ``--no-node``."""
+        """The driver's plugin directory. With ``--no-node``, reading it raises InvalidValue."""
         if self.folder is None:
             raise self._no_node("a folder on the node")
         return self.folder
@@ -171,17 +179,17 @@ class PoolSource(Protocol):
 
 @runtime_checkable
 class Driver(PoolSource, Protocol):
-    """A driver for the devices of a node.
+    """A driver that publishes the devices of a node and prepares them for containers.
 
-    Calls for different claims run at the same time, in threads. With ``SERIALIZE_CALLS = True`` in
-    the class, only one ``prepare`` or ``unprepare`` runs on the node at a time. No method may be
-    an ``async def``; call ``asyncio.run()`` in one that needs to await.
+    By default, calls for different claims run concurrently, in threads. To run only one ``prepare``
+    or ``unprepare`` on the node at a time, set ``SERIALIZE_CALLS = True`` in the class. Methods
+    must not be ``async def``. If one needs to await something, call ``asyncio.run()`` in it.
     """
 
     def prepare(
         self, claim: Claim, results: Sequence[AllocationResult]
     ) -> Sequence[ContainerEdits | PreparedDevice]:
-        """Prepare the devices in ``results``; return the container edits of each, in order.
+        """Prepare the devices in ``results``, and return their container edits in order.
 
         To add data for the claim's status or for a metadata file, return a :class:`PreparedDevice`.
 
@@ -194,37 +202,39 @@ class Driver(PoolSource, Protocol):
         """
 
     def unprepare(self, claim: ClaimReference) -> None:
-        """Undo ``prepare``. The driver must not raise an error if the claim is not prepared.
+        """Release what ``prepare`` set up. Do not raise an error if the claim is not prepared.
 
-        If the method has another parameter named ``results``, it gets the results that ``prepare``
-        got. They are empty if the claim is not prepared. If the claim's record was lost, they have
-        at most the names of the devices. This method can be called before ``pools`` has returned.
+        If the method has an additional parameter named ``results``, it receives the same results as
+        ``prepare`` did. They are empty if the claim is not prepared. If the claim's checkpoint was
+        lost, they contain at most the names of the devices. The framework can call this method
+        before ``pools`` has returned.
         """
 
 
 @runtime_checkable
 class HealthSource(PoolSource, Protocol):
-    """A :class:`Driver` that also knows whether its devices work."""
+    """A :class:`Driver` that also reports the health of its devices."""
 
     def health(self) -> Mapping[str, Health] | Mapping[tuple[str, str], Health]:
-        """Return the health of each device: by its name, or by the names of pool and device.
+        """Return the health of each device, keyed by its name or by its pool and name.
 
-        A device that is left out is Unknown, and so are all while this method fails or hangs. A
-        device that a claim still uses may be named even if ``pools`` no longer has it. It is not
-        called before the first ``pools`` has returned or raised.
+        A device that you omit is Unknown. All devices are Unknown while this method fails or hangs.
+        You can include a device that a claim still uses even if ``pools`` no longer returns it. The
+        framework calls this method only after the first call of ``pools`` has returned or raised.
         """
 
 
 class Profile(Protocol):
-    """Describes and creates a driver that ``--profile`` selects. Usually the driver's class.
+    """Describes and creates a driver that ``--profile`` selects. It is usually the driver's class.
 
-    It can also have the constant ``CONFIG``: the type of its parameters, as for
-    :func:`configuration`. The framework checks the type at the start, and the parameters of each
-    claim before ``prepare``. ``--admission-policy`` and ``dra lint`` check them by this type, too.
+    The optional constant ``CONFIG`` declares the type of the driver's opaque parameters, as for
+    :func:`configuration`. The framework checks that type at startup, and validates each claim's
+    parameters before ``prepare``. ``--admission-policy`` and ``dra lint`` use the same type.
     """
 
     @property
-    def OPTIONS(self) -> Sequence[Option]: ...  # noqa: N802 - a constant of the class
+    def OPTIONS(self) -> Sequence[Option]:  # noqa: N802 - a constant of the class
+        """The settings that users can change with ``--option``."""
 
     @property
     def SUMMARY(self) -> str:  # noqa: N802

@@ -18,7 +18,7 @@ with each attachment in the fabric, and return both from ``list_attachments``.
 
 Each method of the attacher must
 
-* be a plain ``def``: the operator calls it in a thread, and refuses an ``async def``;
+* be a plain ``def``: the operator calls it in a thread, and rejects an ``async def``;
 * be idempotent: the operator repeats calls after a restart, an error or a change of leader;
 * be thread-safe: the operator makes calls for different devices or claims at the same time;
 * return or raise within ``timeout`` seconds.
@@ -104,15 +104,15 @@ class AttachmentOwner:
 class AttachRequest:
     """A device to attach to a node."""
 
-    #: Driver, pool and name of the device.
+    #: The driver, pool and name of the device.
     device: DeviceId
     #: The node that the scheduler has chosen.
     node: str
-    #: The claim. The fabric must store it with the attachment. If several claims of the node have
-    #: the device, this is the first of them, also after it has ended.
+    #: The claim that owns the attachment. The fabric must store it with the attachment. If several
+    #: claims on the node share the device, the first remains the owner even after it has ended.
     owner: AttachmentOwner
-    #: The allocation results for the device, of each claim that uses the attachment. There can be
-    #: several with admin access, or if the device allows multiple allocations.
+    #: The device's allocation results from all claims that use the attachment. There can be several
+    #: with admin access, or if the device allows multiple allocations.
     results: tuple[AllocationResult, ...] = ()
     #: The claims that use the attachment. ``attach`` is called again when one is added, but not
     #: when one ends. A driver that confirms the device on its node has to do so for each.
@@ -133,9 +133,9 @@ class Attachment:
 class AttachProgress:
     """The result of ``attach`` or ``detach``."""
 
-    #: While it is false, the operator repeats the call.
+    #: Whether the operation has finished. The operator repeats the call until it has.
     done: bool
-    #: Explains the delay.
+    #: A human-readable explanation of why the operation has not finished.
     message: str = ""
 
 
@@ -151,7 +151,7 @@ class Context:
 
 
 class Attacher(Protocol):
-    """The interface that a vendor implements. Each DRA driver has its own attacher."""
+    """Attaches devices to nodes and detaches them. A vendor implements one for each DRA driver."""
 
     @property
     def EXTERNAL_CONDITIONS(self) -> Sequence[str]:  # noqa: N802 - a constant of the class

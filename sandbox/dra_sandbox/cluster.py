@@ -30,18 +30,20 @@ class SandboxFailed(DraError):
 
 
 class Cluster:
-    """Reads and writes the objects of a cluster. If the API server refuses, DraError is raised."""
+    """Reads and writes the objects of a cluster. A rejected request raises DraError."""
 
     @property
     def kubeconfig(self) -> Path:
+        """The path of the kubeconfig file for this cluster."""
         raise NotImplementedError
 
     def apply(self, *sources: Source, namespace: str = "default") -> list[JSON]:
         """Create or update objects, as ``kubectl apply --server-side`` does, and return them.
 
-        A source is YAML text, the path of a file or of a folder with YAML files, an object, or a
-        list of these. An object is a mapping, or a model of the package ``kubernetes`` that has
-        ``api_version`` and ``kind``. One with an outdated ``resourceVersion`` is refused.
+        Each source is YAML text, the path of a YAML file or of a directory with such files, an
+        object, or a list of these. An object is a mapping, or a model from the ``kubernetes``
+        package that has ``api_version`` and ``kind``. An object with an outdated
+        ``resourceVersion`` is rejected.
         """
         applied = []
         for item in objects_of(sources):
@@ -53,7 +55,7 @@ class Cluster:
         return applied
 
     def get(self, kind: str, name: str, namespace: str = "default") -> JSON:
-        """Returns an object. ``kind`` is as for kubectl: ``Pod``, ``resourceclaims``."""
+        """Returns an object. Write ``kind`` as for kubectl, such as ``Pod`` or ``pods``."""
         return self._api.request("GET", f"{self._path(kind, namespace)}/{name}")
 
     def objects(self, kind: str, namespace: str = "default") -> list[JSON]:
@@ -65,7 +67,10 @@ class Cluster:
         ]
 
     def delete(self, kind: str, name: str, namespace: str = "default", timeout: float = 60) -> None:
-        """Delete an object if it exists, and wait until it is gone. A pod is unprepared then."""
+        """Delete an object if it exists, and wait until it is gone.
+
+        For a pod, this includes waiting for its claims to be unprepared.
+        """
         path = f"{self._path(kind, namespace)}/{name}"
         with contextlib.suppress(ApiNotFound):
             uid = self._api.request("GET", path)["metadata"]["uid"]
@@ -92,16 +97,17 @@ class Cluster:
         return list(found.values())
 
     def logs(self, pod: str, container: str = "", namespace: str = "default") -> str:
+        """Returns the log of a pod's container, as ``kubectl logs`` does."""
         path = f"{self._path('Pod', namespace)}/{pod}/log"
         query = {"container": container} if container else {}
         with self._api.open("GET", path, query, accept="*/*", silence=20.0) as response:
             return response.read().decode()
 
     def wait(self, what: str, check: Callable[[], T | None], timeout: float = 60) -> T:
-        """Call ``check`` until it returns a true value, and return that.
+        """Call ``check`` until it returns a true value, and return that value.
 
-        Raises SandboxFailed after ``timeout`` seconds, or at once if a driver has exited. Time in
-        which the programs of a sandbox are at work does not count, up to ten times ``timeout``.
+        Raises SandboxFailed after ``timeout`` seconds, or immediately if a driver has exited. The
+        timeout is extended while the sandbox's programs are busy, up to ten times its length.
         """
         limit = IdleTimeout(timeout, self._pids)
         while not (found := check()):
@@ -133,7 +139,10 @@ class Cluster:
             raise SandboxFailed("\n".join([str(error), *self.events(name, namespace)])) from None
 
     def claim_of(self, pod: str, claim: str = "", namespace: str = "default") -> JSON:
-        """Returns a ResourceClaim of a scheduled pod, by its name in the pod; or its first one."""
+        """Returns a ResourceClaim of a scheduled pod.
+
+        ``claim`` is the name in the pod's ``resourceClaims``, and defaults to the first claim.
+        """
         found = self.get("Pod", pod, namespace)
         status = found["status"]
         listed = [

@@ -25,35 +25,39 @@ from dra_sandbox.checks.trial import Settings, Trial
 class Conformance:
     """Runs a driver in a sandbox with one node. The driver must find a device on this machine."""
 
-    #: The driver's class, or what else ``Sandbox.run_driver`` accepts, such as a command.
+    #: The driver to check. Use its class, or anything else that ``Sandbox.run_driver`` accepts,
+    #: such as a command.
     PROFILE: ClassVar[Any]
-    #: Options of the driver, e.g. to simulate its hardware.
+    #: The driver's options, for example to make it simulate its hardware.
     OPTIONS: ClassVar[Mapping[str, str]] = {}
-    #: The feature gates that its devices need.
+    #: The feature gates that the driver's devices need.
     FEATURE_GATES: ClassVar[Mapping[str, bool]] = {}
-    #: Opaque parameters of each claim.
+    #: The opaque parameters to add to each claim.
     PARAMETERS: ClassVar[Mapping[str, Any] | None] = None
-    #: More fields of each request, such as ``selectors`` or ``capacity``.
+    #: Additional fields for each request, such as ``selectors`` or ``capacity``.
     REQUEST: ClassVar[Mapping[str, Any]] = {}
-    #: Checks that do not hold for this driver, by name, each with the reason. They are skipped.
+    #: The checks to skip because they do not apply to this driver. Map each name to the reason.
     WAIVED: ClassVar[Mapping[str, str]] = {}
-    #: The command of a program that the driver needs beside it, e.g. to publish its devices.
+    #: A command to run alongside the driver, for example to publish its devices.
     CONTROLLER: ClassVar[Sequence[str]] = ()
-    #: Seconds that the driver has to start, and for each call.
+    #: The number of seconds to wait for the driver to start, and for each call.
     TIMEOUT: ClassVar[float] = 60
-    #: Whether the driver gets its own ``/var/lib/kubelet``, CDI folders and boot ID.
+    #: Whether the driver gets its own ``/var/lib/kubelet``, CDI directories and boot ID.
     MOUNT_NAMESPACE: ClassVar[bool] = True
     _results: ClassVar[list[Result]]
 
     def hardware(self, folder: Path) -> object:
-        """Override this to return what is set up on the hardware: a list, a dict or lines of text.
+        """Return what is set up on the hardware, as a list, a dict or lines of text.
 
-        Leave out what changes by itself, such as temperatures. ``folder`` is the driver's
-        ``plugin_dir``.
+        Override this method to let the checks inspect your hardware. Omit values that change by
+        themselves, such as temperatures. ``folder`` is the driver's ``plugin_dir``.
         """
 
     def reset_hardware(self, folder: Path) -> None:
-        """Override this to do to the hardware what a reboot does. The driver is not running."""
+        """Reset the hardware as a reboot would.
+
+        Override this method for your hardware. It is called while the driver is not running.
+        """
 
     @pytest.fixture(scope="class")
     @classmethod
@@ -109,7 +113,7 @@ class Conformance:
         self._check(_trial, "slices")
 
     def test_a_claim_can_be_prepared(self, _trial: Trial) -> None:
-        """``prepare``: both calls end in time, and the answer names the claim's devices."""
+        """``prepare``: both calls finish in time, and the response lists the claim's devices."""
         self._check(_trial, "prepare")
 
     def test_a_node_accepts_the_container_edits(self, _trial: Trial) -> None:
@@ -117,19 +121,19 @@ class Conformance:
         self._check(_trial, "paths")
 
     def test_unprepare_leaves_nothing(self, _trial: Trial) -> None:
-        """``unprepare``: no file, mount, data or hardware setup of the claim stays."""
+        """``unprepare``: the claim leaves no file, mount, data or hardware setup behind."""
         self._check(_trial, "unprepare")
 
     def test_a_claim_can_be_prepared_twice(self, _trial: Trial) -> None:
-        """``prepare-twice``: a second ``prepare`` succeeds, and returns the same."""
+        """``prepare-twice``: a second ``prepare`` succeeds, and returns the same result."""
         self._check(_trial, "prepare-twice")
 
     def test_a_second_prepare_keeps_the_data(self, _trial: Trial) -> None:
-        """``data``: what a container has written is still there, also after a crash."""
+        """``data``: a second ``prepare`` keeps a container's data, even after a crash."""
         self._check(_trial, "data")
 
     def test_an_unknown_claim_can_be_unprepared(self, _trial: Trial) -> None:
-        """``unknown-claim``: ``unprepare`` succeeds for it, and leaves other claims alone."""
+        """``unknown-claim``: unpreparing an unknown claim succeeds, and affects no other claim."""
         self._check(_trial, "unknown-claim")
 
     def test_a_deleted_claim_can_be_unprepared(self, _trial: Trial) -> None:
@@ -137,23 +141,23 @@ class Conformance:
         self._check(_trial, "deleted-claim")
 
     def test_exclusive_devices_are_distinct(self, _trial: Trial) -> None:
-        """``exclusive-devices``: no two of them get the same device nodes, or the same edits."""
+        """``exclusive-devices``: no two exclusive devices get the same device nodes or edits."""
         self._check(_trial, "exclusive-devices")
 
     def test_a_claim_can_have_two_devices(self, _trial: Trial) -> None:
-        """``two-devices``: a container gets both; they compete for no variable or path."""
+        """``two-devices``: a container gets two devices, with no conflicting variable or path."""
         self._check(_trial, "two-devices")
 
     def test_a_claim_can_have_two_shares(self, _trial: Trial) -> None:
-        """``two-shares``: a container gets both, and the end of one share harms no other."""
+        """``two-shares``: a container gets two shares, and releasing a share affects no other."""
         self._check(_trial, "two-shares")
 
     def test_admin_access_leaves_the_owner_alone(self, _trial: Trial) -> None:
-        """``admin-access``: such a claim begins and ends without harm to the device's owner."""
+        """``admin-access``: a claim with admin access never disturbs the device's owner."""
         self._check(_trial, "admin-access")
 
     def test_claims_are_prepared_side_by_side(self, _trial: Trial) -> None:
-        """``side-by-side``: claims get at the same time what they get in turn."""
+        """``side-by-side``: concurrent calls give claims the same results as sequential calls."""
         self._check(_trial, "side-by-side")
 
     def test_claims_survive_a_restart(self, _trial: Trial) -> None:
@@ -165,7 +169,7 @@ class Conformance:
         self._check(_trial, "reboot")
 
     def test_health_is_reported(self, _trial: Trial) -> None:
-        """``health``: if the driver reports health, it names published devices."""
+        """``health``: the driver's health reports, if any, refer to published devices."""
         self._check(_trial, "health")
 
     def test_its_slices_survive_a_claim(self, _trial: Trial) -> None:
@@ -173,11 +177,11 @@ class Conformance:
         self._check(_trial, "stable-slices")
 
     def test_the_answer_has_each_device(self, _trial: Trial) -> None:
-        """``answer``: ``prepare`` names each device of the claim. A driver on NRI can waive it."""
+        """``answer``: ``prepare`` returns each device of the claim. NRI drivers can waive this."""
         self._check(_trial, "answer")
 
     def test_a_device_in_use_is_refused(self, _trial: Trial) -> None:
-        """``device-in-use``: no claim gets a device that is still prepared for a deleted one."""
+        """``device-in-use``: no claim gets a device that is still prepared for a deleted claim."""
         self._check(_trial, "device-in-use")
 
     def test_a_failed_prepare_is_undone(self, _trial: Trial) -> None:
@@ -185,7 +189,7 @@ class Conformance:
         self._check(_trial, "failed-prepare")
 
     def test_each_request_gets_its_own_device(self, _trial: Trial) -> None:
-        """``two-requests``: the container of one request gets nothing of the other."""
+        """``two-requests``: a container that uses one request gets nothing from the other."""
         self._check(_trial, "two-requests")
 
     def test_a_subrequest_gets_its_device(self, _trial: Trial) -> None:

@@ -14,15 +14,15 @@ Edits = Sequence[Mapping[str, Any]]
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """What a container got from its devices."""
+    """The changes that a simulated container received from its devices."""
 
-    #: The variables that the devices set.
+    #: The environment variables that the devices set.
     env: Mapping[str, str]
     #: The CDI descriptions of device nodes, by their paths in the container.
     devices: Mapping[str, Mapping[str, Any]]
-    #: Paths on the host, by their paths in the container.
+    #: The mounted host paths, by their paths in the container.
     mounts: Mapping[str, Path]
-    #: The CDI descriptions of hooks. The sandbox runs none.
+    #: The CDI descriptions of hooks. The sandbox does not run them.
     hooks: Sequence[Mapping[str, Any]]
     #: The IDs of supplementary groups.
     groups: Sequence[int]

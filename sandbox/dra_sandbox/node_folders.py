@@ -9,6 +9,8 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class NodeFolders:
+    """The directories of a simulated node."""
+
     #: The value for ``--kubelet-root`` of ``dra-driver``.
     kubelet_root: Path
     #: The value for ``--cdi-dir``.
@@ -16,6 +18,7 @@ class NodeFolders:
 
     @classmethod
     def create(cls, folder: Path) -> NodeFolders:
+        """Create a node's directories and boot ID below ``folder``, unless they already exist."""
         folders = cls(folder / "kubelet", folder / "cdi")
         for path in (folders.registry, folders.plugins, folders.cdi):
             path.mkdir(parents=True, exist_ok=True)
@@ -25,12 +28,12 @@ class NodeFolders:
 
     @property
     def registry(self) -> Path:
-        """The folder in which drivers create their registration sockets."""
+        """The directory in which drivers create their registration sockets."""
         return self.kubelet_root / "plugins_registry"
 
     @property
     def plugins(self) -> Path:
-        """The folder in which drivers create their DRAPlugin sockets."""
+        """The directory in which drivers create their DRAPlugin sockets."""
         return self.kubelet_root / "plugins"
 
     @property
@@ -40,6 +43,7 @@ class NodeFolders:
 
     @property
     def pods(self) -> Path:
+        """The kubelet's directory for the files of pods."""
         return self.kubelet_root / "pods"
 
 

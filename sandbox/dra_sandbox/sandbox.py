@@ -58,7 +58,7 @@ _PACKAGES: Final = ("aiohttp", "grpc", "kopf")
 
 
 class PathWarning(UserWarning):
-    """A container has run in a sandbox without ``check_paths``, but a node would refuse it."""
+    """Warns that a real node would reject a container that ran without ``check_paths``."""
 
 
 @dataclass(slots=True)
@@ -101,19 +101,19 @@ class Sandbox(Cluster):
     ) -> Self:
         """Start a sandbox and wait until it is ready.
 
-        The sandbox stops when this process ends, unless ``keep`` is true. To leave out some of the
-        :data:`COMPONENTS`, name them in ``without``.
+        By default, the sandbox stops when this process exits. Set ``keep`` to leave it running. To
+        omit some of the :data:`COMPONENTS`, list them in ``without``.
 
-        ``feature_gates`` are those of DRA that differ from the defaults of the version. With
-        ``evict``, pods on devices with a NoExecute taint are deleted, as kube-controller-manager
-        does it. Leave it off if the operator is to evict them.
+        ``feature_gates`` overrides the version's defaults for DRA feature gates. With ``evict``,
+        the sandbox deletes pods on devices with a NoExecute taint, as kube-controller-manager does.
+        Leave it off if you want the operator to evict them.
 
-        With ``check_paths``, a container does not start if containerd would refuse its device
-        nodes, mounts or hooks on this machine. Otherwise it runs, and :meth:`stop` warns.
+        With ``check_paths``, a container does not start if containerd would reject its device
+        nodes, mounts or hooks on this machine. By default it runs, and :meth:`stop` warns about it.
 
         With ``kubeconfig``, the sandbox uses the API server of an existing cluster. That server
         fetches container logs over HTTPS, so the kubelets then need ``kubelet_certificate``, a PEM
-        file with certificate and key.
+        file with a certificate and its key.
 
         Raises InvalidValue if the sandbox is already running, and SandboxFailed if it does not
         start.
@@ -178,9 +178,11 @@ class Sandbox(Cluster):
 
     @property
     def kubeconfig(self) -> Path:
+        """The path of the kubeconfig file for this sandbox."""
         return self.folder / "kubeconfig"
 
     def node(self, name: str) -> NodeFolders:
+        """Returns the directories of a node, and creates them if necessary."""
         return NodeFolders.create(self.folder / name)
 
     def run(self, name: str, module: str, *arguments: str) -> subprocess.Popen[bytes]:
@@ -191,7 +193,10 @@ class Sandbox(Cluster):
         return self._children[-1]
 
     def run_program(self, name: str, command: Sequence[str]) -> subprocess.Popen[bytes]:
-        """Like :meth:`run`, for any program. ``{kubeconfig}`` in its arguments is replaced."""
+        """Run any program until the sandbox stops, as :meth:`run` does for a Python module.
+
+        ``{kubeconfig}`` in its arguments is replaced with the path of the sandbox's kubeconfig.
+        """
         places = {"kubeconfig": str(self.kubeconfig)}
         words = [driver_commands.expand(str(word), places) for word in command]
         environment = driver_commands.variables(places)
@@ -209,15 +214,17 @@ class Sandbox(Cluster):
         environment: Mapping[str, str] | None = None,
         wrapper: Sequence[str] = (),
     ) -> subprocess.Popen[bytes]:
-        """Start a driver on a node, in its own process. ``arguments`` are more of its flags.
+        """Start a driver on a node, in its own process.
 
         ``profile`` is the driver's class, the name of an installed profile, or the path of a script
-        that calls ``api.main``. Its log has the name ``PROFILE-driver-NODE``.
+        that calls ``api.main``. ``arguments`` are additional flags. The driver's log is named
+        ``PROFILE-driver-NODE``.
 
-        A list is the command of a driver in any language. It learns of its node by the variables
-        and placeholders of ``dra conformance``, and takes neither ``options`` nor ``config``.
+        To run a driver in any language, pass its command as a list in ``profile``. It receives the
+        same environment variables and placeholders as with ``dra conformance``, and accepts neither
+        ``options`` nor ``config``.
 
-        ``wrapper`` is a command that runs the driver's, such as ``["strace", "-f"]``.
+        ``wrapper`` is a command to run the driver under, such as ``["strace", "-f"]``.
         """
         if self.nodes and node not in self.nodes:
             raise InvalidValue(f"the sandbox has no node {node!r}; use {', '.join(self.nodes)}")
@@ -255,7 +262,10 @@ class Sandbox(Cluster):
         return driver.process
 
     def stop_driver(self, node: str, *, kill: bool = False) -> None:
-        """Stop the drivers that :meth:`run_driver` started on a node; with ``kill``, crash them."""
+        """Stop the drivers that :meth:`run_driver` started on a node.
+
+        Set ``kill`` to simulate a crash instead of a graceful shutdown.
+        """
         for name, driver in self._drivers.items():
             if driver.node == node and driver.process:
                 if kill:
@@ -265,7 +275,7 @@ class Sandbox(Cluster):
                 driver.process = None
 
     def restart_driver(self, node: str, *, kill: bool = False) -> None:
-        """Stop the drivers of a node if they run, start them again, and wait until they serve."""
+        """Restart the drivers of a node, even if they have stopped, and wait until they serve."""
         drivers = {name: driver for name, driver in self._drivers.items() if driver.node == node}
         if not drivers:
             raise InvalidValue(f"run_driver() has started no driver on node {node!r}")
@@ -282,9 +292,11 @@ class Sandbox(Cluster):
         self.wait(what, lambda: len(_sockets(registry) - stale) >= len(drivers))
 
     def reboot(self, node: str) -> None:
-        """Simulate a power failure: a node's drivers and containers end, and its CDI files vanish.
+        """Simulate a power failure and reboot of a node.
 
-        Returns when the drivers serve again. The pods then restart, see :meth:`wait_for_pod`.
+        The node's drivers and containers terminate, and its CDI files are lost. The call returns
+        when the drivers are serving again. Use :meth:`wait_for_pod` to wait for the pods to
+        restart.
         """
         self.wait(f"node {node} exists", lambda: self._boot_id(node))
         self.stop_driver(node, kill=True)
@@ -304,7 +316,10 @@ class Sandbox(Cluster):
     def container(
         self, pod: str, name: str = "", namespace: str = "default", timeout: float = 60
     ) -> Container:
-        """Wait for a pod, and return what a container of it got; without ``name``, the first."""
+        """Wait for a pod, and return what one of its containers received from its devices.
+
+        ``name`` selects the container, and defaults to the pod's first container.
+        """
         found = self.wait_for_pod(pod, namespace, timeout)
         listed = containers.read(
             self.node(found["spec"]["nodeName"]).pods, found["metadata"]["uid"]
@@ -324,20 +339,22 @@ class Sandbox(Cluster):
         return list(processes.running(self.folder).values())
 
     def programs(self) -> dict[str, int]:
+        """Returns the process ID of each running program, by name."""
         return _programs(self.folder)
 
     def signal_program(self, name: str, number: signal.Signals) -> None:
+        """Send a signal to one of the :meth:`programs`."""
         os.kill(self.programs()[name], number)
 
     def log(self, name: str) -> str:
-        """Returns the output of a program; the name ``sandbox`` stands for the sandbox itself."""
+        """Returns the output of a program. Use the name ``sandbox`` for the sandbox's own log."""
         return processes.log(self.folder, name).read_text(errors="replace")
 
     def stop(self) -> None:
-        """Unprepare all claims, stop all programs, and remove the sandbox's folder.
+        """Unprepare all claims, stop all programs, and remove the sandbox's directory.
 
-        What is still mounted in that folder stays as it is, and a RuntimeWarning names it. A
-        PathWarning names each container that has run, although a node would refuse it.
+        Anything that is still mounted in that directory is left in place, and reported with a
+        RuntimeWarning. A PathWarning reports each container that a real node would have rejected.
         """
         # They are for the test that has started the sandbox, which removes its folder as it ends.
         nodes = self.nodes if self._process and self.folder.exists() else ()

@@ -31,30 +31,32 @@ class DeviceNode:
 
     #: The path in the container.
     path: str
-    #: "c" for a character device, "b" for a block device.
+    #: The type of the node: "c" for a character device, or "b" for a block device.
     kind: str
     #: The major device number.
     major: int
     #: The minor device number.
     minor: int
-    #: Letters for the device cgroup: r (read), w (write) and m (mknod).
+    #: The access that the device cgroup allows: any of r (read), w (write) and m (mknod).
     permissions: str = "rw"
     #: The mode of the node in the container. By default any user can open it.
     file_mode: int = 0o666
-    #: If set, the runtime reads the numbers from this file, which must not be a symbolic link.
-    #: containerd caches them. If they can change, set them yourself and call ``edits_changed``.
+    #: The host file from which the runtime reads the device numbers, if set. It must not be a
+    #: symbolic link. containerd caches the numbers, so if they can change, set them yourself and
+    #: call ``edits_changed``.
     host_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """A bind mount from the host, read-only by default. ``("rw",)`` makes it writable."""
+    """A bind mount from the host. It is read-only unless you set ``options=("rw",)``."""
 
     #: The absolute path on the node, which can differ from that in the driver's pod.
     host_path: str
     #: The absolute path in the container.
     container_path: str
-    #: As for ``mount -o``. ``bind`` is added if they have neither it nor ``rbind``.
+    #: The mount options, as for ``mount -o``. ``bind`` is added unless they include ``bind`` or
+    #: ``rbind``.
     options: tuple[str, ...] = ("ro", "nosuid", "nodev", "bind")
 
 
@@ -62,31 +64,34 @@ class Mount:
 class Hook:
     """A program on the host that the container runtime runs during the container lifecycle."""
 
-    #: When it runs: a name from the OCI runtime specification, such as ``createContainer``.
+    #: The stage at which the hook runs, as named in the OCI runtime specification, such as
+    #: ``createContainer``.
     stage: str
     #: The absolute path of the program on the host.
     path: str
-    #: The first item is the name of the program.
+    #: The program's arguments, starting with its own name.
     arguments: tuple[str, ...] = ()
-    #: The variables of the program.
+    #: The program's environment variables.
     env: Mapping[str, str] = empty_map()
-    #: In seconds.
+    #: The time limit for the program, in seconds.
     timeout: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerEdits:
-    """The changes that the container runtime applies to each container that uses the device.
+    """The changes that the container runtime applies to each container that uses the device."""
 
-    ``additional_gids`` are supplementary groups; they need CDI 0.7.0 (containerd 2.0).
-    ``cdi_devices`` adds devices from third-party CDI specs, e.g. ``nvidia.com/gpu=0``.
-    """
-
+    #: The environment variables to set.
     env: Mapping[str, str] = empty_map()
+    #: The device nodes to create.
     device_nodes: tuple[DeviceNode, ...] = ()
+    #: The host files and directories to mount.
     mounts: tuple[Mount, ...] = ()
+    #: The programs to run on the host during the container's lifecycle.
     hooks: tuple[Hook, ...] = ()
+    #: The supplementary groups to add. They require CDI 0.7.0 (containerd 2.0).
     additional_gids: tuple[int, ...] = ()
+    #: The devices to add from third-party CDI specs, such as ``nvidia.com/gpu=0``.
     cdi_devices: tuple[str, ...] = ()
 
 

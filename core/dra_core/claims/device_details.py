@@ -25,17 +25,21 @@ STATUS_FIELDS: Final = ("data", "networkData")
 
 @dataclass(frozen=True, slots=True)
 class PreparedDevice:
-    """What ``prepare`` can return for a device instead of bare :class:`ContainerEdits`."""
+    """A device's container edits, with data for the claim's status or for a metadata file.
 
-    #: What each container that uses the device gets.
+    ``prepare`` can return it instead of plain :class:`ContainerEdits`.
+    """
+
+    #: The changes to each container that uses the device.
     edits: ContainerEdits = field(default_factory=ContainerEdits)
-    #: For ``status.devices[].data`` of the claim: a JSON object of at most 10 KiB. Whoever may
-    #: read the claim sees it.
+    #: A JSON object of at most 10 KiB for the claim's ``status.devices[].data``. Anyone who can
+    #: read the claim can see it.
     data: Mapping[str, Any] | None = None
-    #: For ``status.devices[].networkData``, and for the metadata file if there is one.
+    #: The network interface to report in ``status.devices[].networkData``, and in the metadata file
+    #: if there is one.
     network: NetworkData | None = None
-    #: Attributes for the device metadata file, which each container of the request gets. With
-    #: None for all devices of a request there is no file.
+    #: The attributes for the device metadata file, which each container that uses the request gets.
+    #: If this is None for all devices of a request, as it is by default, no file is created.
     metadata: Mapping[str, AttributeValue] | None = None
 
 

@@ -41,13 +41,16 @@ Bound = int | float | str | None
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """Details of a field of parameters: ``Annotated[int, Parameter("vlanID", 1, 4094)]``."""
+    """Sets the JSON name and the limits of a field in a driver's opaque parameters.
 
-    #: The name in JSON, if it is not the field's name in camel case.
+    Use it in an annotation, such as ``Annotated[int, Parameter("vlanID", 1, 4094)]``.
+    """
+
+    #: The field's name in JSON. Defaults to its Python name in camel case.
     name: str = ""
-    #: The lowest value of a number or quantity; for a quantity also as text, such as ``"1Gi"``.
+    #: The lowest allowed number or quantity. A quantity can be a string, such as ``"1Gi"``.
     minimum: int | float | str | None = None
-    #: The highest value, in the same form.
+    #: The highest allowed number or quantity, in the same form as ``minimum``.
     maximum: int | float | str | None = None
 
 

@@ -23,7 +23,7 @@ PODS_MAX: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class ClaimReference:
-    """Namespace, name and UID of a claim, as the kubelet sends them."""
+    """The namespace, name and UID of a claim, as the kubelet sends them."""
 
     namespace: str
     name: str
@@ -39,32 +39,33 @@ class ClaimReference:
 class AllocationResult:
     """An allocated device: an item of ``status.allocation.devices.results`` of a claim."""
 
-    #: ``request/subrequest`` if the request has ``firstAvailable``.
+    #: The name of the request. For a request with ``firstAvailable``, it is ``request/subrequest``.
     request: str
     #: The driver that publishes the device.
     driver: DriverName
-    #: The pool that has the device.
+    #: The name of the device's pool.
     pool: PoolName
     #: The name of the device in its pool.
     device: DeviceName
-    #: True if the claim only monitors the device, which another claim may be using.
+    #: Whether the claim only monitors the device, which another claim may be using.
     admin_access: bool | None = None
     #: The request's tolerations at the time of the allocation.
     tolerations: tuple[DeviceToleration, ...] = ()
     #: The device's binding conditions at the time of the allocation.
     binding_conditions: tuple[str, ...] = ()
-    #: Its failure conditions at that time.
+    #: The device's binding failure conditions at the time of the allocation.
     binding_failure_conditions: tuple[str, ...] = ()
-    #: Identifies this share of a device that allows multiple allocations; otherwise None.
+    #: The ID of this share of the device. It is None unless the device allows multiple allocations.
     share_id: str | None = None
-    #: How much of each capacity this share has, rounded up by the request policy.
+    #: The amount of each capacity that this share has, rounded up by the request policy.
     consumed_capacity: Mapping[str, Quantity] = empty_map()
-    #: The calls that the kubelet leaves out for this device, from its pool.
+    #: The calls that the kubelet skips for this device, as set in its pool.
     skip_node_operations: tuple[str, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
     @property
     def device_id(self) -> DeviceId:
+        """The driver, pool and name of the device."""
         return DeviceId(self.driver, self.pool, self.device)
 
     @property
@@ -106,11 +107,11 @@ class Consumer:
 class NetworkData:
     """The network interface of a device."""
 
-    #: Such as ``net1``.
+    #: The name of the interface, such as ``net1``.
     interface_name: str = ""
-    #: Its addresses, each with a prefix length: ``10.9.8.7/24``.
+    #: The interface's IP addresses, each with a prefix length, such as ``10.9.8.7/24``.
     ips: tuple[str, ...] = ()
-    #: Its MAC address.
+    #: The interface's MAC address.
     hardware_address: str = ""
     unknown: Mapping[str, Any] = empty_map()
 
@@ -139,22 +140,27 @@ class ClaimStatus:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    #: ``namespace``, ``name``, ``uid`` and the other metadata of the ResourceClaim.
+    """A ResourceClaim, which requests devices and records their allocation."""
+
+    #: The claim's metadata, including ``namespace``, ``name`` and ``uid``.
     metadata: Metadata
-    #: What the claim requests.
+    #: The devices that the claim requests.
     spec: ClaimSpec
-    #: Its allocation, and in ``reserved_for`` the ``resource``, ``name`` and ``uid`` of its pods. A
-    #: further pod causes no ``prepare``, and a repeated one can name pods that are gone.
+    #: The claim's allocation and consumers. ``reserved_for`` has the ``resource``, ``name`` and
+    #: ``uid`` of each pod. An additional pod does not cause another call of ``prepare``, and a
+    #: repeated call can list pods that no longer exist.
     status: ClaimStatus | None = None
     unknown: Mapping[str, Any] = empty_map()
 
     @property
     def reference(self) -> ClaimReference:
+        """The namespace, name and UID of the claim."""
         m = self.metadata
         return ClaimReference(m.namespace, m.name, ClaimUID(m.uid))
 
     @property
     def allocation(self) -> Allocation | None:
+        """The claim's ``status.allocation``, or None if the claim is not allocated."""
         return self.status.allocation if self.status else None
 
     @property

@@ -19,12 +19,18 @@ REMOVED_ATTRIBUTE: Final = "dragoman.internal/removed"
 
 
 class DeviceId(NamedTuple):
+    """The three names that identify a device in a cluster."""
+
+    #: The name of the driver that publishes the device.
     driver: DriverName
+    #: The name of the device's pool.
     pool: PoolName
+    #: The name of the device within its pool.
     device: DeviceName
 
     @property
     def pool_id(self) -> tuple[DriverName, PoolName]:
+        """The driver and pool names, which together identify the device's pool."""
         return self.driver, self.pool
 
     def __str__(self) -> str:
@@ -35,6 +41,7 @@ class DeviceId(NamedTuple):
 class Version:
     """A semantic version as the value of a device attribute."""
 
+    #: The version, such as ``1.2.3``.
     text: str
 
     @classmethod
@@ -75,11 +82,12 @@ AttributeValue = (
 class RequestRange:
     """A ``validRange``: amounts from ``minimum`` to ``maximum``, in steps of ``step``."""
 
-    #: Required. A smaller request gets this much.
+    #: The smallest amount, which you must set. A smaller request is rounded up to it.
     minimum: Quantity | None = None
-    #: A larger request cannot get the device. None: only the capacity limits it.
+    #: The largest amount that a request can get. By default, only the capacity limits it.
     maximum: Quantity | None = None
-    #: Counted from ``minimum``. None allows any amount.
+    #: The interval between allowed amounts, counted from ``minimum``. By default, any amount in the
+    #: range is allowed.
     step: Quantity | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -91,25 +99,29 @@ class RequestPolicy:
     Set either ``valid_values`` or ``valid_range``.
     """
 
-    #: What a request gets that names no amount.
+    #: The amount that a request gets if it does not specify one.
     default: Quantity | None = None
-    #: In ascending order. A request is rounded up to the next one.
+    #: The allowed amounts, in ascending order. A request is rounded up to the next one.
     valid_values: tuple[Quantity, ...] = ()
-    #: A request is rounded up to its minimum, or to the next step.
+    #: The allowed range. A request is rounded up to the minimum, or to the next step.
     valid_range: RequestRange | None = None
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    #: How much the device has.
+    """An amount of something that a device has, such as memory."""
+
+    #: The total amount that the device has.
     value: Quantity
-    #: Which amounts a claim can get. Only for a device that allows multiple allocations.
+    #: The amounts that a claim may request. By default, any amount is allowed. Set it only for a
+    #: device that allows multiple allocations.
     request_policy: RequestPolicy | None = None
     unknown: Mapping[str, Any] = empty_map()
 
     @classmethod
     def of(cls, text: str | int) -> Capacity:
+        """Creates a capacity from an amount such as ``"80Gi"`` or ``8``."""
         return cls(Quantity.parse(str(text)))
 
 
@@ -120,12 +132,13 @@ class Counter:
     If a device consumes what a claim requests (``valueFrom`` in ``unknown``), ``value`` is 0.
     """
 
-    #: In a counter set, how much there is. In a consumption, how much the device takes.
+    #: The available amount in a counter set, or the consumed amount in a consumption.
     value: Quantity
     unknown: Mapping[str, Any] = empty_map()
 
     @classmethod
     def of(cls, text: str | int) -> Counter:
+        """Creates a counter from an amount such as ``"80Gi"`` or ``8``."""
         return cls(Quantity.parse(str(text)))
 
 
@@ -135,9 +148,10 @@ class CounterConsumption:
 
     #: The name of one of the pool's ``shared_counters``.
     counter_set: str
-    #: What the device takes while it is allocated, by the name of the counter.
+    #: The amounts that the device consumes while it is allocated, by counter name.
     counters: Mapping[str, Counter] = empty_map()
-    #: Devices that draw on the set at the same time must have one of these in common.
+    #: The groups that the device belongs to. Devices can consume from the set at the same time only
+    #: if they have a group in common.
     compatibility_groups: tuple[str, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -149,7 +163,7 @@ class AllocatableMapping:
     Set either ``device_multiplier``, or both ``capacity_key`` and ``capacity_multiplier``.
     """
 
-    #: The name of a capacity of the device. What a claim consumes of it counts.
+    #: The name of the device capacity whose consumed amount counts against the node's resource.
     capacity_key: str | None = None
     #: The amount of the resource for each unit of that capacity.
     capacity_multiplier: Quantity | None = None
@@ -162,20 +176,20 @@ class AllocatableMapping:
 class AllocatableOverhead:
     """An extra amount of a node's resource for each pod and each container that uses the device."""
 
-    #: Added once for each pod that uses the claim.
+    #: The amount that is added once for each pod that uses the claim.
     per_pod: Quantity | None = None
-    #: Added for each container that references the claim.
+    #: The amount that is added for each container that references the claim.
     per_container: Quantity | None = None
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class NodeAllocatable:
-    """What a device consumes of a node's resource, such as cpu (Kubernetes 1.37 and later)."""
+    """A device's consumption of a node resource, such as cpu (Kubernetes 1.37 and later)."""
 
-    #: For a device that is a part of the resource, such as a CPU core.
+    #: The consumption of a device that is itself part of the resource, such as a CPU core.
     mapping: AllocatableMapping | None = None
-    #: For a device that needs some of the resource to work, such as memory for buffers.
+    #: The amount that a device needs in order to work, such as memory for buffers.
     overhead: AllocatableOverhead | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -200,34 +214,37 @@ class Device:
     The keys of ``attributes`` and ``capacity`` may have a domain, e.g. ``example.com/model``.
     """
 
-    #: A DNS label, unique in the pool. Claims store it, so keep it for the same hardware.
+    #: The device's name, a DNS label that is unique in the pool. Claims store this name, so always
+    #: use the same name for the same hardware.
     name: DeviceName
-    #: What selectors and constraints can read.
+    #: The attributes that selectors and constraints can read, by name.
     attributes: Mapping[str, AttributeValue] = empty_map()
-    #: Amounts that the device has, such as memory.
+    #: The device's capacities, such as its memory, by name.
     capacity: Mapping[str, Capacity] = empty_map()
-    #: What the device takes of the pool's ``shared_counters``, e.g. as a partition.
+    #: The amounts that the device, such as a partition, consumes from the pool's
+    #: ``shared_counters``.
     consumes_counters: tuple[CounterConsumption, ...] = ()
-    #: With ``Nodes.EACH_DEVICE``: the one node that can use the device.
+    #: The only node that can use the device. Set it only in a pool with ``Nodes.EACH_DEVICE``.
     node_name: str | None = None
-    #: In place of ``node_name``: the nodes that can use it.
+    #: The nodes that can use the device, as an alternative to ``node_name``.
     node_selector: NodeSelector | None = None
-    #: In place of ``node_name``: True if all nodes can use it.
+    #: Whether all nodes can use the device, as an alternative to ``node_name``.
     all_nodes: bool | None = None
-    #: They keep away, or evict, the pods whose claims do not tolerate them.
+    #: The device's taints, which keep away or evict pods whose claims do not tolerate them.
     taints: tuple[DeviceTaint, ...] = ()
-    #: True limits an allocation to the node that the scheduler has chosen.
+    #: Whether an allocation is limited to the node that the scheduler has chosen.
     binds_to_node: bool | None = None
-    #: Up to 4 conditions that must be True in the claim before its pod is bound to a node.
+    #: The conditions, at most 4, that must be True in the claim before its pod is bound to a node.
     binding_conditions: tuple[str, ...] = ()
-    #: Up to 4 conditions. If one is True, the scheduler gives the allocation up.
+    #: The conditions, at most 4, that make the scheduler abandon the allocation if one is True.
     binding_failure_conditions: tuple[str, ...] = ()
-    #: True lets several requests share the device, until its capacity is used up.
+    #: Whether several requests can share the device until its capacity is used up. By default, a
+    #: device is allocated exclusively.
     allow_multiple_allocations: bool | None = None
-    #: What the device takes of its node, by resource: ``cpu``, ``memory``, ``hugepages-SIZE``,
-    #: and from Kubernetes 1.38 on ``ephemeral-storage``.
+    #: The node resources that the device consumes, by name: ``cpu``, ``memory``, ``hugepages-SIZE``
+    #: and, from Kubernetes 1.38 on, ``ephemeral-storage``.
     node_allocatable: Mapping[str, NodeAllocatable] = empty_map()
-    #: The same for Kubernetes 1.36. The framework derives it from ``node_allocatable``.
+    #: The form of ``node_allocatable`` that Kubernetes 1.36 uses. The framework derives it for you.
     node_allocatable_136: Mapping[str, NodeAllocatableMapping136] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
 

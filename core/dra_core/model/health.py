@@ -24,19 +24,19 @@ TAINT_NAME: Final = "unhealthy"
 class Health:
     """The health of a device. ``state`` and ``message`` appear in the status of its pods.
 
-    The framework corrects and reports a field that is not valid, so that the fault keeps its
+    If a field is invalid, the framework corrects and reports it, so that the fault still takes
     effect.
     """
 
-    #: "Unknown" if the driver cannot tell.
+    #: The device's state. Use "Unknown" if the driver cannot determine it.
     state: Literal["Healthy", "Unhealthy", "Unknown"]
-    #: What is wrong, for people.
+    #: A human-readable description of the problem.
     message: str = ""
-    #: If set, an unhealthy device gets the taint ``<driver>/unhealthy`` with this effect, until it
-    #: has been healthy for a while.
+    #: The effect of the taint ``<driver>/unhealthy``, which an unhealthy device keeps until it has
+    #: been healthy for a while. By default, the device is not tainted.
     effect: Literal["None", "NoSchedule", "NoExecute"] | None = None
-    #: The value of that taint: a code for the fault, such as ``xid-79``, by which a
-    #: DeviceRepairPolicy can select.
+    #: The taint's value. Use a code for the fault, such as ``xid-79``, that a DeviceRepairPolicy
+    #: can select.
     value: str = ""
 
     def __post_init__(self) -> None:

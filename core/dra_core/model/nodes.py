@@ -15,9 +15,10 @@ class NodeSelectorRequirement:
 
     #: The name of the label, or ``metadata.name`` as a field.
     key: str
-    #: In, NotIn, Exists, DoesNotExist, Gt or Lt.
+    #: The operator: In, NotIn, Exists, DoesNotExist, Gt or Lt.
     operator: str
-    #: At least one for In and NotIn, one integer for Gt and Lt, otherwise none.
+    #: The values to compare with. In and NotIn need at least one, Gt and Lt need exactly one
+    #: integer, and the other operators take none.
     values: tuple[str, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -37,6 +38,6 @@ class NodeSelectorTerm:
 class NodeSelector:
     """Selects the nodes that match at least one term. In a ResourceSlice it must have one term."""
 
-    #: The alternatives: ``nodeSelectorTerms`` in the API.
+    #: The alternative terms, which the API calls ``nodeSelectorTerms``.
     terms: tuple[NodeSelectorTerm, ...]
     unknown: Mapping[str, Any] = empty_map()

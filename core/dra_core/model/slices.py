@@ -27,9 +27,9 @@ MAX_GENERATION: Final = 2**63 - 1
 class CounterSet:
     """Counters that the devices of a pool share."""
 
-    #: A DNS label, unique in the pool.
+    #: The name of the set, a DNS label that is unique in the pool.
     name: str
-    #: How much there is, by the name of the counter.
+    #: The available amounts, by counter name.
     counters: Mapping[str, Counter] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -79,7 +79,7 @@ class Nodes(enum.Enum):
     THIS = "nodeName"
     #: Every node of the cluster.
     ALL = "allNodes"
-    #: Each device names its own nodes.
+    #: Each device specifies its own nodes.
     EACH_DEVICE = "perDeviceNodeSelection"
 
 
@@ -102,33 +102,35 @@ def _nothing(_: object) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """Devices that a driver publishes. The scheduler tries them in the order of ``devices``."""
+    """A group of devices that a driver publishes. The scheduler tries them in the given order."""
 
-    #: The name of the node, or ``NODE/…``. No other instance of the driver may use it.
+    #: The name of the pool. On a node, use the node's name or ``NODE/…``. No other instance of the
+    #: driver may use the same name.
     name: PoolName
-    #: All devices that the pool has now.
+    #: All devices that are currently in the pool.
     devices: tuple[Device, ...]
-    #: What its devices draw on, such as the memory of a card with partitions.
+    #: The counters that the devices share, such as the memory of a partitioned card.
     shared_counters: tuple[CounterSet, ...] = ()
-    #: The nodes that can use the devices.
+    #: The nodes that can use the devices. Defaults to the node on which the driver runs.
     nodes: Nodes | NodeSelector = Nodes.THIS
-    #: The attribute, with its domain, that tells the kind of each partition.
+    #: The name, including the domain, of the attribute that holds each partition's type.
     partition_type_attribute: str | None = None
-    #: Calls that the kubelet leaves out for these devices; ``("*",)`` for all.
+    #: The calls that the kubelet skips for these devices. Use ``("*",)`` to skip all calls.
     skip_node_operations: tuple[str, ...] = ()
-    #: What to publish if the cluster lacks a feature, by the name of its feature gate.
+    #: The fallback for each feature that the cluster may lack, by the name of its feature gate. It
+    #: determines what is published instead.
     fallbacks: Mapping[str, Fallback | ReplaceDevice] = empty_map()
-    #: Called for a device that was removed from ``devices`` while a claim uses it. Returns the
-    #: seconds from the removal until the pods are evicted (taint effect NoExecute), or None for
-    #: never.
+    #: A function that decides when to evict the pods of a device that was removed from ``devices``
+    #: while in use. It returns the number of seconds from the removal until the device gets a
+    #: NoExecute taint, or None to never evict.
     evict_after: Callable[[Device], float | None] = _nothing
-    #: Errors that users must correct, by subject, such as a device name. They are logged and
-    #: recorded as Events.
+    #: The errors that users must correct, keyed by a subject such as a device name. The framework
+    #: logs them and records them as Events.
     problems: Mapping[str, str] = empty_map()
-    #: Called with the name of a removed device, before ``evict_after``. If the hardware is still in
-    #: ``devices`` under another name, it returns that name: the device then does not count as
-    #: removed, and is not given to a second claim. Names that ``fallbacks`` return are known
-    #: without it.
+    #: A function that detects renamed devices. It receives the name of a removed device, before
+    #: ``evict_after`` does. If the hardware is still in ``devices`` under another name, it returns
+    #: that name. The device then does not count as removed, and is not given to a second claim. You
+    #: do not need it for names that ``fallbacks`` return.
     current_name: Callable[[str], str | None] = _nothing
 
 

@@ -26,15 +26,15 @@ class Effect(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class DeviceTaint:
-    """A taint: only claims that tolerate it can use the device."""
+    """A taint, which restricts a device to the claims that tolerate it."""
 
-    #: Has the form of a label's name, such as ``example.com/hot``.
+    #: The taint's key, in the form of a label key, such as ``example.com/hot``.
     key: str
-    #: "NoSchedule", "NoExecute" or "None". Kubernetes may add other effects.
+    #: The taint's effect: "NoSchedule", "NoExecute" or "None". Kubernetes may add other effects.
     effect: str
-    #: Has the form of a label's value.
+    #: The taint's value, in the form of a label value.
     value: str = ""
-    #: ``tolerationSeconds`` count from this time. A driver leaves it empty.
+    #: The time from which ``tolerationSeconds`` is measured. A driver leaves it unset.
     time_added: datetime | None = None
     unknown: Mapping[str, Any] = empty_map()
 

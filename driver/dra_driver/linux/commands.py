@@ -26,18 +26,18 @@ _OUTPUT_MAX = 16
 
 
 def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
-    """Run a program and return its standard output; ``timeout`` is in seconds.
+    """Run a program and return its standard output. ``timeout`` is in seconds.
 
-    Raises :class:`PreparationFailed` if the program cannot be started, fails, takes too long, or
-    writes more than 16 MiB. In the last two cases it is killed with its child processes. The error
-    message does not contain the arguments, because they may be secret. It has the last line of
-    standard error; of over 200 characters, ``[...]`` replaces the middle.
+    Raises :class:`PreparationFailed` if the program cannot be started, fails, times out, or writes
+    more than 16 MiB. In the last two cases, the program and its child processes are killed. The
+    error message omits the arguments, because they may be secret. It includes the last line of
+    standard error, with ``[...]`` in place of the middle if that line exceeds 200 characters.
 
-    It waits until the output is closed, also by child processes. So start a daemon with its own:
-    ``["sh", "-c", "acmed >/dev/null 2>&1 &"]``. A daemon ends with the driver's container, as at
-    each upgrade, while pods keep running. If ``prepare`` starts it, call
-    ``context.edits_changed()`` in the constructor, and let ``prepare`` start it unless it runs.
-    ``examples/scratch`` does that.
+    The call waits until the program and its child processes have closed their output. To start a
+    daemon, redirect its output: ``["sh", "-c", "acmed >/dev/null 2>&1 &"]``. A daemon terminates
+    with the driver's container, for example at each upgrade, while pods keep running. If
+    ``prepare`` starts the daemon, call ``context.edits_changed()`` in the constructor, and have
+    ``prepare`` start it unless it is already running. See ``examples/scratch``.
     """
     if isinstance(argv, str):
         raise PreparationFailed("a command must be a tuple of its words, not one string")

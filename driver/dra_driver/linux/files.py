@@ -61,11 +61,11 @@ def remove(path: str | Path) -> None:
 def write_atomically(
     path: str | Path, content: bytes, mode: int = 0o644, *, durable: bool = True
 ) -> None:
-    """Replace a file in a single step, and create its folder if necessary; raises StorageError.
+    """Replace a file atomically, and create its directory if necessary.
 
     After a crash, the file has either the old or the new content. With ``durable``, this also holds
     after a power failure. The temporary file is locked, so that :func:`remove_abandoned` does not
-    remove it.
+    remove it. Raises StorageError if the file cannot be written.
     """
     folder, name = os.path.split(path)
     temporary = f"{folder}/.{name}.{random.getrandbits(64):x}{TEMPORARY_SUFFIX}"

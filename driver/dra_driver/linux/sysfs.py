@@ -36,11 +36,13 @@ class NumaNode:
     number: int
     #: The kernel's numbers of its logical CPUs.
     cpus: tuple[int, ...]
-    #: The number of the CPU socket, None if it is unknown.
+    #: The number of the CPU socket, or None if it is unknown.
     socket: int | None = None
 
 
 class Sysfs:
+    """Reads the PCI and NUMA topology from sysfs. ``root`` defaults to ``/sys``."""
+
     def __init__(self, root: Path = Path("/sys")) -> None:
         self._root = root
 
