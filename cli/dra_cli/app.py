@@ -16,7 +16,6 @@ import click
 
 from dra_cli import terminal
 from dra_cli.inputs import usage_errors
-from dra_cli.inputs.connection import connection_error
 from dra_cli.inputs.flag_syntax import context_of, for_click, refuse_repeated
 from dra_core import __version__
 from dra_core.errors import DraError
@@ -99,6 +98,8 @@ def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one for each error
     except click.ClickException as error:
         return _print_error(error.format_message())
     except DraError as error:
+        from dra_cli.inputs.connection import connection_error  # noqa: PLC0415 - keeps --help quick
+
         return _print_error(connection_error(error))
     except OSError as error:
         if error.errno != errno.ENOSPC:
