@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+import yaml
 
 from dra_core.workloads.workloads import reduced_pod
 from dra_testing.command_line import dra, resource, resource_slice
@@ -218,6 +219,47 @@ def test_a_field_beside_subrequests_is_moved_into_them():
     assert lint(written) == "unknown field, move it into each item of 'firstAvailable'"
     subrequest["count"] = request.pop("count")
     assert lint(written) == ""
+
+
+@pytest.mark.parametrize(
+    ("typed", "existing"),
+    [("resourceClaimTemplate", template), ("claimTemplateName", template), ("claimName", claim)],
+)
+def test_a_misspelt_field_keeps_its_kind(typed, existing):
+    proposed = re.search(r"did you mean '(\w+)'", lint(existing("c"), pod(typed)))[1]
+    assert runs(existing("c"), pod(proposed))
+
+
+def test_a_field_that_belongs_below_exactly():
+    request = {"name": "r", "deviceClassName": "gpu"}
+    written = resource("ResourceClaim", "c", {"devices": {"requests": [request]}})
+    outer, inner = re.search(r"did you mean '(\w+)\.(\w+)'", lint(written)).groups()
+    request[outer] = {inner: request.pop("deviceClassName")}
+    assert runs(written, pod())
+
+
+def test_a_claim_that_no_container_uses():
+    written = pod()
+    resources = written["spec"]["containers"][0]["resources"]
+    resources.clear()
+    resources |= yaml.safe_load(re.search(r"add resources\.(.*) to a", lint(claim(), written))[1])
+    assert written == pod()
+
+
+def test_the_proposed_toleration_gets_the_reserved_device():
+    taints = [{"key": "a.io/team", "value": "ml", "effect": "NoSchedule"}]
+    reserved = resource_slice("node-1", {"name": "x", "taints": taints}, driver="z.io")
+    selector = 'device.driver == "z.io"'
+    advice = explain(reserved, claim(expression=selector), pod())
+    toleration = yaml.safe_load(re.search(r"the toleration (\{.*?\})", advice)[1])
+    assert runs(reserved, claim(expression=selector, tolerations=[toleration]), pod())
+
+
+def test_the_version_and_gate_that_are_named_for_includes_accept_it():
+    written = claim(expression=f'{ATTRIBUTES}.model.includes("l")')
+    advice = lint(written, flags="--kubernetes-version=1.35")
+    version, gate = re.search(r"Kubernetes (\S+) or newer .* gate (\w+)", advice).groups()
+    assert lint(written, flags=f"--kubernetes-version={version} --feature-gates={gate}=true") == ""
 
 
 BINDING = {"name": "a", "bindingConditions": ["A"], "bindingFailureConditions": ["B"]}
