@@ -43,7 +43,7 @@ from dra_driver.kubelet import health, pod_resources, services, sockets
 from dra_driver.kubelet.registration_wait import RegistrationWait
 from dra_driver.kubelet.unix_server import EventLoop, UnixServer
 from dra_driver.linux import files
-from dra_driver.process import config
+from dra_driver.process import config, crashes
 from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
 from dra_driver.process.event_sender import EventSender
 from dra_driver.process.lifetime import Lifetime
@@ -79,6 +79,7 @@ def main(
     use. 1: any other error.
     """
     os.umask(os.umask(0o077) | 0o022)  # whoever may write a socket or a CDI file gets any device
+    crashes.enable_tracebacks()
     known = Profiles(profiles, name, version)
     given = list(sys.argv[1:] if arguments is None else arguments)
 
@@ -111,6 +112,7 @@ class _KubeletPlugin:
         self._lifetime = lifetime
         self._metrics = Metrics()
         self._metrics.leave_out(self._metrics.leading)
+        self._metrics.info.labels(settings.driver_name, node.name).set(1)
         self._edits_changed = threading.Event()
         self._health: HealthMonitor | None = None
         self._others: OtherDrivers | None = None
@@ -301,6 +303,7 @@ class _KubeletPlugin:
         )
 
         def repair() -> None:
+            self._metrics.calls.log_slow()
             if not registry.is_intact():  # without the socket the kubelet deregisters the driver
                 registration.registered.clear()
             service.repair()
@@ -330,6 +333,7 @@ class _KubeletPlugin:
     def _end_claims(self, claims: ClaimController) -> None:
         if not claims.stop(_CLAIM_GRACE):
             self._lifetime.control.threads_left = True
+            self._metrics.calls.log_slow()
             _log.warning("stopping although prepare() or unprepare() is still running")
 
 

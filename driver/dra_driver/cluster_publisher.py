@@ -35,7 +35,12 @@ class ClusterPublisher:
         self._lifetime = lifetime
         self._identity = instance.identity or f"{socket.gethostname()}_{os.urandom(4).hex()}"
         self._metrics = metrics = Metrics()
-        metrics.leave_out(metrics.claim_operation_seconds, metrics.orphaned_claims)
+        metrics.leave_out(
+            metrics.claim_operation_seconds,
+            metrics.claim_repeated_failures_total,
+            metrics.orphaned_claims,
+        )
+        metrics.info.labels(settings.driver_name, "").set(1)
 
     def run(self) -> int:
         s, lifetime = self._settings, self._lifetime
@@ -74,7 +79,7 @@ class ClusterPublisher:
                 identity=self._identity,
                 lease=self._instance.lease_name,
             )
-            lifetime.wait()
+            lifetime.wait(self._metrics.calls.log_slow)
             if s.on_stop == "withdraw" and not lifetime.failed:
                 controller.withdraw()
         return lifetime.end()

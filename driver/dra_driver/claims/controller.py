@@ -80,7 +80,9 @@ class ClaimController:
         self._statuses = DeviceStatuses(name, node, claims, self.prepared, StatusRefusals(report))
         self.preparer = Preparer(
             name,
-            VendorCalls(name, driver, config, self._metadata, folder / "serialize.lock"),
+            VendorCalls(
+                name, driver, config, self._metadata, folder / "serialize.lock", metrics=metrics
+            ),
             claims,
             node=node,
             prepared=self.prepared,

@@ -30,6 +30,7 @@ import structlog
 from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject, counted
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
+from dra_driver.claims.repeated_failures import RepeatedFailures
 from dra_driver.claims.workers import Workers
 from dra_driver.process.metrics import Metrics
 
@@ -71,6 +72,7 @@ class ClaimOperations:
 
     def __init__(self, limit: float, metrics: Metrics) -> None:
         self._metrics = metrics
+        self._failures = RepeatedFailures(metrics)
         self._limit = limit
         self._queue = _Queue()
         self._running: set[Future[Any]] = set()
@@ -194,8 +196,10 @@ class ClaimOperations:
             try:
                 result = _logged(name, work, claim, lambda: self._queue.check(operation))
             except BaseException as error:  # noqa: BLE001 - a vendor's SystemExit too
+                self._failures.record(name, claim.uid, error)
                 future.set_exception(error)
             else:
+                self._failures.record(name, claim.uid, None)
                 future.set_result(result)
             finally:
                 self._running.discard(future)

@@ -25,6 +25,7 @@ from dra_core.wire import JSON
 from dra_driver.claims.metadata_folder import MetadataFolder
 from dra_driver.claims.operations import Check
 from dra_driver.interfaces import Driver
+from dra_driver.process.metrics import Metrics
 from dra_service.process import vendor_code
 
 
@@ -41,7 +42,11 @@ class VendorCalls:
         config: object,
         metadata: MetadataFolder,
         lock_file: os.PathLike[str],
+        *,
+        metrics: Metrics,
     ) -> None:
+        metrics.export_call_ages("prepare", "unprepare")
+        self._calls = metrics.calls
         self._name = name
         self._kind = cdi.cdi_kind(name)
         self._driver = driver
@@ -70,12 +75,18 @@ class VendorCalls:
         finally:
             os.close(descriptor)
 
+    def _tracked(
+        self, method: str, claim: ClaimReference
+    ) -> contextlib.AbstractContextManager[None]:
+        """Enter this after the lock: a call that waits for its turn is not the one that hangs."""
+        return self._calls.track(method, claim=f"{claim.namespace}/{claim.name}", uid=claim.uid)
+
     def prepare(self, record: ClaimRecord, before: Details, check: Check) -> ClaimRecord:
         """Returns the record with its CDI document and details. It had the details ``before``."""
         results = record.claim.results_of(self._name)
         for result in results if self._config is not None else ():
             configuration(record.claim, result, self._config)
-        with self._serialized(check):
+        with self._serialized(check), self._tracked("prepare", record.claim.reference):
             returned: object = self._driver.prepare(record.claim, results)
         devices = self._devices(returned, len(results))
         try:
@@ -142,5 +153,5 @@ class VendorCalls:
         self, claim: ClaimReference, results: Callable[[], Sequence[AllocationResult]], check: Check
     ) -> None:
         arguments = {"results": results()} if self._wants_results else {}
-        with self._serialized(check):
+        with self._serialized(check), self._tracked("unprepare", claim):
             vendor_code.call(self._driver.unprepare, claim, **arguments)

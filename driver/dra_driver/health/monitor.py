@@ -63,7 +63,7 @@ class HealthMonitor:
         self._prepared = prepared
         self._pools_changed = pools_changed
         self._report = report
-        self._metrics = metrics
+        self._calls = metrics.calls
         self._pools: Sequence[Pool] = ()
         #: Whether ``pools()`` has succeeded. A check that began before knows no devices.
         self._discovered = False
@@ -77,6 +77,9 @@ class HealthMonitor:
         self._strays: list[str] = []
         #: The devices for which the last answer had a mistake.
         self._mistaken: set[Key] = set()
+        metrics.export_call_ages("health")
+        for state in (HEALTHY, UNHEALTHY, UNKNOWN):
+            metrics.device_health.labels(state).set_function(partial(self._count, state))
 
     def pools(self) -> Sequence[Pool]:
         """Returns the driver's pools; the first ones only once their health is known."""
@@ -153,6 +156,10 @@ class HealthMonitor:
         hanging = Health(UNKNOWN, f"the driver's health check takes over {self._patience:g} s")
         return dict.fromkeys(self._states or self._keys(), hanging)
 
+    def _count(self, state: str) -> int:
+        """Counts what the kubelet is told, which changes without a check when one hangs."""
+        return sum(health.state == state for health in self._current().values())
+
     def _keys(self) -> list[Key]:
         return list(dict.fromkeys([*_keys(self._pools), *(d[1:] for d in self._prepared())]))
 
@@ -175,7 +182,8 @@ class HealthMonitor:
 
     def _ask(self) -> dict[Key, Health]:
         try:
-            states = self._resolve(self._driver.health())
+            with self._calls.track("health"):
+                states = self._resolve(self._driver.health())
         # A vendor's code must not end the checks, neither by SystemExit nor by CancelledError.
         except BaseException as error:  # noqa: BLE001
             known = isinstance(error, DraError)
@@ -235,9 +243,6 @@ class HealthMonitor:
                 _log.warning("device unhealthy", pool=pool, device=device, reason=health.message)
                 note = f"device {pool}/{device} is unhealthy: {health.message or 'no reason given'}"
                 self._report("DeviceUnhealthy", note)
-        for state in (HEALTHY, UNHEALTHY, UNKNOWN):
-            count = sum(health.state == state for health in states.values())
-            self._metrics.device_health.labels(state).set(count)
 
 
 def _keys(pools: Iterable[Any]) -> list[Key]:

@@ -15,7 +15,7 @@ from prometheus_client import generate_latest
 from dra_core import __version__
 from dra_core.errors import InvalidValue, ThreadLimitReached
 from dra_driver.interfaces import Context, PoolSource
-from dra_driver.process import config
+from dra_driver.process import config, running_calls
 from dra_driver.process.config import Profiles, Settings
 from dra_driver.process.metrics import Metrics
 from dra_service.process import threads, vendor_code
@@ -24,7 +24,7 @@ from dra_service.process.program import Control
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between checks that the driver's sockets still exist.
+#: Seconds between checks that the driver's sockets still exist, and that no call hangs.
 _REPAIR_INTERVAL: Final = 2.0
 #: Seconds for the vendor's threads to end, and then for its functions of ``at_shutdown``.
 _THREAD_GRACE, _SHUTDOWN_GRACE = 2.0, 5.0
@@ -57,7 +57,7 @@ class Lifetime:
             start_thread=lambda name, work: self._vendor_threads.append(self.thread(name, work)),
             at_shutdown=self._at_shutdown.append,
         )
-        with self.control.interruptible():
+        with running_calls.watching_constructor(), self.control.interruptible():
             driver = self.profile(self._context)
         if not hasattr(driver, "pools"):
             raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")
@@ -71,13 +71,13 @@ class Lifetime:
     def refresh(self) -> None:
         self.refresh_pools()
 
-    def wait(self, repair: Callable[[], None] = lambda: None) -> None:
-        """Wait for SIGTERM, SIGINT or a failed thread, and call ``repair`` every two seconds."""
+    def wait(self, check: Callable[[], None]) -> None:
+        """Wait for SIGTERM, SIGINT or a failed thread, and call ``check`` every two seconds."""
         control = self.control
         while not control.stopping:
             control.wait(_REPAIR_INTERVAL)
             if not control.stopping:
-                repair()
+                check()
             if control.reload_requested:
                 control.reload_requested = False
                 self._reload_options()

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import itertools
+from functools import partial
 from typing import Final
 
+from dra_driver.process.running_calls import RunningCalls
 from dra_service.process.metrics import MetricSet
 
 _OPERATIONS: Final = ("prepare", "unprepare", "recover", "unprepare orphan")
@@ -15,11 +17,29 @@ _VERBS: Final = ("create", "update", "delete", "dry-run")
 class Metrics(MetricSet):
     def __init__(self) -> None:
         super().__init__("dra_driver_")
+        self.calls = RunningCalls()
+        self.info = self.gauge(
+            "info",
+            "Always 1. Gives the names of the driver and its node, which is empty with --no-node.",
+            "driver",
+            "node",
+        )
+        self.oldest_call_seconds = self.gauge(
+            "oldest_call_seconds",
+            "Age of the oldest running call of the driver's pools, health, prepare or unprepare "
+            "method, or 0 if none is running.",
+            "method",
+        )
         self.claim_operation_seconds = self.histogram(
             "claim_operation_seconds",
             "Time to prepare or unprepare a claim, by operation and result.",
             "operation",
             "result",
+        )
+        self.claim_repeated_failures_total = self.counter(
+            "claim_repeated_failures_total",
+            "Failed operations whose previous attempt for the same claim also failed.",
+            "operation",
         )
         self.orphaned_claims = self.gauge(
             "orphaned_claims", "Prepared claims that are deleted or deallocated."
@@ -52,6 +72,9 @@ class Metrics(MetricSet):
             "pool",
             "by",
         )
+        self.pools_rejected = self.gauge(
+            "publisher_pools_rejected", "Pools that are invalid as a whole, and are not updated."
+        )
         self.devices_withheld = self.gauge(
             "publisher_devices_withheld",
             "Devices of a pool that need a feature which the cluster lacks.",
@@ -62,10 +85,17 @@ class Metrics(MetricSet):
         )
         for labels in itertools.product(_OPERATIONS, _RESULTS):
             self.claim_operation_seconds.labels(*labels)
+        for operation in _OPERATIONS:
+            self.claim_repeated_failures_total.labels(operation)
         for verb in _VERBS:
             self.writes_total.labels(verb)
         for result in _RESULTS:
             self.discoveries_total.labels(result)
+
+    def export_call_ages(self, *methods: str) -> None:
+        for method in methods:
+            age = partial(self.calls.oldest_age, method)
+            self.oldest_call_seconds.labels(method).set_function(age)
 
     def leave_out(self, *unused: object) -> None:
         """Do not export metrics of work that this instance never does: 0 would mislead."""

@@ -113,7 +113,9 @@ class SliceController:
             rescan=settings.rescan_interval,
             on_pools=on_pools,
             with_taints=with_taints,
+            calls=metrics.calls,
         )
+        metrics.export_call_ages("pools")
         scopes = Scope if node else (Scope.SHARED,)
         watched = SliceClient(api, driver, node, others)
         self._watches = {s: SliceWatch(watched, s, eager=shared or s is Scope.NODE) for s in scopes}

@@ -22,6 +22,7 @@ from dra_core.model.slices import Pool
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.schema.servers import GATES, Server
 from dra_driver.process.event_recorder import EventRecorder
+from dra_driver.process.running_calls import RunningCalls
 from dra_driver.publishing.rate_limits import BACKOFF
 from dra_driver.publishing.rules import copies
 from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
@@ -67,7 +68,9 @@ class Discovery:
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         with_taints: Callable[[Pool], Pool] = lambda pool: pool,
         clock: Callable[[], float] = time.monotonic,
+        calls: RunningCalls | None = None,
     ) -> None:
+        self._calls = calls or RunningCalls()
         self._pools = pools
         self._handle = handle
         self._rescan = rescan
@@ -117,7 +120,8 @@ class Discovery:
 
     def discover(self) -> DiscoveryResult:
         self._began = self._clock()
-        found = self._ask_driver()
+        with self._calls.track("pools"):
+            found = self._ask_driver()
         with self._lock:
             self._began = None
         self._reported = replace(self._reported, error=found.error) if found.error else found
@@ -185,6 +189,8 @@ class DesiredPools:
         self.pools: dict[PoolName, ValidatedPool] | None = None
         #: Pools that have been invalid in all reports of the driver. Their slices stay unchanged.
         self.never_valid: frozenset[PoolName] = frozenset()
+        #: How many pools of the last report are invalid as a whole.
+        self.invalid_count = 0
         #: Why some pools cannot be published as the driver reports them; empty if all can.
         self.last_error = ""
         #: Why no device is valid; empty if one is, or if the driver has none. None before a report.
@@ -220,6 +226,7 @@ class DesiredPools:
         valid = {PoolName(name): v for name, v in results.items() if not isinstance(v, str)}
         self.pools = valid | {name: v for name, v in (self.pools or {}).items() if name in errors}
         self.never_valid = frozenset(map(PoolName, errors)).difference(self.pools)
+        self.invalid_count = len(errors)
         self.last_error = found.error or "; ".join(errors.values())
         reasons = (f"{name!r}: {why}" for v in valid.values() for name, why in v.rejected.items())
         has_devices = any(v.pool.devices for v in valid.values())

@@ -165,6 +165,7 @@ class Publisher:
         # What it reports.
         self._events = events
         self._metrics = metrics
+        metrics.pools_rejected.set_function(lambda: self._desired.invalid_count)
         self._started = clock()
         self._synchronized = False
         self._last_error = "the pools are not published yet"
@@ -283,6 +284,7 @@ class Publisher:
             self._last_error = ""
             if not before:
                 _log.info("another instance is the publisher, standing by")
+                self._metrics.devices_rejected.clear()  # only the publisher keeps it up to date
         elif before:
             _log.info("became the publisher")
 

@@ -1,14 +1,27 @@
-"""Reads the metrics of a program that runs in the test's process."""
+"""Reads the metrics of a program in the test's process, or in another one."""
 
 from __future__ import annotations
+
+from prometheus_client.parser import text_string_to_metric_families
 
 from dra_service.process.metrics import MetricSet
 
 
 def values(metrics: MetricSet, prefix: str = "dra_operator_") -> dict[str, float]:
     """By name without ``prefix``, followed by the values of its labels: ``evictions/due``."""
+    return _by_name(metrics.collect(), prefix)
+
+
+def scraped(process, prefix):
+    """Like :func:`values`, for a DriverProcess. The labels are in the order of their names."""
+    status, text = process.get("/metrics")
+    assert status == 200
+    return _by_name(text_string_to_metric_families(text), prefix)
+
+
+def _by_name(families, prefix):
     return {
         "/".join([sample.name.removeprefix(prefix), *sample.labels.values()]): sample.value
-        for family in metrics.collect()
+        for family in families
         for sample in family.samples
     }

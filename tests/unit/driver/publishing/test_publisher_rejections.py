@@ -453,3 +453,18 @@ def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: Publis
     harness.api.check = refuse
     restart_kubelet()
     assert not mapped()
+
+
+def test_only_the_publisher_counts_rejected_devices(harness: PublisherHarness) -> None:
+    counted = 'devices_rejected{by="validation",pool="a"} 1'
+    for holds_lock in (True, False, True):
+        harness.holds_lock = holds_lock
+        harness.publish(pool("a", "valid", "Not Valid"))
+        assert (counted in harness.metrics.text()) is holds_lock
+
+
+def test_a_pool_is_counted_while_it_is_invalid(harness: PublisherHarness) -> None:
+    harness.publish(pool("Not Valid", "x"), pool("b", "y"))
+    assert "pools_rejected 1.0" in harness.metrics.text()
+    harness.publish(pool("b", "y"))
+    assert "pools_rejected 0.0" in harness.metrics.text()

@@ -1,0 +1,65 @@
+"""A driver on a C library that can hang, fail or crash. Run this file as a script.
+
+Files in the directory ``$STATE`` control it: ``hang-METHOD``, ``fail-METHOD``, ``crash-METHOD``,
+and ``invalid`` for a device with an invalid version. A call counts as slow after half a second.
+"""
+
+import ctypes
+import os
+import resource
+from pathlib import Path
+
+from dra_driver import api
+from dra_driver.process import running_calls
+
+DRIVER = "cards.example.com"
+SECRET = "token-7d1e"
+
+
+def is_set(name):
+    return Path(os.environ["STATE"], name).exists()
+
+
+def call_library(method, _token=SECRET):
+    if is_set(f"crash-{method}"):
+        ctypes.string_at(0)
+    while is_set(f"hang-{method}"):
+        ctypes.CDLL(None).usleep(50_000)
+    if is_set(f"fail-{method}"):
+        raise api.PreparationFailed("the card does not answer")
+
+
+class Cards:
+    SUMMARY = "cards"
+    DRIVER_NAME = DRIVER
+    OPTIONS = ()
+    SERIALIZE_CALLS = True
+
+    def __init__(self, context):
+        call_library("__init__")
+        self.node = context.node
+
+    def pools(self):
+        call_library("pools")
+        cards = [api.Device(f"card-{n}") for n in range(4)]
+        if is_set("invalid"):
+            cards.append(api.Device("new", {"version": api.Version("535.104.05")}))
+        if self.node:
+            yield api.Pool(self.node, cards)
+
+    def health(self):
+        call_library("health")
+        return {f"card-{n}": api.Health("Healthy") for n in range(4)}
+
+    def prepare(self, _claim, results):
+        call_library("prepare")
+        return [api.ContainerEdits({"CARD": result.device}) for result in results]
+
+    def unprepare(self, _claim):
+        call_library("unprepare")
+
+
+if __name__ == "__main__":
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    running_calls.SLOW = 0.5
+    raise SystemExit(api.main(profiles={"cards": Cards}))
