@@ -160,6 +160,19 @@ def has_failure(claim: ClaimInUse) -> bool:
     return False
 
 
+def awaited_drivers(claim: ClaimInUse) -> set[DriverName]:
+    """Returns the drivers of the devices whose binding conditions the claim still waits for."""
+    drivers = set()
+    for result in claim.results:
+        found = _conditions(result.device_id, result.share_id, claim.devices)
+        for name in result.binding_conditions:
+            if name not in found or found[name].status != "True":
+                drivers.add(result.driver)
+    if drivers and has_failure(claim):
+        return set()
+    return drivers
+
+
 def next_action(
     target: AttachTarget | None,
     state: ConditionState,

@@ -18,10 +18,12 @@ from dra_core import wire
 from dra_core.allocation.placement.extended_resources import backing
 from dra_core.cluster.counts import Counts, count_devices
 from dra_core.cluster.inventory import State
+from dra_core.control import binding
 from dra_core.errors import DraError
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
+from dra_core.names import DriverName
 from dra_core.pools import taints
 from dra_operator.cache.pools import Pool
 from dra_operator.cache.store import Change, Store, Stored
@@ -86,6 +88,8 @@ class DeviceCounts:
         #: The store's lock guards these two: pools to count again, and UIDs of waiting pods.
         self._outdated: set[Pool] = set()
         self._waiting: set[str] = set()
+        #: By UID of a claim: whose binding conditions it waits for. The same lock guards it.
+        self._awaited: dict[str, set[DriverName]] = {}
         self._by_pool: dict[Pool, Counts] = {}
         self._total = Counts(Counter(), Counter())
         #: What is exported; empty on an instance that does not lead, which counts nothing.
@@ -98,6 +102,10 @@ class DeviceCounts:
             self._waiting.add(change.uid)
         else:
             self._waiting.discard(change.uid)
+        if isinstance(item, ClaimInUse) and (drivers := binding.awaited_drivers(item)):
+            self._awaited[change.uid] = drivers
+        else:
+            self._awaited.pop(change.uid, None)
         if item != change.before:
             self._outdated.update(self._pools(change.before), self._pools(item))
 
@@ -127,6 +135,7 @@ class DeviceCounts:
                 self._count(pool)
         with self._store.locked() as cluster:
             unhealthy = Counter(device[:1] for device in cluster.unhealthy_devices())
+            awaited = Counter((d,) for drivers in self._awaited.values() for d in drivers)
         pending = self._pending()
         states = self._total.states
         drivers = {driver for driver, _ in states}
@@ -134,7 +143,9 @@ class DeviceCounts:
         self._replace(self._metrics.devices, {labels: states[labels] for labels in known})
         self._replace(self._metrics.devices_in_use, _largest(self._total.in_use))
         self._replace(self._metrics.claims_pending, _largest(pending))
-        self._replace(self._metrics.devices_unhealthy, {(d,): 0 for d in drivers} | unhealthy)
+        zeros = {(driver,): 0 for driver in drivers}
+        self._replace(self._metrics.devices_unhealthy, zeros | unhealthy)
+        self._replace(self._metrics.claims_awaiting_binding, zeros | awaited)
 
     def _count(self, pool: Pool) -> None:
         if before := self._by_pool.pop(pool, None):

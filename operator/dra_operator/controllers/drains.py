@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Final
 
 from dra_operator.eviction.pod_client import PodClient
+from dra_operator.maintenance import gauges
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.controller import NAME, MaintenanceController
 from dra_operator.maintenance.dependencies import Dependencies
@@ -50,3 +51,6 @@ def setup(manager: Manager) -> None:
                 threads.start(NAME, run_once)
 
     manager.add(f"{NAME} threads", add_threads)
+
+    exported = gauges.MaintenanceGauges(manager.store, manager.metrics)
+    manager.add(gauges.NAME, lambda: exported.report(manager.clock.now()), When.SYNCED)

@@ -10,7 +10,7 @@ from dra_service.process.metrics import MetricSet
 
 
 class Metrics(MetricSet):
-    def __init__(self) -> None:
+    def __init__(self) -> None:  # noqa: PLR0915 - one statement for each metric
         super().__init__("dra_operator_")
         #: Set once this instance may evict pods. Until then the counters of that work are left out.
         self.is_evictor = False
@@ -115,6 +115,15 @@ class Metrics(MetricSet):
             "Devices that are Unhealthy in a pod's status, by driver.",
             "driver",
         )
+        self.maintenances = self.gauge(
+            "maintenances", "DeviceMaintenances, by phase. Every replica exports this.", "phase"
+        )
+        self.drain_unfinished = self.gauge(
+            "drain_unfinished",
+            "1 for each DeviceMaintenance that should evict its pods now and is not Done, except "
+            "those of repairs. Every replica exports this.",
+            "maintenance",
+        )
         self.repairs = self.gauge(
             "repairs", "Devices that a repair policy keeps out of service.", "policy", "phase"
         )
@@ -164,6 +173,11 @@ class Metrics(MetricSet):
             "namespace",
             "class",
         )
+        self.claims_awaiting_binding = self.gauge(
+            "claims_awaiting_binding",
+            "Allocated claims that wait for a binding condition, by driver.",
+            "driver",
+        )
         self.leading = self.gauge(
             "leading", "Whether this instance leads: it holds the Lease, or needs none."
         )
@@ -177,6 +191,11 @@ class Metrics(MetricSet):
         self.unwatched = self.gauge(
             "unwatched",
             "1 for a resource that the operator cannot watch, else 0, by resource.",
+            "resource",
+        )
+        self.handlers_unwatched = self.gauge(
+            "handlers_unwatched",
+            "1 for a resource that your kopf handlers or indexes cannot watch, else 0.",
             "resource",
         )
         self.controller_run_seconds = self.histogram(

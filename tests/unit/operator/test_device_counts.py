@@ -259,3 +259,26 @@ def test_a_slice_with_unreadable_counters_is_not_counted_but_its_taints_apply() 
     assert states(registry) == {}
     (applies,) = counts.store.cluster.taints_of(DeviceId(DRIVER, "p", "gpu-0"))
     assert applies.taint.key == "k"
+
+
+@pytest.mark.parametrize("ending", ["Attached", "Failed", "deletion"])
+def test_a_claim_counts_while_it_waits_for_a_binding_condition(ending: str) -> None:
+    metrics = Metrics()
+    counts = DeviceCounts(metrics)
+    counts.change("slice", a_slice(2))
+    counts.change("plain", a_claim(1))
+    claim = a_claim(0)
+    (result,) = claim["status"]["allocation"]["devices"]["results"]
+    result.update(bindingConditions=["Attached"], bindingFailureConditions=["Failed"])
+    counts.change("claim", claim)
+    counts.report(export=True)
+    assert f'claims_awaiting_binding{{driver="{DRIVER}"}} 1.0' in metrics.text()
+    if ending == "deletion":
+        counts.remove(["claim"])
+    else:
+        device = {"driver": DRIVER, "pool": "p", "device": "gpu-0"}
+        condition = {"type": ending, "status": "True", "reason": "Test", "message": ""}
+        claim["status"]["devices"] = [{**device, "conditions": [condition]}]
+        counts.change("claim", claim)
+    counts.report(export=True)
+    assert f'claims_awaiting_binding{{driver="{DRIVER}"}} 0.0' in metrics.text()
