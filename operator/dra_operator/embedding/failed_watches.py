@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import aiohttp
@@ -14,7 +15,8 @@ import kopf
 import structlog
 from kopf._cogs.clients import errors, watching
 
-from dra_operator.embedding.kopf_internals import REQUEST_ERRORS, wrapped
+from dra_operator.embedding.kopf_internals import REQUEST_ERRORS, patched_selectors, wrapped
+from dra_operator.embedding.watch_metric import WatchMetric, resource_name
 
 _log = structlog.get_logger(__name__)
 
@@ -30,8 +32,11 @@ class _WatchLog:
     namespace: str | None
     #: Empty while the watch works.
     advice: str = ""
+    #: False also before the first answer, and for errors that kopf still retries by itself.
+    is_watching: bool = False
 
     def failed(self, error: Exception) -> None:
+        self.is_watching = False
         advice = _advice(self.resource, error)
         if advice != self.advice:
             _log.error(
@@ -43,6 +48,7 @@ class _WatchLog:
         self.advice = advice
 
     def succeeded(self) -> None:
+        self.is_watching = True
         if self.advice:
             _log.info("handlers watch the resource again", **self._fields())
         self.advice = ""
@@ -56,31 +62,44 @@ _WATCH_LOG: Final[ContextVar[_WatchLog | None]] = ContextVar("watch_log", defaul
 
 
 @contextlib.contextmanager
-def restarting() -> Iterator[None]:
+def restarting(metric: WatchMetric) -> Iterator[None]:
     """Enter this in the thread of the handlers' kopf."""
-    with wrapped(watching, "infinite_watch", _watch), wrapped(errors, "check_response", _check):
+    watch = partial(_watch, metric)
+    with wrapped(watching, "infinite_watch", watch), wrapped(errors, "check_response", _check):
         yield
 
 
-def _watch(watch: Callable[..., AsyncIterator[Any]], **arguments: Any) -> AsyncIterator[Any]:
+def _watch(
+    metric: WatchMetric, watch: Callable[..., AsyncIterator[Any]], **arguments: Any
+) -> AsyncIterator[Any]:
     if arguments.get("operator_paused") is None:
         # kopf watches CRDs and namespaces for itself, and does without them if that is forbidden.
         return watch(**arguments)
-    return _watch_forever(watch, arguments)
+    return _watch_forever(metric, watch, arguments)
 
 
 async def _watch_forever(
-    watch: Callable[..., AsyncIterator[Any]], arguments: dict[str, Any]
+    metric: WatchMetric, watch: Callable[..., AsyncIterator[Any]], arguments: dict[str, Any]
 ) -> AsyncIterator[Any]:
     log = _WatchLog(arguments["resource"], arguments["namespace"])
     _WATCH_LOG.set(log)
-    while True:
-        try:
-            async for event in watch(**arguments):
-                yield event
-        except (*REQUEST_ERRORS, watching.WatchingError) as error:
-            log.failed(error)
-        await asyncio.sleep(_PAUSE)
+
+    def is_failing() -> bool:
+        """kopf's peering pauses the watches on purpose."""
+        return not log.is_watching and not arguments["operator_paused"].is_on()
+
+    name = resource_name(log.resource.plural, log.resource.group)
+    metric.add(name, is_failing)
+    try:
+        while True:
+            try:
+                async for event in watch(**arguments):
+                    yield event
+            except (*REQUEST_ERRORS, watching.WatchingError) as error:
+                log.failed(error)
+            await asyncio.sleep(_PAUSE)
+    finally:  # kopf stops, or the CRD or the namespace is deleted
+        metric.remove(name, is_failing)
 
 
 async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.ClientResponse) -> None:
@@ -94,6 +113,9 @@ async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.Client
     except errors.APIForbiddenError as error:
         log.failed(error)
         raise
+    except errors.APIError:
+        log.is_watching = False
+        raise
     if "watch" in response.url.query:
         log.succeeded()
 
@@ -101,5 +123,8 @@ async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.Client
 def _advice(resource: kopf.Resource, error: Exception) -> str:
     if isinstance(error, errors.APIForbiddenError):
         rule = f'apiGroups: ["{resource.group}"], resources: [{resource.plural}]'
-        return f"grant {{{rule}, verbs: [list, watch]}}, in the chart with operator.extraRules"
+        verbs = "list, watch"
+        if any(item.check(resource) for item in patched_selectors(kopf.get_default_registry())):
+            verbs += ", patch"
+        return f"grant {{{rule}, verbs: [{verbs}]}}, in the chart with operator.extraRules"
     return "check its APIService or CustomResourceDefinition, and any selectors in kopf's settings"

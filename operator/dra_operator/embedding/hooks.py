@@ -23,6 +23,7 @@ from dra_operator.cache.kopf_settings import UNRESOLVED
 from dra_operator.cache.session import create_session
 from dra_operator.embedding import failed_watches, unavailable_apis
 from dra_operator.embedding.supervisor import Supervisor
+from dra_operator.embedding.watch_metric import WatchMetric
 from dra_operator.manager import Manager
 from dra_service.kube import official_client, transport
 from dra_service.process import program
@@ -54,8 +55,9 @@ class Hooks:
         client.enter_context(official_client.default_to(manager.api.credentials))
         self._supervisor = Supervisor(manager, control, before_exit=client.close)
         self._cleanup.callback(self._stop_operator)
-        self._cleanup.enter_context(failed_watches.restarting())
-        self._cleanup.enter_context(unavailable_apis.skipping(settings))
+        metric = WatchMetric(manager.metrics.handlers_unwatched)
+        self._cleanup.enter_context(failed_watches.restarting(metric))
+        self._cleanup.enter_context(unavailable_apis.skipping(settings, metric))
         if not self._supervisor.owns_process:
             settings.process.ultimate_exiting_timeout = None  # kopf would send SIGKILL
 

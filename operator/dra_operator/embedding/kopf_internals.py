@@ -12,10 +12,23 @@ from types import ModuleType
 from typing import Any, Final
 
 import aiohttp
+import kopf
 from kopf._cogs.clients import errors
+from kopf._cogs.structs.references import Selector
 
 #: What kopf raises when it gives up a request.
 REQUEST_ERRORS: Final = (errors.APIError, aiohttp.ClientError, TimeoutError)
+
+
+def patched_selectors(registry: kopf.OperatorRegistry) -> frozenset[Selector]:
+    """Selects the resources in whose objects kopf stores its progress or its finalizer."""
+    return registry._changing.get_all_selectors() | registry._spawning.get_all_selectors()  # noqa: SLF001
+
+
+def watched_selectors(registry: kopf.OperatorRegistry) -> frozenset[Selector]:
+    """Selects the resources of all handlers and indexes, except those of admission handlers."""
+    only_read = registry._watching.get_all_selectors() | registry._indexing.get_all_selectors()  # noqa: SLF001
+    return only_read | patched_selectors(registry)
 
 
 @contextlib.contextmanager

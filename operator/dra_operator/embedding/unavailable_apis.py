@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -17,10 +17,11 @@ from typing import Any, Final
 import kopf
 import structlog
 from kopf._cogs.clients import scanning
-from kopf._cogs.structs.references import Insights
+from kopf._cogs.structs.references import Insights, Selector
 from kopf._core.reactor import observation
 
-from dra_operator.embedding.kopf_internals import REQUEST_ERRORS, wrapped
+from dra_operator.embedding.kopf_internals import REQUEST_ERRORS, watched_selectors, wrapped
+from dra_operator.embedding.watch_metric import WatchMetric, resource_name
 
 _log = structlog.get_logger(__name__)
 
@@ -35,9 +36,9 @@ _SILENT.setLevel(logging.CRITICAL)
 
 
 @contextlib.contextmanager
-def skipping(settings: kopf.OperatorSettings) -> Iterator[None]:
+def skipping(settings: kopf.OperatorSettings, metric: WatchMetric) -> Iterator[None]:
     """Enter this in the thread of the handlers' kopf, before it has logged in."""
-    discovery = _Discovery(settings)
+    discovery = _Discovery(settings, metric)
     with (
         wrapped(scanning, "_read_version", discovery.read_api),
         wrapped(scanning, "scan_resources", discovery.scan),
@@ -47,7 +48,10 @@ def skipping(settings: kopf.OperatorSettings) -> Iterator[None]:
 
 
 class _Discovery:
-    def __init__(self, settings: kopf.OperatorSettings) -> None:
+    def __init__(self, settings: kopf.OperatorSettings, metric: WatchMetric) -> None:
+        self._metric = metric
+        #: The resources that the metric reports because their API is down.
+        self._reported: set[str] = set()
         self._settings = settings
         self._groups: set[str] = set()
         self._failed_groups: set[str] = set()
@@ -85,14 +89,17 @@ class _Discovery:
         resources = await scan(**arguments)
         is_first = self._task is None
         if is_first and (indexes := self._blocked_indexes(resources)):
-            _log.warning("handlers wait for the API of an index", indexes=indexes)
-            while self._blocked_indexes(resources):
+            _log.warning(
+                "handlers wait for the API of an index", indexes=[name for name, _ in indexes]
+            )
+            while indexes := self._blocked_indexes(resources):
+                self._report(selector for _, selector in indexes)
                 await asyncio.sleep(_PERIOD)
                 self._failed_groups.clear()
                 resources = await scan(**arguments)
         return resources
 
-    def _blocked_indexes(self, resources: Resources) -> list[str]:
+    def _blocked_indexes(self, resources: Resources) -> list[tuple[str, Selector]]:
         """Returns the indexes whose resource may belong to an API that is down."""
         if not self._failed_groups:
             return []
@@ -101,12 +108,13 @@ class _Discovery:
             if index.selector is None or index.selector.select(resources):
                 continue
             if index.selector.group is None or index.selector.group in self._failed_groups:
-                blocked.append(str(index.id))
+                blocked.append((str(index.id), index.selector))
         return blocked
 
     def revise(self, revise: Callable[..., None], **arguments: Any) -> None:
         """The first call comes from the task that observes resources until kopf stops."""
         revise(**arguments)
+        self._report_undiscovered(arguments["insights"], arguments["registry"])
         observer = asyncio.current_task()
         if self._task is None and observer is not None:
             task = asyncio.create_task(self._poll(arguments["insights"], arguments["registry"]))
@@ -123,6 +131,7 @@ class _Discovery:
                 except REQUEST_ERRORS:
                     continue
                 del self._unavailable[name]
+                self._report_undiscovered(insights, registry)
                 _log.info("API is no longer unavailable to handlers", api=name)
 
     async def _discover_again(self, insights: Insights, registry: kopf.OperatorRegistry) -> None:
@@ -136,3 +145,39 @@ class _Discovery:
             )
             await insights.backbone.fill(resources=resources)
             insights.revised.notify_all()
+
+    def _report_undiscovered(self, insights: Insights, registry: kopf.OperatorRegistry) -> None:
+        """Report the handlers for which kopf has no watch, since their API may be down."""
+        undiscovered = []
+        for selector in watched_selectors(registry):
+            if selector.select(insights.watched_resources):
+                continue
+            if any(_may_serve(api, selector) for api in self._unavailable):
+                undiscovered.append(selector)
+        self._report(undiscovered)
+
+    def _report(self, selectors: Iterable[Selector]) -> None:
+        names = set(map(_name_of, selectors))
+        for name in self._reported - names:
+            self._metric.remove(name, _always_failing)
+        for name in names - self._reported:
+            self._metric.add(name, _always_failing)
+        self._reported = names
+
+
+def _always_failing() -> bool:
+    return True
+
+
+def _may_serve(api: str, selector: Selector) -> bool:
+    version, _, group = api.partition(".")
+    return selector.group in (None, group) and selector.version in (None, version)
+
+
+def _name_of(selector: Selector) -> str:
+    """Names a resource as its handler does. ``*`` stands for a function, or ``kopf.EVERYTHING``."""
+    for field in ("any_name", "plural", "singular", "kind", "shortcut", "category"):
+        name = getattr(selector, field)
+        if isinstance(name, str):
+            return resource_name(name, selector.group)
+    return resource_name("*", selector.group)

@@ -5,7 +5,15 @@ import contextlib
 import pytest
 
 from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.kopf_replica import HANDLER, WAYS, HandlersHarness, Replica, running_cluster
+from dra_testing.kopf_replica import (
+    HANDLER,
+    KOPF_RUN,
+    WAYS,
+    HandlersHarness,
+    Replica,
+    running_cluster,
+)
+from dra_testing.metric_values import scraped
 from dra_testing.operator_harness import USER
 from dra_testing.troubled_operator import LONG
 from testcluster.polling import wait_for
@@ -84,6 +92,18 @@ def existing(cluster, path, name, **fields):
         cluster.api("DELETE", f"{path}/{name}")
 
 
+def wait_unwatched(replica, *resources):
+    """Waits until the metric names exactly these resources."""
+
+    def is_reported():
+        found = scraped(replica, "dra_operator_handlers_")
+        failing = {name for name in found if name.startswith("unwatched/") and found[name]}
+        assert failing == {f"unwatched/{name}" for name in resources}
+        return True
+
+    wait_for("the metric names the resources", is_reported, LONG)
+
+
 def wait_until_the_rest_works(harness, replica):
     harness.pod_with("dev-0", "victim")
     harness.rule("broken")
@@ -103,11 +123,13 @@ def test_a_handler_starts_once_its_permission_is_granted(cluster, harness, way, 
     with Replica(harness, source, WAYS[way], KUBECONFIG=str(harness.kubeconfig())) as replica:
         replica.wait_printed("Not enough permissions to watch for resources")
         wait_until_the_rest_works(harness, replica)
+        wait_unwatched(replica, "deployments.apps")
         with (
             existing(cluster, f"{rbac}/clusterroles", "more", rules=[rule]),
             existing(cluster, f"{rbac}/clusterrolebindings", "more", **binding),
         ):
             replica.wait_printed(f"saw deployments in {harness.name}.")
+            wait_unwatched(replica)
             assert replica.stop(LONG) == 0
     assert [it["resource"] for it in replica.events(CANNOT_WATCH)] == ["deployments.v1.apps"]
 
@@ -124,6 +146,7 @@ def test_handlers_run_while_an_aggregated_api_is_down(cluster, harness):
         )
         with Replica(harness, WATCHING, WAYS["flag"]) as replica:
             wait_until_the_rest_works(harness, replica)
+            wait_unwatched(replica)
             assert replica.stop(LONG) == 0
     assert [it["api"] for it in replica.events(UNAVAILABLE)] == [name]
 
@@ -138,7 +161,9 @@ def test_a_handler_starts_once_its_api_returns(harness, proxy, way, login):
     ) as replica:
         wait_until_the_rest_works(harness, replica)
         wait_for("it asks again", lambda: down.used > 1, LONG)
+        wait_unwatched(replica, "deployments")
         proxy.clear()
+        wait_unwatched(replica)
         replica.wait_printed(f"saw deployments in {harness.name}.")
         assert replica.stop(LONG) == 0
     assert [it["api"] for it in replica.events(UNAVAILABLE)] == ["v1.apps"]
@@ -158,7 +183,9 @@ def test_handlers_wait_for_the_api_of_an_index_and_for_no_other(harness, proxy, 
         wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
         wait_for("it asks again", lambda: down.used > 1, LONG)
         assert not replica.count("indexed in")
+        wait_unwatched(replica, resource)
         is_down = False
+        wait_unwatched(replica)
         replica.wait_printed(f"indexed in {harness.name}: ['a']")
         assert replica.stop(LONG) == 0
     assert not replica.count(f"indexed in {harness.name}: []")
@@ -178,7 +205,9 @@ def test_a_watch_that_kopf_gives_up_is_started_again(harness, proxy, verb, statu
     with Replica(harness, WATCHING + IMPATIENT, KUBECONFIG=str(proxy.kubeconfig)) as replica:
         replica.wait_printed(CANNOT_WATCH if status == 404 else "#2/2 failed; escalating")
         wait_until_the_rest_works(harness, replica)
+        wait_unwatched(replica, "deployments.apps")
         proxy.clear()
+        wait_unwatched(replica)
         replica.wait_printed("handlers watch the resource again")
         replica.wait_printed(f"saw deployments in {harness.name}.")
         assert replica.stop(LONG) == 0
@@ -195,6 +224,40 @@ def test_the_log_names_the_fix_while_kopf_still_retries(harness, proxy):
     assert '{apiGroups: ["apps"], resources: [deployments], verbs: [list, watch]}' in advice
     assert "operator.extraRules" in advice
     assert refused.used == 1
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_the_advice_has_patch_only_for_handlers_that_store_state(harness, proxy):
+    handlers = {
+        "configmaps": ("index", "list, watch"),
+        "serviceaccounts": ("on.event", "list, watch"),
+        "deployments": ("on.create", "list, watch, patch"),
+        "replicasets": ("on.delete", "list, watch, patch"),
+        "daemonsets": ("timer", "list, watch, patch"),
+    }
+    proxy.add(lambda call: call.path.endswith(tuple(handlers)), status=403)
+    source = "import kopf\n"
+    for plural, (kind, _) in handlers.items():
+        source += f"@kopf.{kind}({plural!r})\ndef {plural}(**_): pass\n"
+    with Replica(harness, source, KUBECONFIG=str(proxy.kubeconfig)) as replica:
+        replica.wait_for(CANNOT_WATCH, len(handlers), LONG)
+    for plural, (_, verbs) in handlers.items():
+        assert replica.count(f"resources: [{plural}], verbs: [{verbs}]") == 1
+
+
+@pytest.mark.sandbox
+@pytest.mark.variation
+def test_a_watch_that_fails_in_one_namespace_counts_until_that_is_deleted(cluster, harness, proxy):
+    proxy.add(lambda call: call.path.endswith("/closed/deployments"), status=403)
+    command = *KOPF_RUN, "-n", harness.name, "-n", "closed", "-m", "dra_operator.embedded"
+    variables = {"KUBECONFIG": str(proxy.kubeconfig), "DRA_OPERATOR_NAMESPACE": harness.name}
+    with Replica(harness, WATCHING, command, **variables) as replica:
+        with existing(cluster, "/api/v1/namespaces", "closed"):
+            replica.wait_printed(f"saw deployments in {harness.name}.")
+            replica.wait_printed(CANNOT_WATCH)
+            wait_unwatched(replica, "deployments.apps")
+        wait_unwatched(replica)
 
 
 @pytest.mark.sandbox
