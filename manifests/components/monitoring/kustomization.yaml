@@ -1,5 +1,5 @@
-# Metrics of the operator for the Prometheus Operator: scraping, alerts, and a dashboard that the sidecar of
-# Grafana's Helm chart finds. Add this component to an overlay that has components/operator (docs/operate/operator.md).
+# For the Prometheus Operator: scraping of the operator and the drivers, alerts, and a dashboard that the sidecar of
+# Grafana's Helm chart finds. Add this component to an overlay that has components/operator (docs/operate/monitoring.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

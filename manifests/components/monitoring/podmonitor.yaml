@@ -11,3 +11,21 @@ spec:
     # The labels namespace and class are those of claims, not of the operator.
     - port: probes
       honorLabels: true
+---
+# This is in the operator's namespace, because the drivers' namespaces may not exist.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: dragoman-driver
+  namespace: dragoman-operator
+spec:
+  namespaceSelector:
+    matchNames: [dragoman-system, dragoman-publisher]
+  selector:
+    matchExpressions:
+      - key: app.kubernetes.io/name
+        operator: In
+        values: [dragoman-driver, dragoman-cluster-publisher]
+  podMetricsEndpoints:
+    - port: probes
+      honorLabels: true

@@ -14,6 +14,7 @@ from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.cog.plugins import register_default_plugins
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
+from dra_driver.process.metrics import Metrics as DriverMetrics
 from dra_operator.process.metrics import Metrics
 from dra_testing.promtool import find_promtool
 
@@ -39,6 +40,14 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "EvictedPodsStuck": ("pods_stuck", {}, 0, 3),
     "DeviceOperatorBlind": ("unwatched", {"resource": "pods"}, 0, 1),
     "DeviceOperatorDown": ("leading", {}, 1, 0),
+    "DeviceHandlersCannotWatch": ("handlers_unwatched", {"resource": "configmaps"}, 0, 1),
+}
+#: test_alert_rules.py has the cases of these.
+WITH_HISTORIES = {
+    "DeviceDriverCallHung",
+    "DeviceClaimsFailing",
+    "DevicesRejected",
+    "DeviceDrainStuck",
 }
 FAILING_WATCH = {"DeviceOperatorBlind": ("watch_up", {"resource": "resourceclaims"}, 1, 0)}
 
@@ -47,6 +56,38 @@ def test_every_metric_is_exported() -> None:
     used = re.findall(r"dra_operator_(\w+)", json.dumps([RULES, DASHBOARD]))
     assert {"devices", "devices_in_use", "claims_pending"} <= set(used)
     assert {f"dra_operator_{name}" for name in used} <= Metrics().declared.keys()
+    used = re.findall(r"(dra_driver_\w+?)(?:_count|_bucket)?\b", json.dumps([RULES, DASHBOARD]))
+    assert "dra_driver_info" in used
+    assert set(used) <= DriverMetrics().declared.keys()
+
+
+def test_every_alert_has_a_runbook_and_is_listed() -> None:
+    path = "docs/operate/runbooks.md"
+    page = FOLDER.parents[2] / path
+    runbooks = dict(re.findall(r"^### (\w+)\n\n((?:.+\n)+)", page.read_text(), re.MULTILINE))
+    overview = page.with_name("monitoring.md").read_text()
+    assert runbooks.keys() == ALERTS.keys()
+    for name, alert in ALERTS.items():
+        assert alert["annotations"]["runbook"] == f"{path}#{name.lower()}"
+        parts = re.findall(r"\*\*(\w+):\*\*", runbooks[name])
+        assert parts == ["Meaning", "Impact", "Diagnosis", "Mitigation"]
+        assert "`kubectl " in runbooks[name]
+        assert f"#{name.lower()}) | {alert['labels']['severity']} |" in overview
+
+
+@pytest.mark.parametrize(
+    "file", ["base/driver-daemonset.yaml", "components/cluster-publisher/deployment.yaml"]
+)
+def test_a_monitor_in_the_operators_namespace_finds_the_drivers(file: str) -> None:
+    of_operator, monitor = yaml.safe_load_all((FOLDER / "podmonitor.yaml").read_text())
+    workload = next(yaml.safe_load_all((FOLDER.parents[1] / file).read_text()))
+    pod = workload["spec"]["template"]
+    assert monitor["metadata"]["namespace"] == of_operator["metadata"]["namespace"]
+    assert workload["metadata"]["namespace"] in monitor["spec"]["namespaceSelector"]["matchNames"]
+    (selector,) = monitor["spec"]["selector"]["matchExpressions"]
+    assert pod["metadata"]["labels"][selector["key"]] in selector["values"]
+    (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
+    assert endpoint["port"] in [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
 
 
 def test_every_alert_names_a_command_that_tells_more() -> None:
@@ -105,7 +146,7 @@ def test_alerts_are_silent_in_a_healthy_cluster_and_fire_in_an_ill_one(
             expected.append({"eval_time": "80m", "alertname": alert, "exp_alerts": fired})
         return {"interval": "1m", "input_series": series, "alert_rule_test": expected}
 
-    assert CAUSES.keys() == ALERTS.keys()
+    assert CAUSES.keys() | WITH_HISTORIES == ALERTS.keys()
     (tmp_path / "alerts.yaml").write_text(json.dumps(RULES))
     cases = [case(causes, ill=ill) for causes in (CAUSES, FAILING_WATCH) for ill in (False, True)]
     tests = {"rule_files": ["alerts.yaml"], "tests": cases}

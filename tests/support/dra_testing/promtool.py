@@ -1,4 +1,4 @@
-"""Finds the tool that tests rules with the engine of Prometheus."""
+"""Finds Prometheus, and the tool that tests rules with its engine."""
 
 import pytest
 
@@ -8,12 +8,17 @@ from testcluster.progress import Progress
 
 
 def find_promtool(folder):
-    if found := packages.program("promtool"):
+    return find_program("promtool", folder)
+
+
+def find_program(name, folder):
+    """Debian's package is only unpacked into the folder: installed, it would run a server."""
+    if found := packages.program(name):
         return found
     if not packages.program("apt-get"):
-        pytest.skip("needs promtool of Prometheus")
+        pytest.skip(f"needs the program {name}")
     try:
         packages.unpack(["prometheus"], folder, Progress())
     except Unavailable as reason:
-        pytest.skip(f"needs promtool of Prometheus: {reason}")
-    return str(folder / "usr/bin/promtool")
+        pytest.skip(f"needs the program {name}: {reason}")
+    return str(folder / "usr/bin" / name)

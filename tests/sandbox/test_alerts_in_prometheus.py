@@ -1,0 +1,202 @@
+"""A real Prometheus scrapes a driver and two operators, and evaluates the shipped rules."""
+
+import contextlib
+import json
+import math
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from dra_core.control.maintenance import KIND
+from dra_sandbox.sandbox import Sandbox
+from dra_testing import library_driver, pods, prometheus
+from dra_testing.fault_proxy import FaultProxy
+from dra_testing.library_driver import DRIVER
+from dra_testing.operator_harness import pod_spec
+from testcluster.polling import slowdown, wait_for
+
+pytestmark = pytest.mark.variation
+
+NODE = "node-1"
+HANDLERS = """
+import kopf
+
+@kopf.on.startup()
+def configure(settings, **_):
+    settings.networking.error_backoffs = [0.1]
+
+@kopf.index("configmaps")
+def teams(namespace, name, **_):
+    return {namespace: name}
+"""
+
+
+def shortened_rules(seconds):
+    """Every alert waits for ``seconds``. Ranges stay shorter than the waits."""
+    rules = prometheus.shipped_rules()
+    for rule in rules["groups"][0]["rules"]:
+        rule["expr"] = re.sub(r"\[\d+m\]", f"[{seconds // 3}s]", rule["expr"])
+        if "for" in rule:
+            rule["for"] = f"{seconds}s"
+        else:
+            rule["expr"] = rule["expr"].replace("> 600", f"> {seconds}")
+    return rules
+
+
+class Site:
+    def __init__(self, stack, folder):
+        self.folder = folder
+        self.wait_seconds = round(20 * slowdown())
+        self.addresses = {
+            pod: stack.enter_context(prometheus.reserved_address())
+            for pod in ("driver", "operator-a", "operator-b")
+        }
+        self.sandbox = stack.enter_context(Sandbox.start(f"alerts-{os.getpid()}", nodes=[NODE]))
+        self.proxy = FaultProxy(self.sandbox.kubeconfig, folder)
+        stack.callback(self.proxy.close)
+        flags = [f"--http-address={self.addresses['driver']}"]
+        flags += ["--health-interval=1", "--rescan-interval=1"]
+        self.sandbox.run_driver(
+            NODE, Path(library_driver.__file__), arguments=flags, environment={"STATE": str(folder)}
+        )
+        self.sandbox.apply(pods.device_class("cards", DRIVER))
+        (folder / "handlers.py").write_text(HANDLERS)
+        self.operators = {}
+        for name in ("operator-a", "operator-b"):
+            self._start_operator(name)
+            stack.callback(self._stop_operator, name)
+        rules = shortened_rules(self.wait_seconds)
+        self.prometheus = stack.enter_context(prometheus.running(folder, rules, self.addresses))
+
+    def _start_operator(self, name):
+        self.operators[name] = self.sandbox.run(
+            name,
+            "dra_operator",
+            f"--kubeconfig={self.proxy.kubeconfig}",
+            f"--handlers={self.folder}/handlers.py",
+            f"--http-address={self.addresses[name]}",
+            f"--identity={name}",
+            "--lease-namespace=default",
+            "--mode=evict",
+        )
+        self.wait(f"{name} is synced", lambda: "caches synced" in self.sandbox.log(name))
+
+    def _stop_operator(self, name):
+        self.operators[name].terminate()
+        self.operators[name].wait(120)
+
+    def restart_leader(self):
+        name = self.sandbox.get("Lease", "dragoman-operator")["spec"]["holderIdentity"]
+        self._stop_operator(name)
+        self._start_operator(name)
+
+    def create_pod(self, name, device_class="cards"):
+        metadata = {"name": name, "labels": {"app": name}}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod_spec(name)}
+        self.sandbox.apply(pods.claim(name, pods.request("r", device_class)), pod)
+
+    def run_pod(self, name):
+        """Returns the name of its device."""
+        self.create_pod(name)
+        return self.sandbox.container(name).env["CARD"]
+
+    def maintain(self, name, device, **spec):
+        spec["devices"] = [{"driver": DRIVER, "pool": NODE, "device": device}]
+        self.sandbox.apply({**KIND, "metadata": {"name": name}, "spec": spec})
+
+    def wait(self, what, condition):
+        return wait_for(what, condition, 60 + 3 * self.wait_seconds, interval=0.5)
+
+    def wait_query(self, expression):
+        def has_data():
+            return any(map(math.isfinite, self.prometheus.query(expression)))
+
+        self.wait(expression, has_data)
+
+    def wait_firing(self, name, **labels):
+        wanted = {"alertname": name, "severity": "warning", **labels}
+
+        def find():
+            firing = [alert for alert in self.prometheus.alerts() if alert["state"] == "firing"]
+            return [alert for alert in firing if alert["labels"] == wanted]
+
+        (alert,) = self.wait(f"{wanted} fires", find)
+        for value in labels.values():
+            assert value in alert["annotations"]["summary"]
+        assert "error expanding" not in alert["annotations"]["description"]
+
+    def wait_quiet(self):
+        self.wait_query("absent(ALERTS) and sum(min_over_time(up[3s])) == 3")
+
+
+def test_alerts_fire_for_their_causes_only_and_all_panels_have_data(tmp_path):
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        check_healthy_run(site)
+        check_failures(site)
+        check_dashboard(site)
+    assert "Evaluating rule failed" not in (tmp_path / "prometheus.log").read_text()
+
+
+def check_healthy_run(site):
+    site.wait_quiet()
+    site.maintain("cordon", site.run_pod("stays"), evict=False)
+    site.maintain("cordon-of-nothing", "absent", evict=False)
+    site.sandbox.restart_driver(NODE)
+    site.restart_leader()
+    site.maintain("finished", site.run_pod("leaves"))
+    for phase in ("Cordoned", "Pending", "Done"):
+        site.wait_query(f'dra_operator_maintenances{{phase="{phase}"}} == 1')
+    site.wait_quiet()
+    assert not site.prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])')
+    site.sandbox.delete("DeviceMaintenance", "finished")
+
+
+def check_failures(site):
+    guarded = site.run_pod("guarded")
+    terminating = site.run_pod("terminating")
+    budget = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "b"}}
+    budget["spec"] = {"minAvailable": 1, "selector": {"matchLabels": {"app": "guarded"}}}
+    site.sandbox.apply(budget)
+    site.maintain("blocked", guarded)
+    faults = ("hang-health", "invalid", "fail-prepare", "fail-unprepare")
+    for fault in faults:
+        (site.folder / fault).touch()
+    site.create_pod("starting")
+    site.maintain("unfinished", terminating)
+    site.proxy.add(lambda call: call.path.endswith("/configmaps"), status=403)
+    site.restart_leader()
+
+    where = {"driver": DRIVER, "node": NODE}
+    site.wait_firing("DeviceDriverCallHung", method="health", **where)
+    site.wait_firing("DeviceClaimsFailing", operation="prepare", **where)
+    site.wait_firing("DeviceClaimsFailing", operation="unprepare", **where)
+    site.wait_firing("DevicesRejected", **where)
+    site.wait_firing("DeviceDrainStuck", maintenance="blocked")
+    site.wait_firing("DeviceDrainStuck", maintenance="unfinished")
+    site.wait_firing("DeviceHandlersCannotWatch", resource="configmaps")
+    site.wait_query('count(dra_operator_drain_unfinished{maintenance="blocked"}) == 2')
+    site.wait_query('dra_driver_claim_repeated_failures_total{operation="prepare"} > 0')
+
+    for fault in faults:
+        (site.folder / fault).unlink()
+    site.sandbox.delete("DeviceMaintenance", "blocked")
+    site.proxy.clear()
+    site.wait_quiet()
+
+
+def check_dashboard(site):
+    device = {"name": "far", "bindingConditions": ["Ready"], "bindingFailureConditions": ["Failed"]}
+    spec = {"driver": "fabric.example.com", "nodeName": NODE, "devices": [device]}
+    spec["pool"] = {"name": "fabric", "generation": 1, "resourceSliceCount": 1}
+    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
+    site.sandbox.apply({**kind, "metadata": {"name": "fabric"}, "spec": spec})
+    site.sandbox.apply(pods.device_class("fabric", "fabric.example.com"))
+    for name in ("first", "second"):  # one waits for the condition, and one for a device
+        site.create_pod(name, "fabric")
+    site.wait_query('dra_operator_claims_awaiting_binding{driver="fabric.example.com"} == 1')
+    for panel in json.loads((prometheus.MONITORING / "dashboard.json").read_text())["panels"]:
+        for target in panel["targets"]:
+            site.wait_query(target["expr"].replace("$driver", ".*"))
