@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 from dra_cli.lint import typos
 from dra_cli.lint.codes import Code
 from dra_cli.lint.tree import Source, Tree
-from dra_core.allocation import behaviours
 from dra_core.cel import CompileError, compile_selector
 from dra_core.errors import listed
 from dra_core.model.claims import Claim, ClaimTemplate
@@ -24,6 +23,7 @@ from dra_core.model.slices import ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect
 from dra_core.pools.pool_state import pool_states
 from dra_core.pools.taints import selection, tolerates
+from dra_core.schema import behaviours
 from dra_core.wire import AnyObject
 
 

@@ -17,9 +17,9 @@ from dra_cli.lint import typos
 from dra_cli.lint.codes import Code
 from dra_cli.lint.objects import DRIVER_ONLY, Remark, devices_of, requests_of
 from dra_cli.lint.tree import Nearest, Source, Tree
-from dra_core.allocation import behaviours
 from dra_core.errors import listed
 from dra_core.model.claims import Claim, ClaimTemplate
+from dra_core.schema import behaviours
 from dra_core.wire import AnyObject
 from dra_core.wire.pods import containers_of
 from dra_core.workloads.claim_references import NETWORK, is_given, renamed_hint

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.placement import extended_resources, node_problems, node_resources
 from dra_core.allocation.placement.neighbours import keys_of, labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
@@ -15,6 +14,7 @@ from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
 from dra_core.pending import circumstances
+from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import other_scheduler
 from dra_core.workloads import admission, namespaces, quotas, volumes, workloads

@@ -13,7 +13,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.placement.extended_resources import backed_resources, extended_claim
 from dra_core.allocation.placement.node_resources import needs_resources, with_statuses
@@ -29,6 +28,7 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.quantity import Quantity, stored_quantity
+from dra_core.schema import behaviours
 from dra_core.wire import JSON, claim_from_json, to_v1
 from dra_core.wire.pods import containers_of, extended_claim_status, has_ended
 

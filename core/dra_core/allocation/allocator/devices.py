@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.counters import PoolCounters
 from dra_core.allocation.allocator.published import (
@@ -28,6 +27,7 @@ from dra_core.model.slices import CounterSet, ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule
 from dra_core.pools import pool_state, taints
 from dra_core.quantity import Quantity
+from dra_core.schema import behaviours
 from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
 from dra_core.wire.sharing import once_for_each

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.reasons import Code, InvalidRequest, Reason
 from dra_core.model.devices import Device
 from dra_core.model.requests import ExactRequest
 from dra_core.model.slices import SliceSpec
+from dra_core.schema import behaviours
 from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, nearest
 
 ADMIN: Final = "DRAAdminAccess"

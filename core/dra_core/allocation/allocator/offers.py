@@ -10,7 +10,6 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.node_selectors import declares
@@ -22,6 +21,7 @@ from dra_core.errors import InvalidValue
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.devices import AttributeValue, RawAttribute, Scalar, Version
 from dra_core.model.requests import DeviceClass, DeviceConstraint
+from dra_core.schema import behaviours
 from dra_core.wire import JSON
 
 Values = frozenset[Hashable]

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.counters import Counters, shared_total
 from dra_core.allocation.allocator.node_selectors import declares, matches_node
@@ -17,6 +16,7 @@ from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import ResourceSlice, SliceSpec
 from dra_core.names import DriverName, PoolName
 from dra_core.pools import cards, pool_state
+from dra_core.schema import behaviours
 
 PoolId = tuple[DriverName, PoolName]
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.counters import incompatible
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
@@ -25,6 +24,7 @@ from dra_core.model.requests import (
 from dra_core.model.taints import HELD_RULE_PREFIX, DeviceTaint, DeviceToleration, Effect
 from dra_core.pools.taints import tolerates
 from dra_core.quantity import Quantity
+from dra_core.schema import behaviours
 
 _OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selected by the class")
 

@@ -14,7 +14,6 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.bounds import Need, can_fit
 from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
@@ -31,6 +30,7 @@ from dra_core.allocation.reasons import (
 from dra_core.cel import CelError
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClass
+from dra_core.schema import behaviours
 from dra_core.wire import JSON
 
 #: After so many checks of a device the plain search is given up, and the other one: some seconds.

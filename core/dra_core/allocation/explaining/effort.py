@@ -10,11 +10,11 @@ import random
 from collections.abc import Sequence
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.offers import Offer, Wish
 from dra_core.allocation.allocator.search import Answer
 from dra_core.allocation.reasons import Aborted
+from dra_core.schema import behaviours
 
 #: The default of ``filterTimeout``, and the seconds that a visit takes, plus those for each device.
 _TIMEOUT, _VISIT, _DEVICE = 10.0, 1e-6, 1e-7

@@ -10,7 +10,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.allocator.search import TIMED_OUT
@@ -26,6 +25,7 @@ from dra_core.allocation.reasons import Code, Finding, InvalidRequest, SelectorF
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
+from dra_core.schema import behaviours
 from dra_core.wire import claim_from_json
 
 #: How many groups of devices are shown.

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core import times, wire
-from dra_core.allocation import behaviours
 from dra_core.allocation.placement.nodes import container_requests
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClass
+from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of
 

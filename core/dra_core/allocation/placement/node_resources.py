@@ -9,7 +9,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.capacity import name_in, of_nanos
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
@@ -26,6 +25,7 @@ from dra_core.allocation.placement.nodes import (
 )
 from dra_core.model.claims import Claim
 from dra_core.quantity import Quantity, stored_quantity
+from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, containers_of, extended_claim_status, status_of
 

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.allocator.node_selectors import matches_node
@@ -34,6 +33,7 @@ from dra_core.allocation.reasons import (
 from dra_core.model.claims import Claim
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.requests import DeviceClass
+from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import extended_claim_status
 

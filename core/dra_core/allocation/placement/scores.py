@@ -11,7 +11,6 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final
 
-from dra_core.allocation import behaviours
 from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.placement.neighbours import applies, labels_of
 from dra_core.allocation.placement.node_resources import with_statuses
@@ -23,6 +22,7 @@ from dra_core.allocation.placement.nodes import (
     untolerated,
 )
 from dra_core.allocation.placement.places import Attempt, Fleet
+from dra_core.schema import behaviours
 from dra_core.wire import JSON, tables
 from dra_core.wire.pods import node_of
 
