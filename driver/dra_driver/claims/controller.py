@@ -20,9 +20,9 @@ from dra_driver.claims.orphans import OrphanPolicy, Orphans
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
+from dra_driver.claims.recoverer import Recoverer
 from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.recovery_failures import RecoveryFailures
-from dra_driver.claims.repairs import Repairs
 from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.claims.turns import Turns
 from dra_driver.claims.vendor_calls import VendorCalls
@@ -94,7 +94,7 @@ class ClaimController:
             turns=Turns(timeout),
             repeat_calls=repeat_calls,
         )
-        self._repairs = repairs = Repairs(
+        self._recoverer = recoverer = Recoverer(
             name,
             self.preparer,
             claims,
@@ -104,8 +104,8 @@ class ClaimController:
             operations=operations,
             failures=RecoveryFailures(report),
         )
-        self._recovery = Recovery(repairs, self.prepared, self.hardware, claims, edits_changed)
-        self.orphans = Orphans(repairs, self.prepared, orphans, metrics)
+        self._recovery = Recovery(recoverer, self.prepared, self.hardware, claims, edits_changed)
+        self.orphans = Orphans(recoverer, self.prepared, orphans, metrics)
 
     def open(self) -> None:
         """Load the prepared claims from disk. Raises StorageError if a folder is unusable."""
@@ -116,7 +116,7 @@ class ClaimController:
         self.hardware.read_published()
         self.prepared.load()
         self._metadata.remove_others(self.prepared.is_known)
-        self._repairs.open(folder_is_new=is_new)
+        self._recoverer.open(folder_is_new=is_new)
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
         self._workers.start()

@@ -19,8 +19,8 @@ from dra_core.claims.records import ClaimRecord
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.claims.recoverer import Recoverer
 from dra_driver.claims.recovery import INTERVAL
-from dra_driver.claims.repairs import Repairs
 from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
@@ -41,17 +41,17 @@ class Orphans:
     """Reports prepared claims that were deleted or deallocated, and optionally unprepares them.
 
     A claim is reported only if two checks in a row find it: the kubelet may still unprepare it.
-    Between the checks, unconfirmed claims are repaired as soon as the API server answers.
+    Between the checks, unconfirmed claims are recovered as soon as the API server answers.
     """
 
     def __init__(
         self,
-        repairs: Repairs,
+        recoverer: Recoverer,
         prepared: PreparedClaims,
         policy: OrphanPolicy,
         metrics: Metrics,
     ) -> None:
-        self._repairs = repairs
+        self._recoverer = recoverer
         self._prepared = prepared
         self._policy = policy
         self._suspected: set[ClaimReference] = set()
@@ -81,9 +81,9 @@ class Orphans:
         for record in filter(None, map(self._prepared.read, claims)):
             if not record.unconfirmed:
                 continue
-            if self._repairs.is_orphan(record.claim.reference, record) is None:
+            if self._recoverer.is_orphan(record.claim.reference, record) is None:
                 return
-            self._repairs.recover(record.claim.reference)
+            self._recoverer.recover(record.claim.reference)
 
     def _due(self, claims: Collection[ClaimReference]) -> set[ClaimReference]:
         """Returns the claims that are suspected or in the way, and a few of the others in turn."""
@@ -96,7 +96,7 @@ class Orphans:
 
     def _skips_unprepare(self, record: ClaimRecord | None) -> bool:
         """Such a claim is no orphan: it is for the driver to unprepare it."""
-        return record is not None and self._repairs.preparer.skips_unprepare(record)
+        return record is not None and self._recoverer.preparer.skips_unprepare(record)
 
     def _check(self) -> None:
         records = filter(None, map(self._prepared.read, self._prepared.claims()))
@@ -104,13 +104,13 @@ class Orphans:
         claims |= {record.claim.reference: record for record in records}
         skipping = [claim for claim, record in claims.items() if self._skips_unprepare(record)]
         for claim in skipping:
-            if self._repairs.is_orphan(claim, claims[claim]):
-                self._repairs.unprepare_orphan(claim)
+            if self._recoverer.is_orphan(claim, claims[claim]):
+                self._recoverer.unprepare_orphan(claim)
         others = [claim for claim, record in claims.items() if not self._skips_unprepare(record)]
-        found = {c for c in self._due(others) if self._repairs.is_orphan(c, claims[c])}
+        found = {c for c in self._due(others) if self._recoverer.is_orphan(c, claims[c])}
         confirmed, self._suspected = found & self._suspected, found
         self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:
             self._prepared.report_orphan(claim, unprepare=self._policy.unprepare)
             if self._policy.unprepare:
-                self._repairs.unprepare_orphan(claim)
+                self._recoverer.unprepare_orphan(claim)

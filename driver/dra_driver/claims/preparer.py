@@ -406,7 +406,7 @@ class Preparer:
 
     def _turn(self, *, in_background: bool) -> contextlib.AbstractContextManager[None]:
         if in_background and self._driver.is_serialized:
-            return self._turns.repeat(self._operations.check_newest)
+            return self._turns.recovery(self._operations.check_newest)
         return contextlib.nullcontext()
 
     def _roll_back(self, reference: ClaimReference, error: BaseException) -> None:

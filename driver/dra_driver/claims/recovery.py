@@ -20,7 +20,7 @@ from dra_core.names import ClaimUID
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.repairs import Repairs
+from dra_driver.claims.recoverer import Recoverer
 
 _log = structlog.get_logger(__name__)
 
@@ -32,17 +32,17 @@ _LONGEST_PAUSE_IF_LOST = 20.0
 
 
 class Recovery:
-    """Decides when to repair a claim."""
+    """Decides when to recover a claim."""
 
     def __init__(
         self,
-        repairs: Repairs,
+        recoverer: Recoverer,
         prepared: PreparedClaims,
         hardware: NodeHardware,
         claims: ClaimClient,
         edits_changed: threading.Event,
     ) -> None:
-        self._repairs = repairs
+        self._recoverer = recoverer
         self._prepared = prepared
         self._hardware = hardware
         self._claims = claims
@@ -64,13 +64,13 @@ class Recovery:
                     self._edits_changed.clear()
                     if self._stopping.is_set():  # stop() sets that event only to end the wait
                         return
-                    self._repairs.preparer.mark_outdated()
+                    self._recoverer.preparer.mark_outdated()
                     self._attempts.clear()
                 if was_scanned:  # the constructor and the first pools() have had their say
-                    self._repairs.end_startup()
+                    self._recoverer.end_startup()
                 self._recover(self._due(choose()))
-                choose = self._repairs.unfinished
-                self._repairs.renew_events()
+                choose = self._recoverer.unfinished
+                self._recoverer.renew_events()
             except StorageError as error:
                 _log.warning("failed to list prepared claims", error=str(error))
                 time.sleep(INTERVAL)
@@ -94,14 +94,14 @@ class Recovery:
         for claim in claims:
             record = self._prepared.read(claim)
             if record is not None:
-                self._repairs.recover(record.claim.reference)
+                self._recoverer.recover(record.claim.reference)
             elif self._prepared.is_known(claim):
                 lost.add(claim)
                 start, pause = self._attempts[claim]
                 self._attempts[claim] = start, min(pause, _LONGEST_PAUSE_IF_LOST)
         self._look_up(lost - self._found.keys())
         for claim in lost & self._found.keys():
-            self._repairs.recover(self._found[claim])
+            self._recoverer.recover(self._found[claim])
 
     def _look_up(self, claims: Collection[ClaimUID]) -> None:
         if not claims:

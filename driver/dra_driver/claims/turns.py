@@ -1,8 +1,8 @@
 """Lets the kubelet's calls overtake the claims that the driver prepares again by itself.
 
-With ``SERIALIZE_CALLS``, all calls wait for one file lock, which has no order. So only one repeat
-at a time may wait for it, and only after the calls that waited during the previous repeat. A new
-pod thus waits for at most one repeat, and a stream of new pods does not starve the repeats.
+With ``SERIALIZE_CALLS``, all calls wait for one file lock, which has no order. So only one recovery
+at a time may wait for it, and only after the calls that waited during the previous recovery. A new
+pod thus waits for at most one recovery, and a stream of new pods does not starve the recoveries.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from dra_driver.claims.operations import Check
 
-#: Seconds between the checks of a waiting repeat.
+#: Seconds between the checks of a waiting recovery.
 _POLL: Final = 0.05
 
 
@@ -24,13 +24,13 @@ class Turns:
 
     def __init__(self, limit: float) -> None:
         self._limit = limit
-        self._repeating = threading.Lock()
+        self._recovering = threading.Lock()
         #: Each event is set when its work ends. The value is the time at which its priority ends.
         self._urgent: dict[threading.Event, float] = {}
 
     @contextlib.contextmanager
     def urgent(self) -> Iterator[None]:
-        """The next repeat waits for this block, which may call the vendor several times."""
+        """The next recovery waits for this block, which may call the vendor several times."""
         done = threading.Event()
         self._urgent[done] = time.monotonic() + self._limit
         try:
@@ -40,9 +40,9 @@ class Turns:
             done.set()
 
     @contextlib.contextmanager
-    def repeat(self, check: Check) -> Iterator[None]:
-        """Wait for the turn of a repeat. ``check`` can end the wait."""
-        while not self._repeating.acquire(timeout=_POLL):
+    def recovery(self, check: Check) -> Iterator[None]:
+        """Wait for the turn of a recovery. ``check`` can end the wait."""
+        while not self._recovering.acquire(timeout=_POLL):
             check()
         try:
             for done, deadline in self._urgent.copy().items():
@@ -50,4 +50,4 @@ class Turns:
                     check()
             yield
         finally:
-            self._repeating.release()
+            self._recovering.release()

@@ -31,8 +31,8 @@ _log = structlog.get_logger(__name__)
 _READ_TIMEOUT: Final = 2.0
 
 
-class Repairs:
-    """Repairs claims in the background, each in turn with the kubelet's calls. Thread-safe."""
+class Recoverer:
+    """Recovers claims in the background, each in turn with the kubelet's calls. Thread-safe."""
 
     def __init__(
         self,
@@ -78,7 +78,7 @@ class Repairs:
         self._inherited &= self.preparer.outdated()
 
     def recover(self, reference: ClaimReference) -> None:
-        """Start to repair a claim, unless the driver is working on it.
+        """Start to recover a claim, unless the driver is working on it.
 
         A ``reference`` without a name says that the claim is deleted.
         """
@@ -117,7 +117,7 @@ class Repairs:
             elif record.unconfirmed:
                 record = replace(record, unconfirmed=False)
                 self._prepared.update(record)
-        elif self._is_first_repeat(record) and self._read_whether_ended(record):
+        elif self._is_first_recovery(record) and self._read_whether_ended(record):
             # It stays outdated, because it can get the same devices for another pod.
             self._prepared.restore_cdi_file(record)
             _log.info("claim not prepared again", reason="it has lost its allocation")
@@ -126,7 +126,7 @@ class Repairs:
             self._inherited.discard(reference.uid)
         self._set_up(record.claim, unconfirmed=record.unconfirmed, rebooted=rebooted)
 
-    def _is_first_repeat(self, record: ClaimRecord) -> bool:
+    def _is_first_recovery(self, record: ClaimRecord) -> bool:
         uid = record.claim.reference.uid
         return uid in self._inherited and uid in self.preparer.outdated()
 
@@ -165,7 +165,7 @@ class Repairs:
             self._failures.remove(claim.reference.uid)
 
     def unfinished(self) -> frozenset[ClaimUID]:
-        """Returns the claims that need a repair."""
+        """Returns the claims that need recovery."""
         return self._prepared.incomplete() | self.preparer.outdated()
 
     def renew_events(self) -> None:
