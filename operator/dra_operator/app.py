@@ -19,7 +19,7 @@ from dra_operator.controllers import (
     pending_pods,
     repairs,
 )
-from dra_operator.embedding import handlers_file
+from dra_operator.embedding import handler_garbage, handlers_file
 from dra_operator.manager import Manager
 from dra_operator.process import config
 from dra_operator.process.config import Settings
@@ -77,7 +77,8 @@ def run(settings: Settings, control: program.Control) -> int:
             handlers_file.load(settings.handlers)
         manager = build(settings, control)
     if settings.handlers:
-        handlers_file.run(manager, control)
+        with handler_garbage.collecting():
+            handlers_file.run(manager, control)
     else:
         manager.run()
     return 0

@@ -7,6 +7,7 @@ counts containers and not bytes: by itself it would keep thousands of events, ho
 from __future__ import annotations
 
 import gc
+import sys
 from typing import Final
 
 #: Bytes of JSON between two collections of young objects, which take about a millisecond.
@@ -14,6 +15,11 @@ _YOUNG_BYTES: Final = 2 * 2**20
 #: Every so many collections, one is complete. It frees what was in use during the others, and
 #: takes as long as the store is large.
 _COMPLETE: Final = 128
+#: Bytes of the handlers' JSON between two collections of what has survived a young collection.
+_MIDDLE_BYTES: Final = 4 * _YOUNG_BYTES
+#: Bytes of the handlers' JSON between two complete collections, for each block of Python's heap.
+#: Their share of the CPU time then does not grow with the store.
+_BYTES_PER_BLOCK: Final = 24
 
 
 class Garbage:
@@ -30,3 +36,36 @@ class Garbage:
             self._bytes = 0
             self._collections += 1
             gc.collect(1 if self._collections % _COMPLETE else 2)
+
+
+class HandlerGarbage:
+    """Does the same for a user's handlers. Not thread-safe.
+
+    Handlers can still be working on many objects during a collection. Those objects move to an
+    older generation, so the older generations are collected sooner than for the operator's watches.
+    """
+
+    def __init__(self) -> None:
+        self._bytes = 0
+        #: For each generation, the value of ``_bytes`` when it was last collected.
+        self._collected_at = [0, 0, 0]
+
+    def expect(self, size: int) -> None:
+        """kopf is about to get so many bytes of JSON."""
+        self._bytes += size
+        if self._bytes_since(0) < _YOUNG_BYTES:
+            return
+        if self._bytes_since(1) < _MIDDLE_BYTES:
+            self._collect(0)
+        elif self._bytes_since(2) < _BYTES_PER_BLOCK * sys.getallocatedblocks():
+            self._collect(1)
+        else:
+            self._collect(2)
+
+    def _bytes_since(self, generation: int) -> int:
+        return self._bytes - self._collected_at[generation]
+
+    def _collect(self, oldest: int) -> None:
+        gc.collect(oldest)
+        for generation in range(oldest + 1):
+            self._collected_at[generation] = self._bytes

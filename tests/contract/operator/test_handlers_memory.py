@@ -1,0 +1,92 @@
+"""The events of ``--handlers`` do not stay in the operator's memory."""
+
+import contextlib
+import os
+import signal
+import sys
+
+import pytest
+
+from dra_testing import process_figures
+from dra_testing.operator_harness import Operator
+from testcluster import kubeconfig
+
+pytestmark = [
+    pytest.mark.variation,
+    pytest.mark.skipif(sys.platform != "linux", reason="needs /proc"),
+]
+
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+TOTAL_BYTES = 200 * 10**6
+#: A slow handler may fall behind by so many bytes.
+BATCH_BYTES = 4 * 10**6
+
+FILTERED = """
+import asyncio, kopf, structlog
+
+@kopf.on.event("configmaps", labels={"last": "yes"})
+async def seen(labels, **_):
+    structlog.get_logger().info(f"seen {labels['change']}")
+"""
+SLOW = """
+@kopf.on.event("configmaps")
+async def work(**_):
+    await asyncio.sleep(0.3)
+"""
+OWN_LOGIN = """
+@kopf.on.login()
+def log_in(**_):
+    return kopf.ConnectionInfo(server="URL")
+"""
+
+
+@contextlib.contextmanager
+def running_operator(api, folder, source, objects, size):
+    handlers = folder / "handlers.py"
+    handlers.write_text(source.replace("URL", api.url))
+    for number in range(objects):
+        metadata = {"name": f"map-{number}", "labels": {"change": "0", "last": "yes"}}
+        api.ok("POST", CONFIG_MAPS, {"metadata": metadata, "data": {"a": "x" * size}})
+    flags = ("--mode=observe", "--no-leader-election", f"--handlers={handlers}")
+    account = kubeconfig.write(folder / "config", api.url)
+    with Operator(None, folder / "log", *flags, account=account) as operator:
+        operator.wait_synced()
+        operator.wait_for("seen 0", timeout=60)
+        yield operator
+
+
+def change(api, numbers, objects):
+    """The filter accepts only the last change. Returns what the handler logs for it."""
+    for number in numbers:
+        labels = {"change": str(number), "last": "yes" if number == numbers[-1] else "no"}
+        api.ok("PATCH", f"{CONFIG_MAPS}/map-{number % objects}", {"metadata": {"labels": labels}})
+    return f"seen {numbers[-1]}"
+
+
+@pytest.mark.parametrize(
+    ("more", "objects", "size"),
+    [("", 1, 100_000), (OWN_LOGIN, 1, 900_000), (SLOW, 10, 400_000)],
+    ids=["filtered", "own login", "slow handler"],
+)
+def test_changes_of_large_objects_add_little_memory(embedded_api, tmp_path, more, objects, size):
+    batch = BATCH_BYTES // size
+    with running_operator(embedded_api, tmp_path, FILTERED + more, objects, size) as operator:
+        before = process_figures.memory(operator.pid)
+        for first in range(1, TOTAL_BYTES // size, batch):
+            last = change(embedded_api, range(first, first + batch), objects)
+            operator.wait_for(last, timeout=60)
+        assert process_figures.peak(operator.pid) - before < 40
+
+
+@pytest.mark.parametrize("objects", [1, 3])
+def test_a_burst_of_changes_is_read_at_the_pace_of_kopf(embedded_api, tmp_path, objects):
+    with running_operator(embedded_api, tmp_path, FILTERED, objects, 150_000) as operator:
+        operator.wait_for(change(embedded_api, [1], objects), timeout=60)
+        before = process_figures.memory(operator.pid)
+        os.kill(operator.pid, signal.SIGSTOP)
+        try:
+            last = change(embedded_api, range(2, 900), objects)
+        finally:
+            os.kill(operator.pid, signal.SIGCONT)
+        operator.wait_for(last, timeout=60)
+        assert process_figures.peak(operator.pid) - before < 40
