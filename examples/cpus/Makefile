@@ -1,4 +1,4 @@
-# Settings: KIND_CLUSTER=dragoman  KIND_IMAGE=kindest/node:v1.37.0  CONTAINER_TOOL=podman
+# You can set variables such as: KIND_CLUSTER=dragoman  KIND_IMAGE=kindest/node:v1.37.0  CONTAINER_TOOL=podman
 
 .PHONY: kind kind-down dragoman
 
@@ -6,7 +6,7 @@
 kind: dragoman
 	@bash dragoman/manifests/kind/own-driver.sh cpus cpus_driver
 
-# Deletes the cluster.
+# Deletes the kind cluster.
 kind-down: dragoman
 	@bash dragoman/manifests/kind/kind.sh down
 
@@ -14,8 +14,9 @@ RECORDED = $(shell sed -n '/^\[tool\.dragoman\]/,/^\[/s/^$(1) *= *"\([^"]*\)".*/
 dragoman: export WANTED := $(call RECORDED,version)
 dragoman: export ORIGIN := $(or $(call RECORDED,origin),WHEEL-OR-GIT-URL)
 
-# Writes the chart and the source of the installed dragoman, if that folder is missing.
-# The image is built from the folder, while tests use the installed one. So it warns if they differ.
+# Copies the chart and the source of the installed dragoman to ./dragoman, if that directory is missing.
+# The image is built from that directory, but the tests use the installed package, so this target
+# warns if their versions differ.
 dragoman:
 	@installed=$$(dra --version 2>/dev/null | sed 's/.* //'); \
 	if [ ! -d dragoman ] && [ -z "$$installed" ]; then \
@@ -25,8 +26,8 @@ dragoman:
 	[ -d dragoman ] || dra manifests dragoman >/dev/null || exit; \
 	found=$$(sed -n 's/^__version__ = "\(.*\)"/\1/p' dragoman/core/dra_core/__init__.py); \
 	if [ "$$found" != "$${installed:-$$found}" ]; then \
-	  echo "warning: the folder dragoman has version $$found, but $$installed is installed. Delete the folder, or run: pip install ./dragoman" >&2; \
+	  echo "warning: the directory dragoman has version $$found, but $$installed is installed. Delete the directory, or run: pip install ./dragoman" >&2; \
 	fi; \
 	if [ "$$found" != "$${WANTED:-$$found}" ]; then \
-	  echo "warning: the folder dragoman has version $$found, but pyproject.toml has $$WANTED. Change [tool.dragoman] there, or delete the folder and run: pip install '$$ORIGIN'" >&2; \
+	  echo "warning: the directory dragoman has version $$found, but pyproject.toml has $$WANTED. Change [tool.dragoman] there, or delete the directory and run: pip install '$$ORIGIN'" >&2; \
 	fi

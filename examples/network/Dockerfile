@@ -1,9 +1,10 @@
-# The image of the driver: docker build -t network-driver .
+# To build the driver's image, run: docker build -t network-driver .
 #
-# Packages come from PyPI, from --build-arg PIP_INDEX_URL=…, or from `make -C dragoman wheels`.
+# Packages come from PyPI by default. To use another index, pass --build-arg PIP_INDEX_URL=….
+# To download them before the build, run `make -C dragoman wheels`.
 ARG BASE_IMAGE=docker.io/library/python:3.13-slim-bookworm
 
-# dragoman with its pinned packages, and the dependencies in pyproject.toml.
+# This stage installs dragoman with its pinned packages, and the dependencies in pyproject.toml.
 FROM ${BASE_IMAGE} AS dependencies
 ARG PIP_INDEX_URL=${PIP_INDEX_URL:-}
 ENV PIP_PYTHON=/opt/dependencies/bin/python3 PIP_FIND_LINKS=/requirements/wheels \
@@ -12,23 +13,24 @@ COPY dragoman/requirements/ /requirements/
 RUN python3 -m venv --without-pip /opt/dependencies \
     && python3 -m pip install --quiet --no-compile --require-hashes -r /requirements/image.txt
 COPY dragoman/ /dragoman/
-# Without the hook that adds the manifests.
+# Skip the build hook that adds the manifests, because the image does not need them.
 RUN HATCH_BUILD_NO_HOOKS=true python3 -m pip install --quiet --no-compile --no-deps /dragoman
 COPY pyproject.toml /source/
 RUN python3 -c 'import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["project"].get("dependencies", []), sep="\n")' \
         </source/pyproject.toml >/requirements/driver.txt \
     && python3 -m pip install --quiet --no-compile -r /requirements/driver.txt
-# A container cannot write its compiled modules. Most of the package kubernetes is never imported.
+# Compile the modules now, because the container's file system is read-only. Skip the parts of the
+# kubernetes package that are never imported.
 RUN python3 -m compileall -q --invalidation-mode unchecked-hash -x '/kubernetes/(aio|client/(api|models))/' /opt/dependencies/lib
 
-# Everything but the driver's code. `make kind` runs this stage, and mounts the code at /opt/driver.
+# This stage has everything except the driver's code. `make kind` runs it, and mounts the code at /opt/driver.
 # Add system packages and your hardware's libraries here.
 FROM ${BASE_IMAGE} AS runtime
 RUN command -v ip || (apt-get update && apt-get install -y --no-install-recommends iproute2 && rm -r /var/lib/apt/lists/*)
 COPY --from=dependencies /opt/dependencies /opt/dependencies
 ENV PATH=/opt/driver/bin:/opt/dependencies/bin:/usr/local/bin:/usr/local/sbin:/usr/bin:/usr/sbin:/bin:/sbin \
     PYTHONPATH=/opt/driver PYTHONUNBUFFERED=1
-# dumb-init reaps the orphans of programs that the driver runs.
+# dumb-init reaps the orphaned processes of any programs that the driver runs.
 ENTRYPOINT ["dumb-init", "--single-child", "python3", "-m", "network_driver"]
 
 FROM dependencies AS build
