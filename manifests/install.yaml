@@ -11,7 +11,6 @@ metadata:
   name: dragoman-operator
 preemptionPolicy: Never
 value: 1000000000
-
 ---
 # Source: dragoman/templates/namespaces.yaml
 apiVersion: v1
@@ -49,7 +48,6 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
   namespace: "dragoman-system"
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: v1
@@ -59,7 +57,6 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
   namespace: "dragoman-system"
-
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -106,9 +103,9 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Takes devices out of service. New pods do not get them, and the
-          pods that use them are evicted within their PodDisruptionBudgets. Delete
-          it to put the devices back into service.
+        description: A DeviceMaintenance takes devices out of service. New pods do
+          not get the devices, and the pods that use them are evicted, respecting
+          their PodDisruptionBudgets. Delete the object to return the devices to service.
         properties:
           apiVersion:
             type: string
@@ -121,61 +118,65 @@ spec:
                 type: string
             type: object
           spec:
-            description: Which devices are drained, and how fast.
+            description: The devices to drain, and how to evict their pods.
             properties:
               deadline:
-                description: From this time on, pods are evicted even if evict is
-                  false. If the operator may delete pods, devices that are still in
-                  use also get a NoExecute taint. kube-controller-manager then deletes
-                  their pods, ignoring PodDisruptionBudgets.
+                description: The time from which pods are evicted even if evict is
+                  false. Defaults to no deadline. If the operator is allowed to delete
+                  pods (the Helm value operator.allowPodDeletion), devices that are
+                  still in use also get a NoExecute taint at this time. kube-controller-manager
+                  then deletes their pods, ignoring PodDisruptionBudgets.
                 format: date-time
                 type: string
               devices:
-                description: A device is selected if it matches all fields of one
-                  item. Items can be removed, but not added or changed.
+                description: The devices to take out of service. A device is selected
+                  if it matches all fields of at least one item. You can remove items
+                  later, but you cannot add or change them.
                 items:
                   minProperties: 1
                   properties:
                     device:
-                      description: Name of the device in its pool.
+                      description: The name of the device within its pool.
                       maxLength: 63
                       minLength: 1
                       nullable: true
                       type: string
                     driver:
-                      description: Name of the DRA driver.
+                      description: The name of the DRA driver.
                       maxLength: 63
                       minLength: 1
                       nullable: true
                       type: string
                     expression:
-                      description: A CEL expression, as in the selectors of a DeviceClass.
+                      description: A CEL expression that the device must match, as
+                        in the selectors of a DeviceClass.
                       maxLength: 10240
                       minLength: 1
                       nullable: true
                       type: string
                     node:
-                      description: The node that the device belongs to.
+                      description: The name of the node that the device belongs to.
                       maxLength: 253
                       minLength: 1
                       nullable: true
                       type: string
                     pciAddress:
-                      description: Selects the card at this address, such as 0000:3b:00.0.
-                        With uuid, only while no card has that UUID.
+                      description: The PCI address of a physical card, such as 0000:3b:00.0.
+                        It requires node or pool. If uuid is also set, the address
+                        applies only while no card has that UUID.
                       maxLength: 16
                       nullable: true
                       pattern: ^[0-9a-fA-F]{4,8}:[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$
                       type: string
                     pool:
-                      description: Name of the pool.
+                      description: The name of the device's pool.
                       maxLength: 253
                       minLength: 1
                       nullable: true
                       type: string
                     uuid:
-                      description: Selects the card with this UUID, with all its partitions
-                        and whatever they are called.
+                      description: The UUID of a physical card. It selects the card
+                        and all its partitions, even if their device names change.
                       maxLength: 64
                       minLength: 1
                       nullable: true
@@ -201,27 +202,29 @@ spec:
                   rule: size(self) <= size(oldSelf) && self.all(item, item in oldSelf)
               dryRun:
                 default: false
-                description: Only report in the status what would happen.
+                description: Whether the operator only reports in the status what
+                  it would do. Defaults to false.
                 nullable: true
                 type: boolean
                 x-kubernetes-validations:
                 - message: the drain has begun; to cancel it, delete the DeviceMaintenance
                   rule: oldSelf || !self
               evict:
-                description: If false, pods are not evicted but may finish, until
-                  the deadline if there is one. The default is true.
+                description: Whether to evict the pods that use the devices. Defaults
+                  to true. If false, the devices are only cordoned, and their pods
+                  can run until they finish or the deadline passes.
                 nullable: true
                 type: boolean
               maxTerminating:
                 default: 5
-                description: How many pods of the devices may be terminating at a
-                  time.
+                description: The maximum number of the devices' pods that may be terminating
+                  at once. Defaults to 5.
                 maximum: 1000
                 minimum: 1
                 type: integer
               reason:
-                description: Why the devices are out of service; shown in the Events
-                  of evicted pods.
+                description: The reason why the devices are out of service. It appears
+                  in the Events of evicted pods.
                 maxLength: 512
                 type: string
             required:
@@ -229,34 +232,39 @@ spec:
             type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
-            description: The progress, written by dra-operator.
+            description: The most recently observed state, which dra-operator writes.
             properties:
               answered:
-                description: The annotation dragoman.internal/asked, by which dra
-                  drain sees that the operator runs.
+                description: The last value of the annotation dragoman.internal/asked
+                  that the operator has seen. dra drain uses it to check that the
+                  operator is running.
                 type: string
               conditions:
-                description: Drained is true while no claim uses the devices.
+                description: The conditions of the maintenance. Drained is True while
+                  no claim uses the devices.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When its status last changed.
+                      description: The time when the condition's status last changed.
                       format: date-time
                       type: string
                     message:
-                      description: The same for people.
+                      description: A human-readable explanation of the condition's
+                        status.
                       type: string
                     observedGeneration:
-                      description: The generation that the condition is about.
+                      description: The metadata.generation that this condition is
+                        based on.
                       type: integer
                     reason:
-                      description: Why it has this status, in one word.
+                      description: The reason for the condition's status, as one CamelCase
+                        word.
                       type: string
                     status:
-                      description: True or False.
+                      description: The status of the condition, either True or False.
                       type: string
                     type:
-                      description: The name of the condition.
+                      description: The type of the condition.
                       type: string
                   required:
                   - type
@@ -267,33 +275,34 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               details:
-                description: What the maintenance waits for; at most 20 items.
+                description: Descriptions of what the maintenance is waiting for.
+                  At most 20 are listed.
                 items:
                   type: string
                 type: array
               devices:
-                description: Number of selected devices.
+                description: The number of selected devices.
                 type: integer
               evicted:
-                description: Whether the eviction of any pod has begun.
+                description: Whether the eviction of any pod has started.
                 type: boolean
               evictedPods:
-                description: For the maintenance of a repair, the first 100 pods whose
-                  eviction has begun.
+                description: The first 100 pods whose eviction has started. This field
+                  is set only if the maintenance belongs to a repair.
                 items:
                   properties:
                     name:
-                      description: Its name.
+                      description: The name of the pod.
                       type: string
                     namespace:
                       description: The namespace of the pod.
                       type: string
                     owner:
-                      description: Its controller, such as Job/train. A pod without
-                        one was not replaced.
+                      description: The pod's controller, such as Job/train. A pod
+                        without a controller was not recreated.
                       type: string
                     uid:
-                      description: Its UID.
+                      description: The UID of the pod.
                       type: string
                   required:
                   - namespace
@@ -302,21 +311,24 @@ spec:
                   type: object
                 type: array
               evicting:
-                description: UIDs of the pods whose eviction has begun.
+                description: The UIDs of the pods whose eviction has started.
                 items:
                   type: string
                 type: array
               message:
-                description: The progress in one sentence.
+                description: A human-readable summary of the progress.
                 type: string
               observedGeneration:
-                description: The generation that the status is about.
+                description: The metadata.generation that this status is based on.
                 type: integer
               phase:
-                description: Pending, Draining, Cordoned, Done, DryRun or Refused.
+                description: 'The current phase: Pending, Draining, Cordoned, Done,
+                  DryRun or Refused. Cordoned means that pods still use the devices
+                  and are not being evicted. Refused means that the operator cannot
+                  carry out the maintenance, and message explains why.'
                 type: string
               pods:
-                description: Number of pods that still use them.
+                description: The number of pods that still use the selected devices.
                 type: integer
             type: object
         required:
@@ -327,7 +339,6 @@ spec:
     storage: true
     subresources:
       status: {}
-
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -369,8 +380,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Drains failed devices, repairs and tests them with pods, and
-          puts them back into service. Durations are written as 90s, 1.5h or 1h30m.
+        description: A DeviceRepairPolicy makes the operator drain failed devices,
+          repair and test them with pods, and return them to service. A repair covers
+          a whole card, which is a physical device with all its partitions. Write
+          durations as 90s, 1.5h or 1h30m.
         properties:
           apiVersion:
             type: string
@@ -383,46 +396,49 @@ spec:
                 type: string
             type: object
           spec:
-            description: Which faults of which devices are repaired, and how.
+            description: The devices to watch, the faults that start a repair, and
+              how to repair them.
             properties:
               attempts:
-                description: How often repair and test are tried before the device
-                  stays out. The default is 2.
+                description: The number of times that the repair and the test are
+                  tried before the device is left out of service. Defaults to 2.
                 maximum: 10
                 minimum: 1
                 type: integer
               devices:
-                description: A device is selected if it matches all fields of one
-                  item. The default is all devices.
+                description: The devices that this policy applies to. A device is
+                  selected if it matches all fields of at least one item. Defaults
+                  to all devices.
                 items:
                   minProperties: 1
                   properties:
                     device:
-                      description: Name of the device in its pool.
+                      description: The name of the device within its pool.
                       maxLength: 63
                       minLength: 1
                       nullable: true
                       type: string
                     driver:
-                      description: Name of the DRA driver.
+                      description: The name of the DRA driver.
                       maxLength: 63
                       minLength: 1
                       nullable: true
                       type: string
                     expression:
-                      description: A CEL expression, as in the selectors of a DeviceClass.
+                      description: A CEL expression that the device must match, as
+                        in the selectors of a DeviceClass.
                       maxLength: 10240
                       minLength: 1
                       nullable: true
                       type: string
                     node:
-                      description: The node that the device belongs to.
+                      description: The name of the node that the device belongs to.
                       maxLength: 253
                       minLength: 1
                       nullable: true
                       type: string
                     pool:
-                      description: Name of the pool.
+                      description: The name of the device's pool.
                       maxLength: 253
                       minLength: 1
                       nullable: true
@@ -434,87 +450,103 @@ spec:
                 nullable: true
                 type: array
               drain:
-                description: How the pods leave the devices; as in a DeviceMaintenance.
+                description: The settings for evicting pods from a failed card, as
+                  in a DeviceMaintenance.
                 properties:
                   deadline:
-                    description: After this time pods are evicted, and deleted if
-                      the operator may do that. The default is never.
+                    description: The time after the start of the drain at which pods
+                      are evicted even if evict is false. Defaults to no deadline.
+                      If the operator is allowed to delete pods, the remaining pods
+                      are then deleted.
                     pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                   evict:
-                    description: If false, pods may finish, until the deadline. The
-                      default is true.
+                    description: Whether to evict the pods that use the card. Defaults
+                      to true. If false, the pods can run until they finish or the
+                      deadline passes.
                     nullable: true
                     type: boolean
                   maxTerminating:
-                    description: How many pods of one repair may be terminating at
-                      a time. The default is 5.
+                    description: The maximum number of pods that may be terminating
+                      at once for one repair. Defaults to 5.
                     maximum: 1000
                     minimum: 1
                     type: integer
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               dryRun:
-                description: Only report in the status what would happen.
+                description: Whether the operator only reports in the status what
+                  it would do. Defaults to false.
                 nullable: true
                 type: boolean
               massFaultShare:
-                description: If more than this share of the cards of one driver, and
-                  more than two, fail within an hour, no repair starts until somebody
-                  confirms it. The default is 50%, and 100% turns this off.
+                description: The threshold of the circuit breaker. If more than this
+                  percentage of one driver's cards, and more than two cards, fail
+                  within an hour, the policy becomes Held and starts no repair until
+                  you confirm it (see status.massFault). Defaults to 50%. Use 100%
+                  to disable the circuit breaker.
                 pattern: ^(100|[0-9]{1,2})%$
                 type: string
               maxFailed:
-                description: How many Failed cards do not count for maxUnavailable,
-                  as a number or as a share such as 5%. The default is 0, and no more
-                  than 300 are left out. The cards that wait for the reboot of a node
-                  count as one; for a share, those of only one node.
+                description: The number of Failed cards that do not count towards
+                  maxUnavailable, as a number or a percentage such as 5%. Defaults
+                  to 0. At most 300 cards are exempt. All cards that are waiting for
+                  the same node to reboot count as one. With a percentage, that applies
+                  to only one node.
                 x-kubernetes-int-or-string: true
               maxUnavailable:
-                description: How many of the selected devices may be out of service,
-                  as a number or as a share such as 10%. The default is 1, and no
-                  more than 100 are.
+                description: The maximum number of selected cards that may be out
+                  of service, as a number or a percentage such as 10%. Defaults to
+                  1. At most 100 repairs run at once.
                 x-kubernetes-int-or-string: true
               pauseClients:
-                description: Whether the driver and its other clients leave the node
-                  while the repair pod runs. This includes restartDriver. Needs the
-                  operator's --driver-daemonset; --client-daemonset names the others.
+                description: Whether to stop the clients on the node while the repair
+                  pod runs. The clients are the driver and the other DaemonSets that
+                  keep its devices open. Defaults to false. This implies restartDriver,
+                  and requires the operator's --driver-daemonset flag. List the other
+                  DaemonSets with --client-daemonset.
                 nullable: true
                 type: boolean
               relapseWindow:
-                description: A device that fails again this soon after its return
-                  stays out. The default is 1h.
+                description: The period after a device returns to service in which
+                  a new fault counts as a relapse. Such a device is left out of service.
+                  Defaults to 1h.
                 pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                 type: string
               repair:
-                description: A pod that repairs the device, on its node. It must exit
-                  with 0.
+                description: The pod that repairs the device, usually by resetting
+                  it. It runs on the device's node, and must exit with code 0.
                 nullable: true
                 properties:
                   exitCodes:
-                    description: Exit codes by which the pod says that no reset can
-                      help. Other codes fail the attempt.
+                    description: The exit codes with which the pod reports that a
+                      reset cannot fix the card. Any other non-zero code fails the
+                      attempt.
                     nullable: true
                     properties:
                       needsReboot:
-                        description: The node must reboot.
+                        description: The exit code that means that the node must be
+                          rebooted.
                         maximum: 125
                         minimum: 3
                         type: integer
                       needsReplacement:
-                        description: The card must be replaced.
+                        description: The exit code that means that the card must be
+                          replaced.
                         maximum: 125
                         minimum: 3
                         type: integer
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   template:
-                    description: Name of a PodTemplate in the operator's --repair-namespace.
+                    description: The name of a PodTemplate in the operator's repair
+                      namespace (--repair-namespace).
                     maxLength: 253
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   timeout:
-                    description: The time limit of the pod. The default is 15m.
+                    description: The maximum time that the pod may run. Defaults to
+                      15m.
                     pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                 required:
@@ -522,19 +554,21 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               repeatedFaults:
-                description: A card with so many faults in so many days, the present
-                  one included, stays out. A node that needs so many reboots is asked
-                  for no further one.
+                description: A limit on recurring faults. A card that reaches count
+                  faults within the given days, including the current fault, is left
+                  out of service. Likewise, no further reboot is requested for a node
+                  that needs that many reboots. Defaults to no limit.
                 nullable: true
                 properties:
                   count:
-                    description: The number of faults.
+                    description: The number of faults at which a card is left out
+                      of service.
                     maximum: 100
                     minimum: 2
                     type: integer
                   days:
-                    description: The number of days. Only faults whose DeviceRepairs
-                      still exist are counted.
+                    description: The number of days over which faults are counted.
+                      Only faults whose DeviceRepairs still exist are counted.
                     maximum: 3650
                     minimum: 1
                     type: integer
@@ -544,34 +578,39 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               restartDriver:
-                description: Whether the driver's pod on the node is replaced between
-                  repair and test. Needs the operator's --driver-daemonset.
+                description: Whether to restart the driver's pod on the node between
+                  the repair and the test. Defaults to false. This requires the operator's
+                  --driver-daemonset flag.
                 nullable: true
                 type: boolean
               retestAfterReboot:
-                description: Whether a Failed card is tested again after its node
-                  has rebooted, and a latched one is tested before it is reset.
+                description: Whether to test a Failed card again after its node reboots.
+                  After a reboot, a card with a sticky fault is then also tested before
+                  it is reset. Defaults to false.
                 nullable: true
                 type: boolean
               test:
-                description: A pod that tests the device, on its node. It must exit
-                  with 0.
+                description: The pod that tests the device before it returns to service.
+                  It runs on the device's node, and must exit with code 0.
                 nullable: true
                 properties:
                   deviceClassName:
-                    description: If set, the containers get the device itself, by
-                      a claim of this DeviceClass.
+                    description: The DeviceClass with which the test pod claims the
+                      repaired device for its containers. If it is not set, the operator
+                      adds no claim to the pod.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   template:
-                    description: Name of a PodTemplate in the operator's --repair-namespace.
+                    description: The name of a PodTemplate in the operator's repair
+                      namespace (--repair-namespace).
                     maxLength: 253
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   timeout:
-                    description: The time limit of the pod. The default is 15m.
+                    description: The maximum time that the pod may run. Defaults to
+                      15m.
                     pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                 required:
@@ -579,12 +618,13 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               together:
-                description: Which other devices of its pool are drained with a failed
-                  device. The default is all of its card.
+                description: The other devices in the same pool that are drained together
+                  with a failed device. Defaults to all devices of its card.
                 properties:
                   attributes:
-                    description: Those that have the same value in any of these attributes,
-                      such as [uuid, parentUUID].
+                    description: The attributes that group devices, such as [uuid,
+                      parentUUID]. Devices that have the same value in any of them
+                      are drained together.
                     items:
                       maxLength: 96
                       minLength: 1
@@ -592,22 +632,25 @@ spec:
                     maxItems: 8
                     type: array
                   counterSets:
-                    description: Those that consume from the same counter set. The
-                      default is true.
+                    description: Whether devices that consume from the same counter
+                      set are drained together. Defaults to true.
                     type: boolean
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               waitTimeout:
-                description: How long a repair waits for anything but pods and people,
-                  such as for its card to be published. The default is 30m.
+                description: The maximum time that a repair waits in one step, for
+                  example for its card to be published. Defaults to 30m. It does not
+                  apply while the repair waits for pods or for manual intervention.
                 pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                 type: string
               when:
-                description: What counts as a fault.
+                description: The signals that count as a fault. Set at least one of
+                  taints, alerts and unhealthy.
                 properties:
                   alerts:
-                    description: Firing alerts of the operator's Prometheus. They
-                      always latch, and need a test.
+                    description: The alerts that count as a fault when they fire in
+                      the Prometheus that the operator reads. These faults are always
+                      sticky (see latch), and require spec.test.
                     items:
                       properties:
                         matchLabels:
@@ -615,7 +658,8 @@ spec:
                             maxLength: 253
                             nullable: true
                             type: string
-                          description: Only alerts with these labels count.
+                          description: The labels that an alert must have to count
+                            as a fault. Defaults to all alerts of the rule.
                           maxProperties: 16
                           nullable: true
                           type: object
@@ -625,8 +669,9 @@ spec:
                           minLength: 1
                           type: string
                         needs:
-                          description: What cures such a fault. With Reboot or Replacement
-                            the card is drained, and not reset. The default is Reset.
+                          description: The remediation that this fault requires. Defaults
+                            to Reset. With Reboot or Replacement, the card is drained
+                            but not reset.
                           enum:
                           - Reset
                           - Reboot
@@ -634,20 +679,20 @@ spec:
                           nullable: true
                           type: string
                         nodeLabel:
-                          description: The label with the name of its node. The default
-                            is hostname.
+                          description: The alert label that holds the name of the
+                            card's node. Defaults to hostname.
                           maxLength: 253
                           minLength: 1
                           type: string
                         pciAddressLabel:
-                          description: The label with its PCI address. The default
-                            is pci_bus_id.
+                          description: The alert label that holds the card's PCI address.
+                            Defaults to pci_bus_id.
                           maxLength: 253
                           minLength: 1
                           type: string
                         uuidLabel:
-                          description: The label with the UUID of the card. The default
-                            is UUID.
+                          description: The alert label that holds the card's UUID.
+                            Defaults to UUID.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -659,21 +704,23 @@ spec:
                     minItems: 1
                     type: array
                   blind:
-                    description: An alert that says that a card is not monitored,
-                      or without the labels of a card, that none is. No card returns
-                      while it is active, unless it has the label blind_to. Required
-                      with alerts and pauseClients.
+                    description: The alert that fires when a card's metrics are missing.
+                      An alert without card labels applies to all cards. An affected
+                      card is not returned to service while the alert is pending or
+                      firing, unless the alert has the label blind_to. This field
+                      is required if the policy sets both alerts and pauseClients.
                     nullable: true
                     properties:
                       after:
-                        description: The longest time that the alert needs to become
-                          pending once metrics stop. After a pause, a card waits this
-                          long, which proves a new scrape. The default is 2m.
+                        description: The maximum time that the alert takes to become
+                          pending after metrics stop. Defaults to 2m. After pauseClients
+                          has stopped the clients, a card waits this long before it
+                          returns to service, to ensure that it has been scraped again.
                         pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                         type: string
                       alert:
-                        description: The name of the alerting rule. Its labels are
-                          read as those of the first item of alerts.
+                        description: The name of the alerting rule. It must identify
+                          cards by the same labels as the first item of alerts.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -682,23 +729,26 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   for:
-                    description: How long the fault must have lasted. The default
-                      is 1m.
+                    description: The time that a fault must last before a repair starts.
+                      Defaults to 1m.
                     pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                   latch:
-                    description: Whether a fault counts from first sight until its
-                      card is repaired, even if the driver forgets it.
+                    description: Whether faults are sticky. A sticky (latched) fault
+                      counts from the moment that the operator sees it until the card
+                      is repaired, even if the driver stops reporting it. Defaults
+                      to false.
                     nullable: true
                     type: boolean
                   taints:
-                    description: Taints in ResourceSlices or from DeviceTaintRules.
-                      Each item has a key or a keyPrefix.
+                    description: The device taints that count as a fault, whether
+                      they come from ResourceSlices or from DeviceTaintRules. Each
+                      item must have either key or keyPrefix.
                     items:
                       properties:
                         effects:
-                          description: Only these effects count. The default is all,
-                            even None.
+                          description: The taint effects that count as a fault. Defaults
+                            to all effects, including None.
                           items:
                             enum:
                             - None
@@ -715,13 +765,15 @@ spec:
                           minLength: 1
                           type: string
                         keyPrefix:
-                          description: All keys that begin with this count.
+                          description: A prefix that matches every taint key that
+                            starts with it.
                           maxLength: 317
                           minLength: 1
                           type: string
                         needs:
-                          description: What cures such a fault. With Reboot or Replacement
-                            the card is drained, and not reset. The default is Reset.
+                          description: The remediation that this fault requires. Defaults
+                            to Reset. With Reboot or Replacement, the card is drained
+                            but not reset.
                           enum:
                           - Reset
                           - Reboot
@@ -729,7 +781,8 @@ spec:
                           nullable: true
                           type: string
                         values:
-                          description: Only these values count. The default is all.
+                          description: The taint values that count as a fault. Defaults
+                            to all values.
                           items:
                             maxLength: 63
                             type: string
@@ -746,7 +799,8 @@ spec:
                     minItems: 1
                     type: array
                   unhealthy:
-                    description: Whether Unhealthy in the status of a pod counts.
+                    description: Whether it counts as a fault when a pod's status
+                      reports the device as Unhealthy. Defaults to false.
                     type: boolean
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
@@ -758,33 +812,37 @@ spec:
             type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
-            description: The progress, written by dra-operator.
+            description: The most recently observed state, which dra-operator writes.
             properties:
               conditions:
-                description: Ready is true unless the policy is refused, or its alerts
-                  are not known. CardMoved is present while another node publishes
-                  a broken card, and ResetHangs while a reset that cannot be ended
-                  keeps the clients off its node.
+                description: The conditions of the policy. Ready is True unless the
+                  policy is Refused or the state of its alerts is unknown. CardMoved
+                  is present while another node publishes a failed card. ResetHangs
+                  is present while a reset that cannot be terminated keeps the clients
+                  on its node stopped.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When its status last changed.
+                      description: The time when the condition's status last changed.
                       format: date-time
                       type: string
                     message:
-                      description: The same for people.
+                      description: A human-readable explanation of the condition's
+                        status.
                       type: string
                     observedGeneration:
-                      description: The generation that the condition is about.
+                      description: The metadata.generation that this condition is
+                        based on.
                       type: integer
                     reason:
-                      description: Why it has this status, in one word.
+                      description: The reason for the condition's status, as one CamelCase
+                        word.
                       type: string
                     status:
-                      description: True or False.
+                      description: The status of the condition, either True or False.
                       type: string
                     type:
-                      description: The name of the condition.
+                      description: The type of the condition.
                       type: string
                   required:
                   - type
@@ -795,65 +853,71 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               daemonSets:
-                description: The DaemonSets whose pod on its node a repair stops,
-                  by the operator's settings.
+                description: The DaemonSets whose pods a repair stops on the card's
+                  node, according to the operator's settings.
                 items:
                   properties:
                     driver:
-                      description: For the cards of this driver.
+                      description: The driver whose repairs stop this DaemonSet's
+                        pod.
                       type: string
                     name:
-                      description: As NAMESPACE/NAME.
+                      description: The name of the DaemonSet, as NAMESPACE/NAME.
                       type: string
                   type: object
                 type: array
               details:
-                description: Failed devices that are not being repaired, and why;
-                  at most 20 items.
+                description: The failed devices that are not being repaired, each
+                  with the reason. At most 20 are listed.
                 items:
                   type: string
                 type: array
               failed:
-                description: Number of repairs that were given up or wait for a retry.
-                  Their devices stay out of service.
+                description: The number of repairs that have failed or are waiting
+                  for a retry. Their devices stay out of service.
                 type: integer
               inRepair:
-                description: Number of repairs that go on.
+                description: The number of repairs in progress.
                 type: integer
               latched:
-                description: The faults that count until their cards are repaired,
-                  or a person dismisses them; at most 500.
+                description: The sticky faults, which count until their cards are
+                  repaired or you dismiss them. At most 500 are kept.
                 items:
                   properties:
                     bootID:
-                      description: The boot ID of the node at that time.
+                      description: The node's boot ID at the time of the most recent
+                        fault.
                       type: string
                     device:
-                      description: The device, by its name at the time of the fault.
+                      description: The name that the device had at the time of the
+                        fault.
                       type: string
                     driver:
-                      description: The driver of the card.
+                      description: The name of the card's driver.
                       type: string
                     fault:
-                      description: What the source of the fault said.
+                      description: The description of the fault, as its source reported
+                        it.
                       type: string
                     fromPods:
-                      description: Whether the status of a pod reported it.
+                      description: Whether the fault was reported in a pod's status.
                       type: boolean
                     holds:
-                      description: What is kept out of service, first the card itself.
+                      description: The cards and devices that are kept out of service.
+                        The first item is the failed card itself.
                       items:
                         properties:
                           device:
-                            description: A device that is tainted by its name.
+                            description: The name of a device that is selected by
+                              name, instead of by its card.
                             type: string
                           node:
-                            description: The node of a card, if the pool has another
-                              name.
+                            description: The name of the card's node. It is set only
+                              if it differs from the name of the pool.
                             type: string
                           pciAddress:
-                            description: Its address, which counts while the UUID
-                              is not published.
+                            description: The PCI address of the card, which identifies
+                              it while its UUID is not published.
                             type: string
                           uuid:
                             description: The UUID of a card.
@@ -862,34 +926,37 @@ spec:
                       minItems: 1
                       type: array
                     latest:
-                      description: When the card's newest fault began, according to
-                        its source.
+                      description: The time when the card's most recent fault began,
+                        according to its source.
                       format: date-time
                       type: string
                     maintenanceUID:
-                      description: Set once the cordon exists. If it is then missing,
-                        the fault is dismissed.
+                      description: The UID of the DeviceMaintenance that cordons the
+                        card, once it exists. If that object later disappears, the
+                        fault is dismissed.
                       type: string
                     name:
-                      description: The name by which it is dismissed; also that of
-                        its cordon.
+                      description: The name that you use to dismiss the fault. The
+                        DeviceMaintenance that cordons the card has the same name.
                       type: string
                     needs:
-                      description: Reboot or Replacement; absent if a reset can cure
-                        the fault.
+                      description: The remediation that the fault requires, either
+                        Reboot or Replacement. It is not set if a reset can fix the
+                        fault.
                       type: string
                     node:
-                      description: Its node.
+                      description: The name of the card's node.
                       type: string
                     nodeDeletedAt:
-                      description: When the Node was found deleted.
+                      description: The time when the operator noticed that the Node
+                        was deleted.
                       format: date-time
                       type: string
                     pool:
-                      description: Its pool.
+                      description: The name of the card's pool.
                       type: string
                     since:
-                      description: When the operator first saw it.
+                      description: The time when the operator first saw the fault.
                       format: date-time
                       type: string
                   required:
@@ -903,22 +970,26 @@ spec:
                   type: object
                 type: array
               massFault:
-                description: The last time that too many cards failed together.
+                description: The most recent occasion on which the circuit breaker
+                  tripped because too many cards failed together.
                 properties:
                   drivers:
-                    description: Whose cards have failed.
+                    description: The drivers whose cards have failed.
                     items:
                       type: string
                     type: array
                   message:
-                    description: How many have failed.
+                    description: A human-readable summary of how many cards have failed.
                     type: string
                   number:
-                    description: The value of the annotation dragoman/confirmed that
-                      lets repairs start.
+                    description: The sequence number of this occasion. To let repairs
+                      start, set the policy's annotation dragoman/confirmed to this
+                      number.
                     type: integer
                   state:
-                    description: Held, Confirmed or Over.
+                    description: 'The state of the circuit breaker: Held while it
+                      blocks new repairs, Confirmed after you have allowed them, or
+                      Over.'
                     type: string
                 required:
                 - number
@@ -927,80 +998,90 @@ spec:
                 - message
                 type: object
               message:
-                description: The progress in one sentence.
+                description: A human-readable summary of the progress.
                 type: string
               observedGeneration:
-                description: The generation that the status is about.
+                description: The metadata.generation that this status is based on.
                 type: integer
               phase:
-                description: Watching, Repairing, Braking, Held, DryRun or Refused.
+                description: 'The current phase: Watching, Repairing, Braking, Held,
+                  DryRun or Refused. Braking means that repairs are throttled by maxUnavailable.
+                  Held means that the circuit breaker has tripped (see spec.massFaultShare).
+                  Refused means that the operator cannot carry out the policy, and
+                  message explains why.'
                 type: string
               repairs:
-                description: The devices that are out of service, and those that returned
-                  within relapseWindow.
+                description: The repairs of the cards that are out of service, or
+                  that returned to service within relapseWindow.
                 items:
                   properties:
                     attempt:
-                      description: The number of the attempt, from 1.
+                      description: The number of the attempt, starting at 1.
                       type: integer
                     bootID:
-                      description: The boot ID of the node, as last seen.
+                      description: The most recently observed boot ID of the node.
                       type: string
                     calledOff:
-                      description: Whether it was called off.
+                      description: Whether the repair was cancelled because its fault
+                        cleared.
                       type: boolean
                     clientsReadyAt:
-                      description: When the clients were ready after the last pause.
+                      description: The time when the clients became ready after they
+                        were last stopped.
                       format: date-time
                       type: string
                     crashes:
-                      description: How often the node has gone down under the reset
-                        or test.
+                      description: The number of times that the node went down during
+                        the reset or the test.
                       type: integer
                     device:
-                      description: The failed device, by its present name.
+                      description: The current name of the failed device.
                       type: string
                     devices:
-                      description: The names of all devices that are drained with
-                        it.
+                      description: The names of all devices that are drained together
+                        with the failed device.
                       items:
                         type: string
                       type: array
                     driver:
-                      description: The driver of the card.
+                      description: The name of the card's driver.
                       type: string
                     driverPodUID:
-                      description: The driver's pod that is being replaced. Meanwhile
-                        no other repair starts a pod on the node.
+                      description: The UID of the driver pod that is being restarted.
+                        No other repair starts a pod on the node during the restart.
                       type: string
                     failedAt:
-                      description: When the fault began.
+                      description: The time when the fault began.
                       format: date-time
                       type: string
                     fault:
-                      description: What the source of the fault said.
+                      description: The description of the fault, as its source reported
+                        it.
                       type: string
                     fromPods:
-                      description: Whether only the status of pods reported the fault.
+                      description: Whether the fault was reported only in the status
+                        of pods.
                       type: boolean
                     healthy:
-                      description: Whether the status of a pod has called the card
-                        Healthy in this attempt.
+                      description: Whether a pod's status has reported the card as
+                        Healthy during this attempt.
                       type: boolean
                     holds:
-                      description: What is kept out of service, first the card itself.
+                      description: The cards and devices that are kept out of service.
+                        The first item is the failed card itself.
                       items:
                         properties:
                           device:
-                            description: A device that is tainted by its name.
+                            description: The name of a device that is selected by
+                              name, instead of by its card.
                             type: string
                           node:
-                            description: The node of a card, if the pool has another
-                              name.
+                            description: The name of the card's node. It is set only
+                              if it differs from the name of the pool.
                             type: string
                           pciAddress:
-                            description: Its address, which counts while the UUID
-                              is not published.
+                            description: The PCI address of the card, which identifies
+                              it while its UUID is not published.
                             type: string
                           uuid:
                             description: The UUID of a card.
@@ -1008,73 +1089,84 @@ spec:
                         type: object
                       type: array
                     hopeless:
-                      description: The message for a card that no reset can help,
-                        and that stays out once it is drained.
+                      description: The explanation of why a reset cannot fix the card.
+                        Such a card stays out of service after it is drained.
                       type: string
                     latched:
-                      description: Whether the fault was latched, so that its silence
-                        is no recovery.
+                      description: Whether the fault is sticky. If so, the card is
+                        not considered recovered when the source stops reporting the
+                        fault.
                       type: boolean
                     maintenance:
-                      description: The name of its DeviceMaintenance, and of its DeviceRepair.
+                      description: The name of the repair's DeviceMaintenance, which
+                        is also the name of its DeviceRepair.
                       type: string
                     maintenanceUID:
-                      description: Set once the maintenance exists. If it is then
-                        missing, a person has returned the card.
+                      description: The UID of the DeviceMaintenance, once it exists.
+                        If that object later disappears, the card counts as manually
+                        returned to service.
                       type: string
                     message:
-                      description: What the repair waits for, or why it ended.
+                      description: A human-readable description of what the repair
+                        is waiting for, or why it ended.
                       type: string
                     mode:
-                      description: TestOnly, or TestFirst if a reset follows a failed
-                        test; absent if the card is reset and then tested.
+                      description: The order of reset and test. If it is not set,
+                        the card is reset and then tested. TestOnly skips the reset,
+                        and TestFirst resets the card only if the test fails.
                       type: string
                     needsPerson:
-                      description: Why a Failed repair waits for a person, and not
-                        just for its retry, a reboot or the vendor.
+                      description: The reason why a Failed repair requires manual
+                        intervention, instead of only waiting for a retry, a reboot
+                        or a replacement card.
                       type: string
                     needsReboot:
-                      description: Whether the card needs a reboot in this boot, whatever
-                        its reason says, so that the driver is not stopped.
+                      description: Whether the card still requires a reboot of the
+                        node, regardless of the reason field. While it does, the driver
+                        is not stopped.
                       type: boolean
                     newFaultAt:
-                      description: When such a fault began.
+                      description: The time when a new fault began after the reset.
                       format: date-time
                       type: string
                     node:
-                      description: Its node.
+                      description: The name of the card's node.
                       type: string
                     nodeDeletedAt:
-                      description: When the Node was found deleted. Since then the
-                        repair does not count for maxUnavailable.
+                      description: The time when the operator noticed that the Node
+                        was deleted. From then on, the repair does not count towards
+                        maxUnavailable.
                       format: date-time
                       type: string
                     nodeSeen:
                       description: Whether the Node has existed during the repair.
                       type: boolean
                     ofNode:
-                      description: Whether the fault only showed that the node needs
-                        a reboot, so that it does not count against the card.
+                      description: Whether the fault only indicated that the node
+                        needs a reboot. Such a fault does not count against the card.
                       type: boolean
                     overrun:
-                      description: Whether it has run for longer than its timeout.
+                      description: Whether the current pod has exceeded its timeout.
                       type: boolean
                     pause:
-                      description: Present from the beginning of a pause until the
-                        clients are ready again.
+                      description: The progress of pauseClients. It is set from the
+                        time when the operator starts to stop the clients until they
+                        are ready again.
                       properties:
                         clients:
                           description: The DaemonSets that had a pod on the node,
-                            as NAMESPACE/NAME; the last is the driver.
+                            as NAMESPACE/NAME. The last one is the driver.
                           items:
                             type: string
                           type: array
                         endedAt:
-                          description: Since when the clients may come back.
+                          description: The time from which the clients were allowed
+                            to start again.
                           format: date-time
                           type: string
                         since:
-                          description: When the pause began.
+                          description: The time when the operator started to stop
+                            the clients.
                           format: date-time
                           type: string
                       required:
@@ -1082,10 +1174,10 @@ spec:
                       - clients
                       type: object
                     pendingReason:
-                      description: Why that pod has not started.
+                      description: The reason why the current pod has not started.
                       type: string
                     phase:
-                      description: How far the repair has come.
+                      description: The current phase of the repair.
                       enum:
                       - Draining
                       - Repairing
@@ -1097,108 +1189,122 @@ spec:
                       - Failed
                       type: string
                     podBootID:
-                      description: The boot ID under which the pod was created, until
-                        the node is known to have outlived it.
+                      description: The node's boot ID when the current pod was created.
+                        It is cleared once the node is known to have stayed up for
+                        the pod's whole run.
                       type: string
                     podStartedAt:
-                      description: When a container of the present pod was first seen
-                        running.
+                      description: The time when the operator first saw a container
+                        of the current pod running.
                       format: date-time
                       type: string
                     podUID:
-                      description: Set once the pod of the phase exists.
+                      description: The UID of the current phase's pod, once it exists.
                       type: string
                     pool:
-                      description: Its pool.
+                      description: The name of the card's pool.
                       type: string
                     probing:
-                      description: Whether the present pod only waits for such a status.
+                      description: Whether the current pod is a health-check pod,
+                        which only waits for the card to be reported as Healthy.
                       type: boolean
                     reason:
-                      description: Why the repair has failed, or will fail once the
-                        card is drained; as in a DeviceRepair.
+                      description: The reason why the repair has failed, or will fail
+                        once the card is drained. The values are the same as in a
+                        DeviceRepair.
                       type: string
                     rebooted:
-                      description: Whether the node has rebooted since the card needed
-                        that. It then asks for no further reboot.
+                      description: Whether the node has rebooted since the card required
+                        a reboot. If so, the repair requests no further reboot.
                       type: boolean
                     repairedAt:
-                      description: When the reset of this attempt ended. A fault that
-                        begins later is a new one.
+                      description: The time when this attempt's reset finished. A
+                        fault that begins later counts as a new fault.
                       format: date-time
                       type: string
                     replacedBy:
-                      description: The UUID of the card that is now in its slot.
+                      description: The UUID of the card that has replaced this one
+                        in its slot.
                       type: string
                     restarted:
-                      description: Whether this attempt is past its restart of the
-                        driver.
+                      description: Whether this attempt has completed the step that
+                        restarts the driver.
                       type: boolean
                     retests:
-                      description: How many of them were tests on an Unhealthy device,
-                        or failed tests after a boot.
+                      description: The number of reruns that were caused by a test
+                        on an Unhealthy device, or by a failed test after a reboot.
                       type: integer
                     retries:
-                      description: How often such trouble has postponed the repair.
+                      description: The number of times that infrastructure errors
+                        have postponed the repair.
                       type: integer
                     retryAfterReboot:
                       description: Whether the retry waits for a reboot of the node.
                       type: boolean
                     retryAt:
-                      description: Set while the repair is Failed for trouble of the
-                        cluster. It goes on by itself from this time.
+                      description: The earliest time at which the repair is retried
+                        automatically. It is set while the repair is Failed because
+                        of a transient infrastructure error.
                       format: date-time
                       type: string
                     retryStops:
-                      description: When retries have stopped the clients of the node.
+                      description: The times at which retries stopped the clients
+                        on the node.
                       items:
                         format: date-time
                         type: string
                       type: array
                     revocable:
-                      description: Whether the repair is called off if its fault goes.
+                      description: Whether the repair will be cancelled if its fault
+                        clears.
                       type: boolean
                     run:
-                      description: How many pods of this attempt were repeated.
+                      description: The number of times that a pod was rerun in this
+                        attempt.
                       type: integer
                     since:
-                      description: When the phase began, or its pod was created.
+                      description: The time when the current phase started, or when
+                        its pod was created.
                       format: date-time
                       type: string
                     startedAt:
-                      description: When the repair began.
+                      description: The time when the repair started.
                       format: date-time
                       type: string
                     successor:
-                      description: The repair that takes over the card or its slot.
+                      description: The name of the repair that takes over the card
+                        or its slot.
                       type: string
                     tested:
                       description: Whether the card has passed the test of this attempt.
                       type: boolean
                     trigger:
-                      description: Manual or Replacement; absent if a fault began
-                        the repair.
+                      description: The event that started the repair, either Manual
+                        or Replacement. It is not set if a fault started the repair.
                       type: string
                     troubleSince:
-                      description: When it first did.
+                      description: The time when an infrastructure error first postponed
+                        the repair.
                       format: date-time
                       type: string
                     unhealthy:
-                      description: What the status of the test pod last said against
-                        the card.
+                      description: The last health problem that the test pod's status
+                        reported for the card.
                       type: string
                     uuid:
                       description: The UUID of the card. It never changes.
                       type: string
                     verdict:
-                      description: Whether the repair is Failed by the card's own
-                        result. Earlier releases do not say so.
+                      description: Whether the repair failed because of the card itself,
+                        and not because of an infrastructure error. Earlier releases
+                        do not set this field.
                       type: boolean
                     void:
-                      description: Why the present pod does not count, and is repeated.
+                      description: The reason why the result of the current pod is
+                        discarded and the pod is run again.
                       type: string
                     waitingSince:
-                      description: Since when waitTimeout runs.
+                      description: The time from which waitTimeout is measured.
                       format: date-time
                       type: string
                   required:
@@ -1212,8 +1318,8 @@ spec:
                   type: object
                 type: array
               waiting:
-                description: Number of failed devices that wait because of maxUnavailable
-                  or a mass fault.
+                description: The number of failed devices whose repair is delayed
+                  by maxUnavailable or by the circuit breaker.
                 type: integer
             type: object
         required:
@@ -1224,7 +1330,6 @@ spec:
     storage: true
     subresources:
       status: {}
-
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -1277,9 +1382,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: One repair of one card, and afterwards its history. The operator
-          creates one for each repair that starts; dra repair start creates one to
-          ask for a repair. Deleting it returns no card.
+        description: A DeviceRepair tracks one repair of one physical card, and remains
+          afterwards as its history. The operator creates one for each repair that
+          it starts, and dra repair start creates one to request a repair. Deleting
+          the object does not return the card to service.
         properties:
           apiVersion:
             type: string
@@ -1293,38 +1399,39 @@ spec:
                 type: string
             type: object
           spec:
-            description: Which card is repaired, by which policy, and why. It cannot
-              be changed.
+            description: The card to repair, the policy to use, and the reason. The
+              spec is immutable.
             properties:
               card:
-                description: The card. It is found by its UUID, or else by its address,
-                  or else by the name of the device.
+                description: The card to repair. The operator finds it by its UUID,
+                  or else by its PCI address, or else by its device name.
                 properties:
                   device:
-                    description: The name of one of its devices when the repair began.
+                    description: The name that one of the card's devices had when
+                      the repair started.
                     maxLength: 63
                     minLength: 1
                     type: string
                   driver:
-                    description: Name of the DRA driver.
+                    description: The name of the DRA driver.
                     maxLength: 63
                     minLength: 1
                     type: string
                   node:
-                    description: Its node.
+                    description: The name of the card's node.
                     maxLength: 253
                     type: string
                   pciAddress:
-                    description: Its PCI address.
+                    description: The PCI address of the card.
                     maxLength: 64
                     type: string
                   pool:
-                    description: Name of the pool.
+                    description: The name of the device's pool.
                     maxLength: 253
                     minLength: 1
                     type: string
                   uuid:
-                    description: Its UUID.
+                    description: The UUID of the card.
                     maxLength: 64
                     type: string
                 required:
@@ -1333,32 +1440,34 @@ spec:
                 - device
                 type: object
               fault:
-                description: Why the card is repaired.
+                description: The fault that led to the repair.
                 properties:
                   bootID:
-                    description: 'If it needed a reboot: the boot ID of the node at
-                      the fault.'
+                    description: The node's boot ID at the time of the fault. It is
+                      set only if the fault required a reboot.
                     maxLength: 63
                     type: string
                   fromPods:
-                    description: Whether only the status of pods reported it.
+                    description: Whether the fault was reported only in the status
+                      of pods.
                     type: boolean
                   message:
-                    description: What the source of the fault or the person said.
+                    description: The description of the fault, from its source or
+                      from the user who requested the repair.
                     maxLength: 1024
                     type: string
                   ofNode:
-                    description: Whether it only showed that the node needs a reboot,
-                      so that it does not count against the card.
+                    description: Whether the fault only indicated that the node needs
+                      a reboot. Such a fault does not count against the card.
                     type: boolean
                   time:
-                    description: When the fault began.
+                    description: The time when the fault began.
                     format: date-time
                     type: string
                 type: object
               ignoreDryRun:
-                description: Whether the repair runs although its policy has dryRun.
-                  The card must be unused.
+                description: Whether to run the repair even if its policy sets dryRun.
+                  Defaults to false. The card must not be in use for such a repair.
                 type: boolean
               policy:
                 description: The name of the DeviceRepairPolicy whose pods and limits
@@ -1367,12 +1476,14 @@ spec:
                 pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                 type: string
               testOnly:
-                description: Whether the card is tested without a reset.
+                description: Whether to test the card without resetting it. Defaults
+                  to false.
                 nullable: true
                 type: boolean
               trigger:
-                description: What began the repair. Only Manual asks for one; the
-                  others are written by the operator. The default is Manual.
+                description: The event that started the repair. Defaults to Manual.
+                  Only Manual requests a repair; the operator sets the other values
+                  on the repairs that it starts itself.
                 enum:
                 - Manual
                 - Fault
@@ -1388,37 +1499,41 @@ spec:
                 one
               rule: self == oldSelf
           status:
-            description: The progress, written by dra-operator.
+            description: The most recently observed state, which dra-operator writes.
             properties:
               attempts:
                 description: The attempts that have run a pod.
                 items:
                   properties:
                     number:
-                      description: The number of the attempt, from 1.
+                      description: The number of the attempt, starting at 1.
                       type: integer
                     pods:
-                      description: Its pods, in their order.
+                      description: The pods of this attempt, in the order in which
+                        they ran.
                       items:
                         properties:
                           exitCode:
-                            description: The exit code of its container.
+                            description: The exit code of the pod's container.
                             type: integer
                           message:
-                            description: Its last words, or why it has not started.
+                            description: The pod's termination message, or the reason
+                              why it has not started.
                             type: string
                           name:
                             description: The name of the pod.
                             type: string
                           result:
-                            description: Its phase, or Deleted if it went before it
-                              had ended.
+                            description: The phase of the pod, or Deleted if the pod
+                              was deleted before it finished.
                             type: string
                           role:
-                            description: repair, test or probe.
+                            description: 'The role of the pod: repair, test or probe.
+                              A probe is a health-check pod that holds the card until
+                              the kubelet reports it as Healthy.'
                             type: string
                           startTime:
-                            description: When it was created.
+                            description: The time when the pod was created.
                             format: date-time
                             type: string
                         required:
@@ -1433,35 +1548,39 @@ spec:
                   type: object
                 type: array
               completionTime:
-                description: When it reached its outcome. Not set while it waits for
-                  a retry or for a reboot that is asked for.
+                description: The time when the repair finished. It is not set while
+                  the repair is waiting for a retry or for a requested reboot.
                 format: date-time
                 type: string
               conditions:
-                description: Finished is true once the repair has an outcome, and
-                  Returned if that is success. OutOfService is true while its card
-                  stays tainted. Paused is true while it is suspended, because its
-                  policy is missing, has a mistake or is a dry run.
+                description: The conditions of the repair. Finished is True once the
+                  repair has an outcome, and Returned is True if it succeeded. OutOfService
+                  is True while the card stays tainted. Paused is True while the repair
+                  is suspended because its policy is missing, is invalid or sets dryRun;
+                  it is unrelated to pauseClients.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When its status last changed.
+                      description: The time when the condition's status last changed.
                       format: date-time
                       type: string
                     message:
-                      description: The same for people.
+                      description: A human-readable explanation of the condition's
+                        status.
                       type: string
                     observedGeneration:
-                      description: The generation that the condition is about.
+                      description: The metadata.generation that this condition is
+                        based on.
                       type: integer
                     reason:
-                      description: Why it has this status, in one word.
+                      description: The reason for the condition's status, as one CamelCase
+                        word.
                       type: string
                     status:
-                      description: True or False.
+                      description: The status of the condition, either True or False.
                       type: string
                     type:
-                      description: The name of the condition.
+                      description: The type of the condition.
                       type: string
                   required:
                   - type
@@ -1476,17 +1595,17 @@ spec:
                 items:
                   properties:
                     name:
-                      description: Its name.
+                      description: The name of the pod.
                       type: string
                     namespace:
                       description: The namespace of the pod.
                       type: string
                     owner:
-                      description: Its controller, such as Job/train. A pod without
-                        one was not replaced.
+                      description: The pod's controller, such as Job/train. A pod
+                        without a controller was not recreated.
                       type: string
                     uid:
-                      description: Its UID.
+                      description: The UID of the pod.
                       type: string
                   required:
                   - namespace
@@ -1495,24 +1614,27 @@ spec:
                   type: object
                 type: array
               message:
-                description: What the repair waits for, or why it ended.
+                description: A human-readable description of what the repair is waiting
+                  for, or why it ended.
                 type: string
               phase:
-                description: Pending, Draining, Repairing, Restarting, Testing, Recovering,
-                  Returning, Returned, Failed, Cancelled or Refused.
+                description: 'The current phase: Pending, Draining, Repairing, Restarting,
+                  Testing, Recovering, Returning, Returned, Failed, Cancelled or Refused.
+                  Returned means that the card is back in service. A Failed card stays
+                  out of service.'
                 type: string
               progress:
-                description: While the card is out, a copy of the repair's item in
-                  status.repairs of its policy. A new policy of that name goes on
-                  from it.
+                description: A copy of this repair's item in the policy's status.repairs,
+                  kept while the card is out of service. If the policy is recreated
+                  with the same name, the repair continues from this copy.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               reason:
-                description: Why the repair is Failed or Cancelled, in one word such
-                  as NeedsReboot.
+                description: The reason why the repair is Failed or Cancelled, as
+                  one CamelCase word such as NeedsReboot.
                 type: string
               startTime:
-                description: When the repair began.
+                description: The time when the repair started.
                 format: date-time
                 type: string
             type: object
@@ -1539,7 +1661,6 @@ rules:
   # The resources of dragoman.internal do not exist. The admission policy asks for these permissions.
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [driver], verbs: [obey]}
   - {apiGroups: [dragoman.internal], resources: [drivers], resourceNames: ["host.dragoman.internal"], verbs: [publish]}
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1566,7 +1687,6 @@ rules:
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}
   - {apiGroups: [resource.k8s.io], resources: [devicetaintrules/status], verbs: [patch]}
   - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [list]}
-
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1583,7 +1703,6 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-driver
     namespace: "dragoman-system"
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1600,7 +1719,6 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-operator
     namespace: "dragoman-system"
-
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 # Events about the Node are created in the namespace default.
@@ -1613,7 +1731,6 @@ metadata:
   namespace: default
 rules:
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1626,7 +1743,6 @@ metadata:
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [dragoman-operator], verbs: [get, update]}
-
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1644,7 +1760,6 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-driver
     namespace: "dragoman-system"
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1662,7 +1777,6 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-operator
     namespace: "dragoman-system"
-
 ---
 # Source: dragoman/templates/driver.yaml
 apiVersion: apps/v1
@@ -1853,7 +1967,6 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -1867,7 +1980,6 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'fuse'
-
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -1881,7 +1993,6 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'kvm'
-
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -1895,7 +2006,6 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'render'
-
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -1970,7 +2080,6 @@ spec:
     name: node
   - expression: 'request.operation == ''DELETE'' ? oldObject : object'
     name: slice
-
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2034,7 +2143,6 @@ spec:
   - expression: authorizer.group('resource.k8s.io').resource('resourceclaims').subresource('driver').namespace(request.namespace)
       .name(variables.drivers[0]).check('arbitrary-node:patch').allowed()
     name: mayOnAnyNode
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2102,7 +2210,6 @@ spec:
     name: annotations
   - expression: oldObject.metadata.?annotations.orValue({})
     name: oldAnnotations
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2156,7 +2263,6 @@ spec:
   - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in variables.deviceFields)
       || item[name] == null)).filter(names, size(names) > 0)
     name: wrong
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2205,7 +2311,6 @@ spec:
       entry.driver) + variables.before.filter(entry, !(entry in variables.after)).map(entry,
       entry.driver)
     name: drivers
-
 ---
 # Source: dragoman/templates/operator-repair.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2255,7 +2360,6 @@ spec:
       !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
       ).filter(names, size(names) > 0).map(names, names[0])
     name: unknown
-
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2268,7 +2372,6 @@ spec:
   policyName: dragoman-driver-own-slices
   validationActions:
   - Deny
-
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2294,7 +2397,6 @@ spec:
   policyName: dragoman-operator-own-rules
   validationActions:
   - Deny
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2307,7 +2409,6 @@ spec:
   policyName: dragoman-maintenance-fields
   validationActions:
   - Deny
-
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1

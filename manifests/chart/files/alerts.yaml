@@ -13,49 +13,56 @@ spec:
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: Pods in {{ $labels.namespace }} wait for devices of class {{ $labels.class }}.
+            summary: Pods in namespace {{ $labels.namespace }} are waiting for devices of class {{ $labels.class }}.
             description: >-
-              {{ $value }} ResourceClaims have had no devices for 15 minutes. `kubectl dra explain pod NAME
-              -n {{ $labels.namespace }}` tells why, and which change would help; `kubectl dra devices
-              --class={{ $labels.class }}` lists who uses the devices.
+              ResourceClaims have been unallocated for 15 minutes (currently {{ $value }}), so their pods stay Pending.
+              Run `kubectl dra explain pod NAME -n {{ $labels.namespace }}` to see why. `kubectl dra devices
+              --class={{ $labels.class }}` shows which pods use the devices.
+            runbook: docs/operate/runbooks.md#deviceclaimspending
         - alert: DevicesTainted
           expr: sum by (driver) (dra_operator_devices{state="tainted"}) > 0
           for: 1h
           labels: {severity: info}
           annotations:
-            summary: Tainted devices of driver {{ $labels.driver }} are not allocated.
+            summary: Devices of driver {{ $labels.driver }} are tainted and unused.
             description: >-
-              {{ $value }} unused devices have had taints for an hour. `kubectl dra devices
-              --driver={{ $labels.driver }}` lists the taints. Repair the devices, or delete the
-              DeviceTaintRule if the maintenance is over.
+              Taints have kept new pods off devices for an hour (currently {{ $value }}). Run `kubectl dra devices
+              --driver={{ $labels.driver }}` to list the taints. Repair the devices, or delete the DeviceTaintRule if it
+              is no longer needed.
+            runbook: docs/operate/runbooks.md#devicestainted
         - alert: DevicesUnhealthy
           expr: max by (driver) (dra_operator_devices_unhealthy) > 0
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: Pods use unhealthy devices of driver {{ $labels.driver }}.
+            summary: Pods are using unhealthy devices of driver {{ $labels.driver }}.
             description: >-
-              The kubelet reports {{ $value }} devices as Unhealthy. `kubectl dra doctor` names them, their pods and
-              the fault. `kubectl dra drain` moves the pods to other devices.
+              The kubelet reports devices as Unhealthy (currently {{ $value }}). Run `kubectl dra doctor` to list the
+              devices, their pods and the faults. `kubectl dra drain POOL/DEVICE` evicts the pods from a device.
+            runbook: docs/operate/runbooks.md#devicesunhealthy
         - alert: DeviceRepairsBraking
           expr: max by (policy) (dra_operator_repairs_waiting) > 0
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: More devices have failed than policy {{ $labels.policy }} may repair at once.
+            summary: More devices have failed than DeviceRepairPolicy {{ $labels.policy }} may repair at once.
             description: >-
-              {{ $value }} failed devices are not drained. So many faults may have one cause, such as a new driver.
-              `kubectl describe devicerepairpolicy {{ $labels.policy }}` lists them; `kubectl dra devices` shows
-              their taints. Raise maxUnavailable if the devices are really broken.
+              Failed devices are waiting to be drained and repaired (currently {{ $value }}). Run `kubectl describe
+              devicerepairpolicy {{ $labels.policy }}` to list them, and `kubectl dra devices` to see their taints. Look
+              for a common cause, such as a driver update, before you raise maxUnavailable.
+            runbook: docs/operate/runbooks.md#devicerepairsbraking
         - alert: DeviceRepairsHeld
           expr: max by (policy) (dra_operator_repair_policy_held) > 0
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: Most cards under policy {{ $labels.policy }} have failed, and no repair starts.
+            summary: >-
+              DeviceRepairPolicy {{ $labels.policy }} has stopped starting repairs because too many devices failed.
             description: >-
-              They probably have one cause, such as a new driver; `kubectl dra devices` shows their taints. `kubectl describe devicerepairpolicy
-              {{ $labels.policy }}` lists them, and has the command that lets the repairs start.
+              So many failures usually have a common cause, such as a driver update. Run `kubectl dra devices` to see
+              the taints. `kubectl describe devicerepairpolicy {{ $labels.policy }}` lists the devices, and shows the
+              command that resumes the repairs.
+            runbook: docs/operate/runbooks.md#devicerepairsheld
         - alert: DeviceRepairsFailed
           expr: >-
             max by (policy) (dra_operator_repairs_failed{waits_for="person"}) > 0 or
@@ -63,46 +70,57 @@ spec:
           for: 10m
           labels: {severity: warning}
           annotations:
-            summary: Policy {{ $labels.policy }} cannot repair devices.
+            summary: DeviceRepairPolicy {{ $labels.policy }} requires manual intervention.
             description: >-
-              A repair was given up, or the policy is refused. `kubectl describe devicerepairpolicy
-              {{ $labels.policy }}` says why. `kubectl dra repair start --test-only` returns a card that was mended by hand.
+              A repair has failed and will not be retried, or the policy cannot run as configured. Run `kubectl describe
+              devicerepairpolicy {{ $labels.policy }}` to see why. After you fix a device, `kubectl dra repair start
+              POOL/DEVICE --test-only` tests it and returns it to service.
+            runbook: docs/operate/runbooks.md#devicerepairsfailed
         - alert: DevicesWaitForVendor
           expr: sum by (policy) (dra_operator_repairs_failed{waits_for="vendor"}) > 0
           for: 10m
           labels: {severity: info}
           annotations:
-            summary: Cards under policy {{ $labels.policy }} need replacement.
+            summary: Devices under DeviceRepairPolicy {{ $labels.policy }} are awaiting replacement.
             description: >-
-              {{ $value }} cards are set aside, and stop no other repair. `kubectl dra doctor` names them. A new card
-              in the slot is tested and returned by itself.
+              Devices are out of service until their hardware is replaced (currently {{ $value }}). They do not block
+              other repairs. Run `kubectl dra doctor` to list them. A replacement in the same slot is tested and put
+              into service automatically.
+            runbook: docs/operate/runbooks.md#deviceswaitforvendor
         - alert: DeviceRepairsDelayed
           expr: max by (policy) (dra_operator_repair_trouble_seconds) > 86400
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: Trouble of the cluster has held up a repair of policy {{ $labels.policy }} for over a day.
+            summary: >-
+              An infrastructure problem has blocked a repair of DeviceRepairPolicy {{ $labels.policy }} for more than 24
+              hours.
             description: >-
-              It may be a wrong image, an absent node, or a reboot that nothing carries out. `kubectl dra doctor` names
-              the repair, which goes on by itself once the cause has gone.
+              Typical causes are an image that cannot be pulled, an unavailable node, or a requested reboot that never
+              happens. Run `kubectl dra doctor` to find the repair. It continues automatically once the cause is fixed.
+            runbook: docs/operate/runbooks.md#devicerepairsdelayed
         - alert: DeviceRebootsHalted
           expr: max(dra_operator_reboots_halted) > 0
           for: 5m
           labels: {severity: critical}
           annotations:
-            summary: Nodes do not come back from their reboots, so no further reboot is asked for.
+            summary: Reboots for device repairs have stopped because too many nodes did not come back.
             description: >-
-              `kubectl get nodes` shows them as NotReady or SchedulingDisabled; bring them back, or delete them.
-              `kubectl dra doctor` names the cards that wait.
+              Run `kubectl get nodes`, and recover or delete the nodes that are NotReady or SchedulingDisabled. `kubectl
+              dra doctor` lists the devices that are waiting for a reboot.
+            runbook: docs/operate/runbooks.md#devicerebootshalted
         - alert: DeviceRepairsStuck
           expr: max by (policy, phase) (dra_operator_repairs{phase!="Failed"}) > 0
           for: 75m
           labels: {severity: warning}
           annotations:
-            summary: Repairs of policy {{ $labels.policy }} stay in phase {{ $labels.phase }}.
+            summary: >-
+              DeviceRepairPolicy {{ $labels.policy }} has had repairs in phase {{ $labels.phase }} for 75 minutes.
             description: >-
-              Their devices are out of service, and count towards maxUnavailable. `kubectl describe devicerepairpolicy
-              {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon --name` returns a device by hand.
+              Their devices are out of service, and count towards maxUnavailable. Run `kubectl describe
+              devicerepairpolicy {{ $labels.policy }}` to see what they are waiting for. `kubectl dra uncordon --name
+              REPAIR` returns a device to service without testing it.
+            runbook: docs/operate/runbooks.md#devicerepairsstuck
         - alert: DeviceResetHangs
           # A reboot that the operator has asked for gets half an hour.
           expr: >-
@@ -112,40 +130,45 @@ spec:
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: A reset of policy {{ $labels.policy }} hangs, and keeps the driver off its node.
+            summary: >-
+              A device reset of DeviceRepairPolicy {{ $labels.policy }} hangs while the driver on its node is stopped.
             description: >-
-              No pod with such a device starts or ends there. `kubectl dra doctor` names the pod and the node, which
-              probably needs a reboot.
+              Pods that use this driver's devices cannot start or terminate on that node. Run `kubectl dra doctor` to
+              find the reset's pod and the node, which probably needs a reboot.
+            runbook: docs/operate/runbooks.md#deviceresethangs
         - alert: DeviceDriverMissing
           expr: max(dra_operator_pods_without_driver) > 0
           for: 5m
           labels: {severity: critical}
           annotations:
-            summary: Pods do not start because the driver of their devices is gone.
+            summary: Pods cannot start because the driver of their devices is missing.
             description: >-
-              No ResourceSlice has the devices of {{ $value }} pods any more. Their Events DeviceDriverMissing name
-              the driver. See whether its pod runs on their node; `dra doctor --node`, run there, finds what is
-              wrong.
+              Pods have been allocated devices that are no longer in any ResourceSlice (currently {{ $value }}). Their
+              DeviceDriverMissing Events name the driver. Check that the driver's pod is running on their node, and run
+              `dra doctor --node` on that node.
+            runbook: docs/operate/runbooks.md#devicedrivermissing
         - alert: DeviceEvictionsOverdue
           expr: max(dra_operator_eviction_overdue_seconds) > 300
           for: 1m
           labels: {severity: warning}
           annotations:
-            summary: Pods are not evicted from tainted devices.
+            summary: Pods are not being evicted from devices with a NoExecute taint.
             description: >-
-              An eviction has been due for over five minutes. `kubectl dra devices` shows the taints and their pods. The
-              Event DeviceTaintEvictionBlocked of a pod names a budget or a webhook, and the condition of a rule says
-              whether it is held. Otherwise see the mode in `/readyz` of the operator: maybe nobody evicts.
+              An eviction is more than 5 minutes overdue. Run `kubectl dra devices` to see the taints and their pods. A
+              pod's DeviceTaintEvictionBlocked Event names the PodDisruptionBudget or webhook that blocks it. Otherwise,
+              the DeviceTaintRule may be waiting for confirmation, or eviction may be turned off.
+            runbook: docs/operate/runbooks.md#deviceevictionsoverdue
         - alert: EvictedPodsStuck
           expr: max(dra_operator_pods_stuck) > 0
           for: 10m
           labels: {severity: warning}
           annotations:
-            summary: Pods that were evicted from tainted devices do not terminate.
+            summary: Pods that were evicted from tainted devices are not terminating.
             description: >-
-              {{ $value }} pods keep their devices. Their Events DeviceTaintEvictionStuck name the reason: a
-              finalizer, the kubelet or a long grace period. `kubectl dra doctor` finds claims that stay
-              allocated.
+              Evicted pods still hold their devices (currently {{ $value }}). Run `kubectl dra doctor` to find the
+              claims that stay allocated. The DeviceTaintEvictionStuck Event of each pod gives the reason, such as a
+              finalizer, an unresponsive kubelet or a long grace period.
+            runbook: docs/operate/runbooks.md#evictedpodsstuck
         - alert: DeviceOperatorBlind
           # Rules are not served by every cluster.
           expr: >-
@@ -154,18 +177,109 @@ spec:
           for: 10m
           labels: {severity: critical}
           annotations:
-            summary: dragoman cannot watch {{ $labels.resource }}.
+            summary: The dragoman operator cannot watch {{ $labels.resource }}.
             description: >-
-              Pods stay on tainted devices, and the other metrics are wrong. `/readyz` of the operator has the
-              reason. Apply the manifests of the operator again if a permission is missing; `kubectl dra doctor`
-              tells whether the cluster serves resource.k8s.io.
+              Pods may stay on tainted devices, and device metrics may be wrong. The operator's `/readyz` endpoint gives
+              the reason. Run `kubectl dra doctor` to check that the cluster serves resource.k8s.io. If an RBAC
+              permission is missing, apply the operator's manifests again.
+            runbook: docs/operate/runbooks.md#deviceoperatorblind
         - alert: DeviceOperatorDown
           expr: absent(dra_operator_leading == 1)
           for: 10m
           labels: {severity: critical}
           annotations:
-            summary: No instance of dragoman's operator leads.
+            summary: The dragoman operator has no leader, or Prometheus cannot scrape it.
             description: >-
-              Pods stay on tainted devices, and metrics of devices are missing. See the pods in the namespace
-              dragoman-operator and their logs. `kubectl dra devices` and `kubectl dra doctor` work without the
-              operator.
+              Without a leader, drains, repairs and the operator's evictions stop, and most device alerts cannot fire.
+              `kubectl dra devices` and `kubectl dra doctor` still work. Run `kubectl get pods -n dragoman-operator`,
+              and read the logs of the operator's pods.
+            runbook: docs/operate/runbooks.md#deviceoperatordown
+        - alert: DeviceDrainStuck
+          # The second half bridges a restart of all replicas, which would otherwise start the hour again.
+          expr: |-
+            max by (maintenance) (dra_operator_drain_unfinished)
+            or (max by (maintenance) (max_over_time(dra_operator_drain_unfinished[10m])) unless on () dra_operator_maintenances)
+          for: 1h
+          labels: {severity: warning}
+          annotations:
+            summary: The drain of DeviceMaintenance {{ $labels.maintenance }} has not finished after an hour.
+            description: >-
+              Pods may still be using the devices, so do not work on the hardware yet. Run `kubectl describe
+              devicemaintenance {{ $labels.maintenance }}` to see what blocks the drain, such as a PodDisruptionBudget
+              or a finalizer. `kubectl dra undrain --name {{ $labels.maintenance }}` cancels it.
+            runbook: docs/operate/runbooks.md#devicedrainstuck
+        - alert: DeviceHandlersCannotWatch
+          expr: max by (resource) (dra_operator_handlers_unwatched) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: Custom kopf handlers in the dragoman operator cannot watch {{ $labels.resource }}.
+            description: >-
+              The handlers of this resource are not running. If it has a kopf index, all custom handlers may be waiting
+              for it. Run `kubectl logs -n dragoman-operator POD` to see the missing RBAC rule or the unavailable API.
+              Evictions and `kubectl dra drain` do not depend on these handlers.
+            runbook: docs/operate/runbooks.md#devicehandlerscannotwatch
+        - alert: DeviceDriverCallHung
+          # In the joins, topk keeps the rule working while a relabelled target has two info series.
+          expr: |-
+            max by (driver, node, method) (
+              dra_driver_oldest_call_seconds
+              * on (job, instance, namespace, pod) group_left (driver, node)
+              topk by (job, instance, namespace, pod) (1, dra_driver_info)
+            ) > 600
+          labels: {severity: warning}
+          annotations:
+            summary: >-
+              Driver {{ $labels.driver }}{{ with $labels.node }} on node {{ . }}{{ end }} hangs in
+              {{ $labels.method }}().
+            description: >-
+              The call has not returned for more than 10 minutes, so pods may not start or terminate, or device
+              information may be outdated. Find the driver's pod with `kubectl get pods -A{{ with $labels.node }}
+              --field-selector spec.nodeName={{ . }}{{ end }}`. Its log message "driver call is still running" shows
+              where the call hangs. `kubectl dra devices --driver={{ $labels.driver }}` shows which pods use its
+              devices.
+            runbook: docs/operate/runbooks.md#devicedrivercallhung
+        - alert: DeviceClaimsFailing
+          # The same claim fails again, or no claim succeeds. The range spans the longest pause between two attempts:
+          # 90 seconds for the kubelet, and 5 minutes for the driver's own recovery.
+          expr: |-
+            max by (driver, node, operation) (
+              (
+                increase(dra_driver_claim_repeated_failures_total[6m]) > 0
+                or (
+                  increase(dra_driver_claim_operation_seconds_count{operation=~"prepare|unprepare",result="failed"}[6m]) > 0
+                  unless ignoring (result) increase(dra_driver_claim_operation_seconds_count{result="done"}[6m]) > 0
+                )
+              )
+              * on (job, instance, namespace, pod) group_left (driver, node)
+              topk by (job, instance, namespace, pod) (1, dra_driver_info)
+            )
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: >-
+              Driver {{ $labels.driver }}{{ with $labels.node }} on node {{ . }}{{ end }} keeps failing to
+              {{ $labels.operation }} ResourceClaims.
+            description: >-
+              Attempts have been failing for about 15 minutes, so pods may be unable to start, terminate or use their
+              devices. Run `kubectl dra explain pod NAME -n NAMESPACE` for a pod that does not start. `kubectl get pods
+              -A{{ with $labels.node }} --field-selector spec.nodeName={{ . }}{{ end }}` lists the pods, including the
+              driver, which logs each error as "claim operation failed".
+            runbook: docs/operate/runbooks.md#deviceclaimsfailing
+        - alert: DevicesRejected
+          expr: |-
+            max by (driver, node) (
+              (dra_driver_publisher_devices_rejected > 0 or dra_driver_publisher_pools_rejected > 0)
+              * on (job, instance, namespace, pod) group_left (driver, node)
+              topk by (job, instance, namespace, pod) (1, dra_driver_info)
+            )
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: >-
+              Driver {{ $labels.driver }}{{ with $labels.node }} on node {{ . }}{{ end }} cannot publish some of its
+              devices.
+            description: >-
+              Devices or whole pools are invalid, or the API server rejects them, so new pods may not get them. Run
+              `kubectl dra doctor`, and read the driver's DevicesRejected and InvalidPool Events for the reason.
+            runbook: docs/operate/runbooks.md#devicesrejected

@@ -28,8 +28,8 @@ spec:
       schema:
         openAPIV3Schema:
           description: >-
-            Takes devices out of service. New pods do not get them, and the pods that use them are evicted within their
-            PodDisruptionBudgets. Delete it to put the devices back into service.
+            A DeviceMaintenance takes devices out of service. New pods do not get the devices, and the pods that use them are
+            evicted, respecting their PodDisruptionBudgets. Delete the object to return the devices to service.
           type: object
           # Dropping a misspelt field or a null could widen a drain, or turn a dry run into a drain. So they are kept: an
           # admission policy rejects them, and the operator refuses those that get past it.
@@ -44,13 +44,15 @@ spec:
                 # The name is the value of the taint.
                 name: {type: string, maxLength: 63}
             spec:
-              description: Which devices are drained, and how fast.
+              description: The devices to drain, and how to evict their pods.
               type: object
               x-kubernetes-preserve-unknown-fields: true
               required: [devices]
               properties:
                 devices:
-                  description: A device is selected if it matches all fields of one item. Items can be removed, but not added or changed.
+                  description: >-
+                    The devices to take out of service. A device is selected if it matches all fields of at least one item. You
+                    can remove items later, but you cannot add or change them.
                   type: array
                   minItems: 1
                   maxItems: 128
@@ -69,43 +71,48 @@ spec:
                       - rule: "!has(self.pciAddress) || has(self.pool) || has(self.node)"
                         message: has a pciAddress, which every node has; add node or pool
                     properties:
-                      driver: {description: Name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
-                      pool: {description: Name of the pool., type: string, nullable: true, minLength: 1, maxLength: 253}
-                      device: {description: Name of the device in its pool., type: string, nullable: true, minLength: 1, maxLength: 63}
-                      node: {description: The node that the device belongs to., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      driver: {description: The name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      pool: {description: The name of the device's pool., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      device: {description: The name of the device within its pool., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      node: {description: The name of the node that the device belongs to., type: string, nullable: true, minLength: 1, maxLength: 253}
                       expression:
-                        description: A CEL expression, as in the selectors of a DeviceClass.
+                        description: A CEL expression that the device must match, as in the selectors of a DeviceClass.
                         type: string
                         nullable: true
                         minLength: 1
                         maxLength: 10240
                       uuid:
-                        description: Selects the card with this UUID, with all its partitions and whatever they are called.
+                        description: >-
+                          The UUID of a physical card. It selects the card and all its partitions, even if their device names
+                          change.
                         type: string
                         nullable: true
                         minLength: 1
                         maxLength: 64
                       pciAddress:
-                        description: Selects the card at this address, such as 0000:3b:00.0. With uuid, only while no card has that UUID.
+                        description: >-
+                          The PCI address of a physical card, such as 0000:3b:00.0. It requires node or pool. If uuid is also
+                          set, the address applies only while no card has that UUID.
                         type: string
                         nullable: true
                         maxLength: 16
                         pattern: ^[0-9a-fA-F]{4,8}:[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$
                 maxTerminating:
-                  description: How many pods of the devices may be terminating at a time.
+                  description: The maximum number of the devices' pods that may be terminating at once. Defaults to 5.
                   type: integer
                   minimum: 1
                   maximum: 1000
                   default: 5
                 deadline:
                   description: >-
-                    From this time on, pods are evicted even if evict is false. If the operator may delete pods, devices that
-                    are still in use also get a NoExecute taint. kube-controller-manager then deletes their pods, ignoring
+                    The time from which pods are evicted even if evict is false. Defaults to no deadline. If the operator is
+                    allowed to delete pods (the Helm value operator.allowPodDeletion), devices that are still in use also get a
+                    NoExecute taint at this time. kube-controller-manager then deletes their pods, ignoring
                     PodDisruptionBudgets.
                   type: string
                   format: date-time
                 dryRun:
-                  description: Only report in the status what would happen.
+                  description: Whether the operator only reports in the status what it would do. Defaults to false.
                   type: boolean
                   nullable: true
                   default: false
@@ -113,45 +120,58 @@ spec:
                     - rule: oldSelf || !self
                       message: the drain has begun; to cancel it, delete the DeviceMaintenance
                 evict:
-                  description: If false, pods are not evicted but may finish, until the deadline if there is one. The default is true.
+                  description: >-
+                    Whether to evict the pods that use the devices. Defaults to true. If false, the devices are only cordoned,
+                    and their pods can run until they finish or the deadline passes.
                   type: boolean
                   nullable: true
                 reason:
-                  description: Why the devices are out of service; shown in the Events of evicted pods.
+                  description: The reason why the devices are out of service. It appears in the Events of evicted pods.
                   type: string
                   maxLength: 512
             status:
-              description: The progress, written by dra-operator.
+              description: The most recently observed state, which dra-operator writes.
               type: object
               properties:
-                observedGeneration: {description: The generation that the status is about., type: integer}
-                phase: {description: "Pending, Draining, Cordoned, Done, DryRun or Refused.", type: string}
-                message: {description: The progress in one sentence., type: string}
-                devices: {description: Number of selected devices., type: integer}
-                pods: {description: Number of pods that still use them., type: integer}
+                observedGeneration: {description: The metadata.generation that this status is based on., type: integer}
+                phase:
+                  description: >-
+                    The current phase: Pending, Draining, Cordoned, Done, DryRun or Refused. Cordoned means that pods still use
+                    the devices and are not being evicted. Refused means that the operator cannot carry out the maintenance, and
+                    message explains why.
+                  type: string
+                message: {description: A human-readable summary of the progress., type: string}
+                devices: {description: The number of selected devices., type: integer}
+                pods: {description: The number of pods that still use the selected devices., type: integer}
                 details:
-                  description: What the maintenance waits for; at most 20 items.
+                  description: Descriptions of what the maintenance is waiting for. At most 20 are listed.
                   type: array
                   items: {type: string}
                 evicting:
-                  description: UIDs of the pods whose eviction has begun.
+                  description: The UIDs of the pods whose eviction has started.
                   type: array
                   items: {type: string}
-                evicted: {description: Whether the eviction of any pod has begun., type: boolean}
+                evicted: {description: Whether the eviction of any pod has started., type: boolean}
                 evictedPods:
-                  description: For the maintenance of a repair, the first 100 pods whose eviction has begun.
+                  description: >-
+                    The first 100 pods whose eviction has started. This field is set only if the maintenance belongs to a
+                    repair.
                   type: array
                   items:
                     type: object
                     required: [namespace, name, uid]
                     properties:
                       namespace: {description: The namespace of the pod., type: string}
-                      name: {description: Its name., type: string}
-                      uid: {description: Its UID., type: string}
-                      owner: {description: "Its controller, such as Job/train. A pod without one was not replaced.", type: string}
-                answered: {description: "The annotation dragoman.internal/asked, by which dra drain sees that the operator runs.", type: string}
+                      name: {description: The name of the pod., type: string}
+                      uid: {description: The UID of the pod., type: string}
+                      owner: {description: "The pod's controller, such as Job/train. A pod without a controller was not recreated.", type: string}
+                answered:
+                  description: >-
+                    The last value of the annotation dragoman.internal/asked that the operator has seen. dra drain uses it to
+                    check that the operator is running.
+                  type: string
                 conditions:
-                  description: Drained is true while no claim uses the devices.
+                  description: The conditions of the maintenance. Drained is True while no claim uses the devices.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -159,9 +179,9 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {description: The name of the condition., type: string}
-                      status: {description: True or False., type: string}
-                      reason: {description: "Why it has this status, in one word.", type: string}
-                      message: {description: The same for people., type: string}
-                      observedGeneration: {description: The generation that the condition is about., type: integer}
-                      lastTransitionTime: {description: When its status last changed., type: string, format: date-time}
+                      type: {description: The type of the condition., type: string}
+                      status: {description: "The status of the condition, either True or False.", type: string}
+                      reason: {description: "The reason for the condition's status, as one CamelCase word.", type: string}
+                      message: {description: A human-readable explanation of the condition's status., type: string}
+                      observedGeneration: {description: The metadata.generation that this condition is based on., type: integer}
+                      lastTransitionTime: {description: The time when the condition's status last changed., type: string, format: date-time}

@@ -27,8 +27,9 @@ spec:
       schema:
         openAPIV3Schema:
           description: >-
-            Drains failed devices, repairs and tests them with pods, and puts them back into service. Durations are written as
-            90s, 1.5h or 1h30m.
+            A DeviceRepairPolicy makes the operator drain failed devices, repair and test them with pods, and return them to
+            service. A repair covers a whole card, which is a physical device with all its partitions. Write durations as 90s,
+            1.5h or 1h30m.
           type: object
           # Dropping a misspelt field or a null could skip a test, or turn a dry run into a repair. So they are kept: an
           # admission policy rejects them, and the operator refuses those that get past it.
@@ -43,13 +44,13 @@ spec:
                 # The name is the value of a label.
                 name: {type: string, maxLength: 63}
             spec:
-              description: Which faults of which devices are repaired, and how.
+              description: The devices to watch, the faults that start a repair, and how to repair them.
               type: object
               x-kubernetes-preserve-unknown-fields: true
               required: [when]
               properties:
                 when:
-                  description: What counts as a fault.
+                  description: The signals that count as a fault. Set at least one of taints, alerts and unhealthy.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-validations:
@@ -57,7 +58,9 @@ spec:
                       message: must have taints, alerts or unhealthy
                   properties:
                     taints:
-                      description: Taints in ResourceSlices or from DeviceTaintRules. Each item has a key or a keyPrefix.
+                      description: >-
+                        The device taints that count as a fault, whether they come from ResourceSlices or from DeviceTaintRules.
+                        Each item must have either key or keyPrefix.
                       type: array
                       minItems: 1
                       maxItems: 16
@@ -69,28 +72,32 @@ spec:
                             message: must have either key or keyPrefix
                         properties:
                           key: {description: The key of the taint., type: string, minLength: 1, maxLength: 317}
-                          keyPrefix: {description: All keys that begin with this count., type: string, minLength: 1, maxLength: 317}
+                          keyPrefix: {description: A prefix that matches every taint key that starts with it., type: string, minLength: 1, maxLength: 317}
                           effects:
-                            description: Only these effects count. The default is all, even None.
+                            description: The taint effects that count as a fault. Defaults to all effects, including None.
                             type: array
                             nullable: true
                             minItems: 1
                             maxItems: 3
                             items: {type: string, enum: [None, NoSchedule, NoExecute]}
                           values:
-                            description: Only these values count. The default is all.
+                            description: The taint values that count as a fault. Defaults to all values.
                             type: array
                             nullable: true
                             minItems: 1
                             maxItems: 256
                             items: {type: string, maxLength: 63}
                           needs:
-                            description: What cures such a fault. With Reboot or Replacement the card is drained, and not reset. The default is Reset.
+                            description: >-
+                              The remediation that this fault requires. Defaults to Reset. With Reboot or Replacement, the card
+                              is drained but not reset.
                             type: string
                             nullable: true
                             enum: [Reset, Reboot, Replacement]
                     alerts:
-                      description: Firing alerts of the operator's Prometheus. They always latch, and need a test.
+                      description: >-
+                        The alerts that count as a fault when they fire in the Prometheus that the operator reads. These faults
+                        are always sticky (see latch), and require spec.test.
                       type: array
                       minItems: 1
                       maxItems: 16
@@ -101,46 +108,69 @@ spec:
                         properties:
                           name: {description: The name of the alerting rule., type: string, minLength: 1, maxLength: 253}
                           matchLabels:
-                            description: Only alerts with these labels count.
+                            description: >-
+                              The labels that an alert must have to count as a fault. Defaults to all alerts of the rule.
                             type: object
                             nullable: true
                             maxProperties: 16
                             additionalProperties: {type: string, nullable: true, maxLength: 253}
-                          uuidLabel: {description: The label with the UUID of the card. The default is UUID., type: string, minLength: 1, maxLength: 253}
-                          pciAddressLabel: {description: The label with its PCI address. The default is pci_bus_id., type: string, minLength: 1, maxLength: 253}
-                          nodeLabel: {description: The label with the name of its node. The default is hostname., type: string, minLength: 1, maxLength: 253}
+                          uuidLabel: {description: The alert label that holds the card's UUID. Defaults to UUID., type: string, minLength: 1, maxLength: 253}
+                          pciAddressLabel:
+                            description: The alert label that holds the card's PCI address. Defaults to pci_bus_id.
+                            type: string
+                            minLength: 1
+                            maxLength: 253
+                          nodeLabel:
+                            description: The alert label that holds the name of the card's node. Defaults to hostname.
+                            type: string
+                            minLength: 1
+                            maxLength: 253
                           needs:
-                            description: What cures such a fault. With Reboot or Replacement the card is drained, and not reset. The default is Reset.
+                            description: >-
+                              The remediation that this fault requires. Defaults to Reset. With Reboot or Replacement, the card
+                              is drained but not reset.
                             type: string
                             nullable: true
                             enum: [Reset, Reboot, Replacement]
                     blind:
                       description: >-
-                        An alert that says that a card is not monitored, or without the labels of a card, that none is. No card returns
-                        while it is active, unless it has the label blind_to. Required with alerts and pauseClients.
+                        The alert that fires when a card's metrics are missing. An alert without card labels applies to all
+                        cards. An affected card is not returned to service while the alert is pending or firing, unless the
+                        alert has the label blind_to. This field is required if the policy sets both alerts and pauseClients.
                       type: object
                       nullable: true
                       x-kubernetes-preserve-unknown-fields: true
                       required: [alert]
                       properties:
-                        alert: {description: The name of the alerting rule. Its labels are read as those of the first item of alerts., type: string, minLength: 1, maxLength: 253}
+                        alert:
+                          description: >-
+                            The name of the alerting rule. It must identify cards by the same labels as the first item of
+                            alerts.
+                          type: string
+                          minLength: 1
+                          maxLength: 253
                         after:
                           description: >-
-                            The longest time that the alert needs to become pending once metrics stop. After a pause, a card waits this
-                            long, which proves a new scrape. The default is 2m.
+                            The maximum time that the alert takes to become pending after metrics stop. Defaults to 2m. After
+                            pauseClients has stopped the clients, a card waits this long before it returns to service, to ensure
+                            that it has been scraped again.
                           type: string
                           pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
                     latch:
-                      description: Whether a fault counts from first sight until its card is repaired, even if the driver forgets it.
+                      description: >-
+                        Whether faults are sticky. A sticky (latched) fault counts from the moment that the operator sees it
+                        until the card is repaired, even if the driver stops reporting it. Defaults to false.
                       type: boolean
                       nullable: true
-                    unhealthy: {description: Whether Unhealthy in the status of a pod counts., type: boolean}
+                    unhealthy: {description: Whether it counts as a fault when a pod's status reports the device as Unhealthy. Defaults to false., type: boolean}
                     for:
-                      description: How long the fault must have lasted. The default is 1m.
+                      description: The time that a fault must last before a repair starts. Defaults to 1m.
                       type: string
                       pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
                 devices:
-                  description: A device is selected if it matches all fields of one item. The default is all devices.
+                  description: >-
+                    The devices that this policy applies to. A device is selected if it matches all fields of at least one item.
+                    Defaults to all devices.
                   type: array
                   nullable: true
                   minItems: 1
@@ -150,286 +180,419 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     minProperties: 1
                     properties:
-                      driver: {description: Name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
-                      pool: {description: Name of the pool., type: string, nullable: true, minLength: 1, maxLength: 253}
-                      device: {description: Name of the device in its pool., type: string, nullable: true, minLength: 1, maxLength: 63}
-                      node: {description: The node that the device belongs to., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      driver: {description: The name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      pool: {description: The name of the device's pool., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      device: {description: The name of the device within its pool., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      node: {description: The name of the node that the device belongs to., type: string, nullable: true, minLength: 1, maxLength: 253}
                       expression:
-                        description: A CEL expression, as in the selectors of a DeviceClass.
+                        description: A CEL expression that the device must match, as in the selectors of a DeviceClass.
                         type: string
                         nullable: true
                         minLength: 1
                         maxLength: 10240
                 together:
-                  description: Which other devices of its pool are drained with a failed device. The default is all of its card.
+                  description: >-
+                    The other devices in the same pool that are drained together with a failed device. Defaults to all devices
+                    of its card.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     attributes:
-                      description: Those that have the same value in any of these attributes, such as [uuid, parentUUID].
+                      description: >-
+                        The attributes that group devices, such as [uuid, parentUUID]. Devices that have the same value in any
+                        of them are drained together.
                       type: array
                       maxItems: 8
                       items: {type: string, minLength: 1, maxLength: 96}
-                    counterSets: {description: Those that consume from the same counter set. The default is true., type: boolean}
+                    counterSets: {description: Whether devices that consume from the same counter set are drained together. Defaults to true., type: boolean}
                 drain:
-                  description: How the pods leave the devices; as in a DeviceMaintenance.
+                  description: The settings for evicting pods from a failed card, as in a DeviceMaintenance.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
-                    evict: {description: "If false, pods may finish, until the deadline. The default is true.", type: boolean, nullable: true}
+                    evict:
+                      description: >-
+                        Whether to evict the pods that use the card. Defaults to true. If false, the pods can run until they
+                        finish or the deadline passes.
+                      type: boolean
+                      nullable: true
                     deadline:
-                      description: After this time pods are evicted, and deleted if the operator may do that. The default is never.
+                      description: >-
+                        The time after the start of the drain at which pods are evicted even if evict is false. Defaults to no
+                        deadline. If the operator is allowed to delete pods, the remaining pods are then deleted.
                       type: string
                       pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
                     maxTerminating:
-                      description: How many pods of one repair may be terminating at a time. The default is 5.
+                      description: The maximum number of pods that may be terminating at once for one repair. Defaults to 5.
                       type: integer
                       minimum: 1
                       maximum: 1000
                 repair:
-                  description: A pod that repairs the device, on its node. It must exit with 0.
+                  description: >-
+                    The pod that repairs the device, usually by resetting it. It runs on the device's node, and must exit with
+                    code 0.
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
                   required: [template]
                   properties:
                     template:
-                      description: Name of a PodTemplate in the operator's --repair-namespace.
+                      description: The name of a PodTemplate in the operator's repair namespace (--repair-namespace).
                       type: string
                       maxLength: 253
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
-                    timeout: {description: The time limit of the pod. The default is 15m., type: string, pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'}
+                    timeout: {description: The maximum time that the pod may run. Defaults to 15m., type: string, pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'}
                     exitCodes:
-                      description: Exit codes by which the pod says that no reset can help. Other codes fail the attempt.
+                      description: >-
+                        The exit codes with which the pod reports that a reset cannot fix the card. Any other non-zero code
+                        fails the attempt.
                       type: object
                       nullable: true
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
-                        needsReboot: {description: The node must reboot., type: integer, minimum: 3, maximum: 125}
-                        needsReplacement: {description: The card must be replaced., type: integer, minimum: 3, maximum: 125}
+                        needsReboot: {description: The exit code that means that the node must be rebooted., type: integer, minimum: 3, maximum: 125}
+                        needsReplacement: {description: The exit code that means that the card must be replaced., type: integer, minimum: 3, maximum: 125}
                 pauseClients:
                   description: >-
-                    Whether the driver and its other clients leave the node while the repair pod runs. This includes restartDriver. Needs the
-                    operator's --driver-daemonset; --client-daemonset names the others.
+                    Whether to stop the clients on the node while the repair pod runs. The clients are the driver and the other
+                    DaemonSets that keep its devices open. Defaults to false. This implies restartDriver, and requires the
+                    operator's --driver-daemonset flag. List the other DaemonSets with --client-daemonset.
                   type: boolean
                   nullable: true
                 restartDriver:
-                  description: Whether the driver's pod on the node is replaced between repair and test. Needs the operator's --driver-daemonset.
+                  description: >-
+                    Whether to restart the driver's pod on the node between the repair and the test. Defaults to false. This
+                    requires the operator's --driver-daemonset flag.
                   type: boolean
                   nullable: true
                 test:
-                  description: A pod that tests the device, on its node. It must exit with 0.
+                  description: >-
+                    The pod that tests the device before it returns to service. It runs on the device's node, and must exit with
+                    code 0.
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
                   required: [template]
                   properties:
                     template:
-                      description: Name of a PodTemplate in the operator's --repair-namespace.
+                      description: The name of a PodTemplate in the operator's repair namespace (--repair-namespace).
                       type: string
                       maxLength: 253
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
-                    timeout: {description: The time limit of the pod. The default is 15m., type: string, pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'}
+                    timeout: {description: The maximum time that the pod may run. Defaults to 15m., type: string, pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'}
                     deviceClassName:
-                      description: If set, the containers get the device itself, by a claim of this DeviceClass.
+                      description: >-
+                        The DeviceClass with which the test pod claims the repaired device for its containers. If it is not set,
+                        the operator adds no claim to the pod.
                       type: string
                       nullable: true
                       minLength: 1
                       maxLength: 253
                 attempts:
-                  description: How often repair and test are tried before the device stays out. The default is 2.
+                  description: >-
+                    The number of times that the repair and the test are tried before the device is left out of service.
+                    Defaults to 2.
                   type: integer
                   minimum: 1
                   maximum: 10
                 relapseWindow:
-                  description: A device that fails again this soon after its return stays out. The default is 1h.
+                  description: >-
+                    The period after a device returns to service in which a new fault counts as a relapse. Such a device is left
+                    out of service. Defaults to 1h.
                   type: string
                   pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
                 repeatedFaults:
-                  description: A card with so many faults in so many days, the present one included, stays out. A node that needs so many reboots is asked for no further one.
+                  description: >-
+                    A limit on recurring faults. A card that reaches count faults within the given days, including the current
+                    fault, is left out of service. Likewise, no further reboot is requested for a node that needs that many
+                    reboots. Defaults to no limit.
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
                   required: [count, days]
                   properties:
-                    count: {description: The number of faults., type: integer, minimum: 2, maximum: 100}
-                    days: {description: The number of days. Only faults whose DeviceRepairs still exist are counted., type: integer, minimum: 1, maximum: 3650}
+                    count: {description: The number of faults at which a card is left out of service., type: integer, minimum: 2, maximum: 100}
+                    days:
+                      description: >-
+                        The number of days over which faults are counted. Only faults whose DeviceRepairs still exist are
+                        counted.
+                      type: integer
+                      minimum: 1
+                      maximum: 3650
                 retestAfterReboot:
-                  description: Whether a Failed card is tested again after its node has rebooted, and a latched one is tested before it is reset.
+                  description: >-
+                    Whether to test a Failed card again after its node reboots. After a reboot, a card with a sticky fault is
+                    then also tested before it is reset. Defaults to false.
                   type: boolean
                   nullable: true
                 waitTimeout:
-                  description: How long a repair waits for anything but pods and people, such as for its card to be published. The default is 30m.
+                  description: >-
+                    The maximum time that a repair waits in one step, for example for its card to be published. Defaults to 30m.
+                    It does not apply while the repair waits for pods or for manual intervention.
                   type: string
                   pattern: '^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$'
                 massFaultShare:
                   description: >-
-                    If more than this share of the cards of one driver, and more than two, fail within an hour, no repair starts until
-                    somebody confirms it. The default is 50%, and 100% turns this off.
+                    The threshold of the circuit breaker. If more than this percentage of one driver's cards, and more than two
+                    cards, fail within an hour, the policy becomes Held and starts no repair until you confirm it (see
+                    status.massFault). Defaults to 50%. Use 100% to disable the circuit breaker.
                   type: string
                   pattern: ^(100|[0-9]{1,2})%$
                 maxUnavailable:
                   description: >-
-                    How many of the selected devices may be out of service, as a number or as a share such as 10%. The
-                    default is 1, and no more than 100 are.
+                    The maximum number of selected cards that may be out of service, as a number or a percentage such as 10%.
+                    Defaults to 1. At most 100 repairs run at once.
                   x-kubernetes-int-or-string: true
                 maxFailed:
                   description: >-
-                    How many Failed cards do not count for maxUnavailable, as a number or as a share such as 5%. The default is 0, and no
-                    more than 300 are left out. The cards that wait for the reboot of a node count as one; for a share, those of only one node.
+                    The number of Failed cards that do not count towards maxUnavailable, as a number or a percentage such as 5%.
+                    Defaults to 0. At most 300 cards are exempt. All cards that are waiting for the same node to reboot count as
+                    one. With a percentage, that applies to only one node.
                   x-kubernetes-int-or-string: true
-                dryRun: {description: Only report in the status what would happen., type: boolean, nullable: true}
+                dryRun: {description: Whether the operator only reports in the status what it would do. Defaults to false., type: boolean, nullable: true}
             status:
-              description: The progress, written by dra-operator.
+              description: The most recently observed state, which dra-operator writes.
               type: object
               properties:
-                observedGeneration: {description: The generation that the status is about., type: integer}
-                phase: {description: "Watching, Repairing, Braking, Held, DryRun or Refused.", type: string}
-                message: {description: The progress in one sentence., type: string}
-                inRepair: {description: Number of repairs that go on., type: integer}
-                failed: {description: Number of repairs that were given up or wait for a retry. Their devices stay out of service., type: integer}
-                waiting: {description: Number of failed devices that wait because of maxUnavailable or a mass fault., type: integer}
+                observedGeneration: {description: The metadata.generation that this status is based on., type: integer}
+                phase:
+                  description: >-
+                    The current phase: Watching, Repairing, Braking, Held, DryRun or Refused. Braking means that repairs are
+                    throttled by maxUnavailable. Held means that the circuit breaker has tripped (see spec.massFaultShare).
+                    Refused means that the operator cannot carry out the policy, and message explains why.
+                  type: string
+                message: {description: A human-readable summary of the progress., type: string}
+                inRepair: {description: The number of repairs in progress., type: integer}
+                failed: {description: The number of repairs that have failed or are waiting for a retry. Their devices stay out of service., type: integer}
+                waiting: {description: The number of failed devices whose repair is delayed by maxUnavailable or by the circuit breaker., type: integer}
                 details:
-                  description: Failed devices that are not being repaired, and why; at most 20 items.
+                  description: The failed devices that are not being repaired, each with the reason. At most 20 are listed.
                   type: array
                   items: {type: string}
                 repairs:
-                  description: The devices that are out of service, and those that returned within relapseWindow.
+                  description: >-
+                    The repairs of the cards that are out of service, or that returned to service within relapseWindow.
                   type: array
                   items:
                     type: object
                     required: [driver, pool, device, maintenance, phase, since, fault]
                     properties:
-                      driver: {description: The driver of the card., type: string}
-                      pool: {description: Its pool., type: string}
-                      device: {description: "The failed device, by its present name.", type: string}
-                      node: {description: Its node., type: string}
-                      devices: {description: The names of all devices that are drained with it., type: array, items: {type: string}}
-                      fault: {description: What the source of the fault said., type: string}
-                      fromPods: {description: Whether only the status of pods reported the fault., type: boolean}
-                      latched: {description: "Whether the fault was latched, so that its silence is no recovery.", type: boolean}
-                      ofNode: {description: "Whether the fault only showed that the node needs a reboot, so that it does not count against the card.", type: boolean}
-                      trigger: {description: Manual or Replacement; absent if a fault began the repair., type: string}
-                      mode: {description: "TestOnly, or TestFirst if a reset follows a failed test; absent if the card is reset and then tested.", type: string}
+                      driver: {description: The name of the card's driver., type: string}
+                      pool: {description: The name of the card's pool., type: string}
+                      device: {description: The current name of the failed device., type: string}
+                      node: {description: The name of the card's node., type: string}
+                      devices: {description: The names of all devices that are drained together with the failed device., type: array, items: {type: string}}
+                      fault: {description: "The description of the fault, as its source reported it.", type: string}
+                      fromPods: {description: Whether the fault was reported only in the status of pods., type: boolean}
+                      latched:
+                        description: >-
+                          Whether the fault is sticky. If so, the card is not considered recovered when the source stops
+                          reporting the fault.
+                        type: boolean
+                      ofNode: {description: Whether the fault only indicated that the node needs a reboot. Such a fault does not count against the card., type: boolean}
+                      trigger:
+                        description: >-
+                          The event that started the repair, either Manual or Replacement. It is not set if a fault started the
+                          repair.
+                        type: string
+                      mode:
+                        description: >-
+                          The order of reset and test. If it is not set, the card is reset and then tested. TestOnly skips the
+                          reset, and TestFirst resets the card only if the test fails.
+                        type: string
                       phase:
-                        description: How far the repair has come.
+                        description: The current phase of the repair.
                         type: string
                         enum: [Draining, Repairing, Restarting, Testing, Recovering, Returning, Returned, Failed]
-                      startedAt: {description: When the repair began., type: string, format: date-time}
-                      since: {description: "When the phase began, or its pod was created.", type: string, format: date-time}
-                      message: {description: "What the repair waits for, or why it ended.", type: string}
-                      attempt: {description: "The number of the attempt, from 1.", type: integer}
-                      reason: {description: "Why the repair has failed, or will fail once the card is drained; as in a DeviceRepair.", type: string}
-                      hopeless: {description: "The message for a card that no reset can help, and that stays out once it is drained.", type: string}
+                      startedAt: {description: The time when the repair started., type: string, format: date-time}
+                      since: {description: "The time when the current phase started, or when its pod was created.", type: string, format: date-time}
+                      message: {description: "A human-readable description of what the repair is waiting for, or why it ended.", type: string}
+                      attempt: {description: "The number of the attempt, starting at 1.", type: integer}
+                      reason:
+                        description: >-
+                          The reason why the repair has failed, or will fail once the card is drained. The values are the same
+                          as in a DeviceRepair.
+                        type: string
+                      hopeless: {description: The explanation of why a reset cannot fix the card. Such a card stays out of service after it is drained., type: string}
                       tested: {description: Whether the card has passed the test of this attempt., type: boolean}
-                      maintenance: {description: "The name of its DeviceMaintenance, and of its DeviceRepair.", type: string}
-                      maintenanceUID: {description: "Set once the maintenance exists. If it is then missing, a person has returned the card.", type: string}
-                      podUID: {description: Set once the pod of the phase exists., type: string}
-                      pendingReason: {description: Why that pod has not started., type: string}
+                      maintenance: {description: "The name of the repair's DeviceMaintenance, which is also the name of its DeviceRepair.", type: string}
+                      maintenanceUID:
+                        description: >-
+                          The UID of the DeviceMaintenance, once it exists. If that object later disappears, the card counts as
+                          manually returned to service.
+                        type: string
+                      podUID: {description: "The UID of the current phase's pod, once it exists.", type: string}
+                      pendingReason: {description: The reason why the current pod has not started., type: string}
                       holds:
-                        description: What is kept out of service, first the card itself.
+                        description: >-
+                          The cards and devices that are kept out of service. The first item is the failed card itself.
                         type: array
                         items:
                           type: object
                           properties:
-                            device: {description: A device that is tainted by its name., type: string}
-                            node: {description: "The node of a card, if the pool has another name.", type: string}
+                            device: {description: "The name of a device that is selected by name, instead of by its card.", type: string}
+                            node: {description: The name of the card's node. It is set only if it differs from the name of the pool., type: string}
                             uuid: {description: The UUID of a card., type: string}
-                            pciAddress: {description: "Its address, which counts while the UUID is not published.", type: string}
+                            pciAddress: {description: "The PCI address of the card, which identifies it while its UUID is not published.", type: string}
                       uuid: {description: The UUID of the card. It never changes., type: string}
-                      failedAt: {description: When the fault began., type: string, format: date-time}
-                      waitingSince: {description: Since when waitTimeout runs., type: string, format: date-time}
-                      run: {description: How many pods of this attempt were repeated., type: integer}
-                      retests: {description: "How many of them were tests on an Unhealthy device, or failed tests after a boot.", type: integer}
-                      void: {description: "Why the present pod does not count, and is repeated.", type: string}
-                      unhealthy: {description: What the status of the test pod last said against the card., type: string}
-                      healthy: {description: Whether the status of a pod has called the card Healthy in this attempt., type: boolean}
-                      probing: {description: Whether the present pod only waits for such a status., type: boolean}
-                      revocable: {description: Whether the repair is called off if its fault goes., type: boolean}
-                      calledOff: {description: Whether it was called off., type: boolean}
+                      failedAt: {description: The time when the fault began., type: string, format: date-time}
+                      waitingSince: {description: The time from which waitTimeout is measured., type: string, format: date-time}
+                      run: {description: The number of times that a pod was rerun in this attempt., type: integer}
+                      retests: {description: "The number of reruns that were caused by a test on an Unhealthy device, or by a failed test after a reboot.", type: integer}
+                      void: {description: The reason why the result of the current pod is discarded and the pod is run again., type: string}
+                      unhealthy: {description: The last health problem that the test pod's status reported for the card., type: string}
+                      healthy: {description: Whether a pod's status has reported the card as Healthy during this attempt., type: boolean}
+                      probing: {description: "Whether the current pod is a health-check pod, which only waits for the card to be reported as Healthy.", type: boolean}
+                      revocable: {description: Whether the repair will be cancelled if its fault clears., type: boolean}
+                      calledOff: {description: Whether the repair was cancelled because its fault cleared., type: boolean}
                       nodeSeen: {description: Whether the Node has existed during the repair., type: boolean}
-                      nodeDeletedAt: {description: When the Node was found deleted. Since then the repair does not count for maxUnavailable., type: string, format: date-time}
-                      bootID: {description: "The boot ID of the node, as last seen.", type: string}
-                      rebooted: {description: "Whether the node has rebooted since the card needed that. It then asks for no further reboot.", type: boolean}
-                      driverPodUID: {description: The driver's pod that is being replaced. Meanwhile no other repair starts a pod on the node., type: string}
-                      repairedAt: {description: When the reset of this attempt ended. A fault that begins later is a new one., type: string, format: date-time}
-                      newFaultAt: {description: When such a fault began., type: string, format: date-time}
+                      nodeDeletedAt:
+                        description: >-
+                          The time when the operator noticed that the Node was deleted. From then on, the repair does not count
+                          towards maxUnavailable.
+                        type: string
+                        format: date-time
+                      bootID: {description: The most recently observed boot ID of the node., type: string}
+                      rebooted:
+                        description: >-
+                          Whether the node has rebooted since the card required a reboot. If so, the repair requests no further
+                          reboot.
+                        type: boolean
+                      driverPodUID:
+                        description: >-
+                          The UID of the driver pod that is being restarted. No other repair starts a pod on the node during the
+                          restart.
+                        type: string
+                      repairedAt:
+                        description: >-
+                          The time when this attempt's reset finished. A fault that begins later counts as a new fault.
+                        type: string
+                        format: date-time
+                      newFaultAt: {description: The time when a new fault began after the reset., type: string, format: date-time}
                       pause:
-                        description: Present from the beginning of a pause until the clients are ready again.
+                        description: >-
+                          The progress of pauseClients. It is set from the time when the operator starts to stop the clients
+                          until they are ready again.
                         type: object
                         required: [since, clients]
                         properties:
-                          since: {description: When the pause began., type: string, format: date-time}
-                          clients: {description: "The DaemonSets that had a pod on the node, as NAMESPACE/NAME; the last is the driver.", type: array, items: {type: string}}
-                          endedAt: {description: Since when the clients may come back., type: string, format: date-time}
-                      clientsReadyAt: {description: When the clients were ready after the last pause., type: string, format: date-time}
-                      restarted: {description: Whether this attempt is past its restart of the driver., type: boolean}
-                      podStartedAt: {description: When a container of the present pod was first seen running., type: string, format: date-time}
-                      overrun: {description: Whether it has run for longer than its timeout., type: boolean}
-                      podBootID: {description: "The boot ID under which the pod was created, until the node is known to have outlived it.", type: string}
-                      crashes: {description: How often the node has gone down under the reset or test., type: integer}
-                      needsReboot: {description: "Whether the card needs a reboot in this boot, whatever its reason says, so that the driver is not stopped.", type: boolean}
-                      verdict: {description: Whether the repair is Failed by the card's own result. Earlier releases do not say so., type: boolean}
-                      retryAt: {description: Set while the repair is Failed for trouble of the cluster. It goes on by itself from this time., type: string, format: date-time}
+                          since: {description: The time when the operator started to stop the clients., type: string, format: date-time}
+                          clients:
+                            description: >-
+                              The DaemonSets that had a pod on the node, as NAMESPACE/NAME. The last one is the driver.
+                            type: array
+                            items: {type: string}
+                          endedAt: {description: The time from which the clients were allowed to start again., type: string, format: date-time}
+                      clientsReadyAt: {description: The time when the clients became ready after they were last stopped., type: string, format: date-time}
+                      restarted: {description: Whether this attempt has completed the step that restarts the driver., type: boolean}
+                      podStartedAt: {description: The time when the operator first saw a container of the current pod running., type: string, format: date-time}
+                      overrun: {description: Whether the current pod has exceeded its timeout., type: boolean}
+                      podBootID:
+                        description: >-
+                          The node's boot ID when the current pod was created. It is cleared once the node is known to have
+                          stayed up for the pod's whole run.
+                        type: string
+                      crashes: {description: The number of times that the node went down during the reset or the test., type: integer}
+                      needsReboot:
+                        description: >-
+                          Whether the card still requires a reboot of the node, regardless of the reason field. While it does,
+                          the driver is not stopped.
+                        type: boolean
+                      verdict:
+                        description: >-
+                          Whether the repair failed because of the card itself, and not because of an infrastructure error.
+                          Earlier releases do not set this field.
+                        type: boolean
+                      retryAt:
+                        description: >-
+                          The earliest time at which the repair is retried automatically. It is set while the repair is Failed
+                          because of a transient infrastructure error.
+                        type: string
+                        format: date-time
                       retryAfterReboot: {description: Whether the retry waits for a reboot of the node., type: boolean}
-                      needsPerson: {description: "Why a Failed repair waits for a person, and not just for its retry, a reboot or the vendor.", type: string}
-                      retries: {description: How often such trouble has postponed the repair., type: integer}
-                      troubleSince: {description: When it first did., type: string, format: date-time}
-                      retryStops: {description: When retries have stopped the clients of the node., type: array, items: {type: string, format: date-time}}
-                      successor: {description: The repair that takes over the card or its slot., type: string}
-                      replacedBy: {description: The UUID of the card that is now in its slot., type: string}
+                      needsPerson:
+                        description: >-
+                          The reason why a Failed repair requires manual intervention, instead of only waiting for a retry, a
+                          reboot or a replacement card.
+                        type: string
+                      retries: {description: The number of times that infrastructure errors have postponed the repair., type: integer}
+                      troubleSince: {description: The time when an infrastructure error first postponed the repair., type: string, format: date-time}
+                      retryStops: {description: The times at which retries stopped the clients on the node., type: array, items: {type: string, format: date-time}}
+                      successor: {description: The name of the repair that takes over the card or its slot., type: string}
+                      replacedBy: {description: The UUID of the card that has replaced this one in its slot., type: string}
                 latched:
-                  description: The faults that count until their cards are repaired, or a person dismisses them; at most 500.
+                  description: >-
+                    The sticky faults, which count until their cards are repaired or you dismiss them. At most 500 are kept.
                   type: array
                   items:
                     type: object
                     required: [name, driver, pool, device, holds, fault, since]
                     properties:
-                      name: {description: The name by which it is dismissed; also that of its cordon., type: string}
-                      driver: {description: The driver of the card., type: string}
-                      pool: {description: Its pool., type: string}
-                      device: {description: "The device, by its name at the time of the fault.", type: string}
-                      node: {description: Its node., type: string}
+                      name: {description: The name that you use to dismiss the fault. The DeviceMaintenance that cordons the card has the same name., type: string}
+                      driver: {description: The name of the card's driver., type: string}
+                      pool: {description: The name of the card's pool., type: string}
+                      device: {description: The name that the device had at the time of the fault., type: string}
+                      node: {description: The name of the card's node., type: string}
                       holds:
-                        description: What is kept out of service, first the card itself.
+                        description: >-
+                          The cards and devices that are kept out of service. The first item is the failed card itself.
                         type: array
                         minItems: 1
                         items:
                           type: object
                           properties:
-                            device: {description: A device that is tainted by its name., type: string}
-                            node: {description: "The node of a card, if the pool has another name.", type: string}
+                            device: {description: "The name of a device that is selected by name, instead of by its card.", type: string}
+                            node: {description: The name of the card's node. It is set only if it differs from the name of the pool., type: string}
                             uuid: {description: The UUID of a card., type: string}
-                            pciAddress: {description: "Its address, which counts while the UUID is not published.", type: string}
-                      fault: {description: What the source of the fault said., type: string}
-                      needs: {description: Reboot or Replacement; absent if a reset can cure the fault., type: string}
-                      fromPods: {description: Whether the status of a pod reported it., type: boolean}
-                      since: {description: When the operator first saw it., type: string, format: date-time}
-                      latest: {description: "When the card's newest fault began, according to its source.", type: string, format: date-time}
-                      bootID: {description: The boot ID of the node at that time., type: string}
-                      maintenanceUID: {description: "Set once the cordon exists. If it is then missing, the fault is dismissed.", type: string}
-                      nodeDeletedAt: {description: When the Node was found deleted., type: string, format: date-time}
+                            pciAddress: {description: "The PCI address of the card, which identifies it while its UUID is not published.", type: string}
+                      fault: {description: "The description of the fault, as its source reported it.", type: string}
+                      needs:
+                        description: >-
+                          The remediation that the fault requires, either Reboot or Replacement. It is not set if a reset can
+                          fix the fault.
+                        type: string
+                      fromPods: {description: Whether the fault was reported in a pod's status., type: boolean}
+                      since: {description: The time when the operator first saw the fault., type: string, format: date-time}
+                      latest: {description: "The time when the card's most recent fault began, according to its source.", type: string, format: date-time}
+                      bootID: {description: The node's boot ID at the time of the most recent fault., type: string}
+                      maintenanceUID:
+                        description: >-
+                          The UID of the DeviceMaintenance that cordons the card, once it exists. If that object later
+                          disappears, the fault is dismissed.
+                        type: string
+                      nodeDeletedAt: {description: The time when the operator noticed that the Node was deleted., type: string, format: date-time}
                 daemonSets:
-                  description: The DaemonSets whose pod on its node a repair stops, by the operator's settings.
+                  description: >-
+                    The DaemonSets whose pods a repair stops on the card's node, according to the operator's settings.
                   type: array
                   items:
                     type: object
                     properties:
-                      driver: {description: For the cards of this driver., type: string}
-                      name: {description: As NAMESPACE/NAME., type: string}
+                      driver: {description: The driver whose repairs stop this DaemonSet's pod., type: string}
+                      name: {description: "The name of the DaemonSet, as NAMESPACE/NAME.", type: string}
                 massFault:
-                  description: The last time that too many cards failed together.
+                  description: >-
+                    The most recent occasion on which the circuit breaker tripped because too many cards failed together.
                   type: object
                   required: [number, state, drivers, message]
                   properties:
-                    number: {description: The value of the annotation dragoman/confirmed that lets repairs start., type: integer}
-                    state: {description: "Held, Confirmed or Over.", type: string}
-                    drivers: {description: Whose cards have failed., type: array, items: {type: string}}
-                    message: {description: How many have failed., type: string}
+                    number:
+                      description: >-
+                        The sequence number of this occasion. To let repairs start, set the policy's annotation
+                        dragoman/confirmed to this number.
+                      type: integer
+                    state:
+                      description: >-
+                        The state of the circuit breaker: Held while it blocks new repairs, Confirmed after you have allowed
+                        them, or Over.
+                      type: string
+                    drivers: {description: The drivers whose cards have failed., type: array, items: {type: string}}
+                    message: {description: A human-readable summary of how many cards have failed., type: string}
                 conditions:
                   description: >-
-                    Ready is true unless the policy is refused, or its alerts are not known. CardMoved is present while another node
-                    publishes a broken card, and ResetHangs while a reset that cannot be ended keeps the clients off its node.
+                    The conditions of the policy. Ready is True unless the policy is Refused or the state of its alerts is
+                    unknown. CardMoved is present while another node publishes a failed card. ResetHangs is present while a
+                    reset that cannot be terminated keeps the clients on its node stopped.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -437,9 +600,9 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {description: The name of the condition., type: string}
-                      status: {description: True or False., type: string}
-                      reason: {description: "Why it has this status, in one word.", type: string}
-                      message: {description: The same for people., type: string}
-                      observedGeneration: {description: The generation that the condition is about., type: integer}
-                      lastTransitionTime: {description: When its status last changed., type: string, format: date-time}
+                      type: {description: The type of the condition., type: string}
+                      status: {description: "The status of the condition, either True or False.", type: string}
+                      reason: {description: "The reason for the condition's status, as one CamelCase word.", type: string}
+                      message: {description: A human-readable explanation of the condition's status., type: string}
+                      observedGeneration: {description: The metadata.generation that this condition is based on., type: integer}
+                      lastTransitionTime: {description: The time when the condition's status last changed., type: string, format: date-time}
