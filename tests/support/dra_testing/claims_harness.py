@@ -79,11 +79,13 @@ class ClaimsHarness:
         self._threads = []
         (folder / "plugin").mkdir()
 
-    def start(self, *, boot="first", node="n1", orphans=None):
+    def start(self, *, boot="first", node="n1", orphans=None, edits_changed=False):
         self.stop()
         self.vendor.calls.clear()
         self.metrics = Metrics()
         self.edits_changed = threading.Event()
+        if edits_changed:
+            self.edits_changed.set()
         self.controller = ClaimController(
             DRIVER,
             self.vendor,
