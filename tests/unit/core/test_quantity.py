@@ -214,7 +214,9 @@ def test_numbers_of_more_than_4000_digits_are_refused(calculation: Callable[[], 
 
 
 @pytest.mark.parametrize(
-    ("start", "digit"), [("", "0"), ("", "1"), ("1e", "0")], ids=["zeros", "ones", "exponent"]
+    ("start", "digit"),
+    [("", "0"), ("", "1"), ("1.", "1"), ("1e", "0")],
+    ids=["zeros", "ones", "fraction", "exponent"],
 )
 @pytest.mark.parametrize("end", ["x", "\n"])
 def test_long_invalid_text_is_refused_in_linear_time(start, digit, end) -> None:

@@ -105,14 +105,14 @@ def test_build_metadata_does_not_count() -> None:
     assert one != "1.0.0+a"  # type: ignore[comparison-overlap]
 
 
-@pytest.mark.parametrize("part", ["1", "a."], ids=["digits", "parts"])
+@pytest.mark.parametrize("part", ["1", "a", "a."], ids=["digits", "letters", "parts"])
 def test_long_invalid_text_is_refused_in_linear_time(part: str) -> None:
     def refuse(parts):
         with pytest.raises(InvalidVersion):
             SemVer.parse("1.0.0-" + part * parts + "!")
 
-    # The text is 1,000 times as long, so quadratic work would be a million times as much.
-    assert work.cpu_ratio(lambda: refuse(30_000), lambda: refuse(30)) < 10_000
+    # The text is 200 times as long, so quadratic work would be 40,000 times as much.
+    assert work.cpu_ratio(lambda: refuse(6_000), lambda: refuse(30)) < 2_000
 
 
 def test_the_validation_names_leading_zeros():

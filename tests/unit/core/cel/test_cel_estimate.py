@@ -226,6 +226,21 @@ def test_the_work_of_an_estimate_is_small_and_grows_with_the_length_alone() -> N
     assert steps(20) < 30 * steps(1)
 
 
+@pytest.mark.parametrize(
+    "outer", ["%s.trim()", "dyn(%s)", "[%s][0]", "{'k': %s}.k", "[1].map(x, %s)[0]"]
+)
+def test_the_work_of_an_estimate_does_not_multiply_with_the_depth(outer: str) -> None:
+    def steps(depth):
+        text = "'a'"
+        for _ in range(depth):
+            text = outer % text
+        checked = compiled(f"{text} == 'a'")
+        estimate_cost(checked)  # fills the caches
+        return work.steps(lambda: estimate_cost(checked))
+
+    assert steps(10) < 3 * steps(5)
+
+
 def test_a_call_without_overload_is_free() -> None:
     tree = compiled("device.driver == 'a'")
     tree.references.clear()
