@@ -5,7 +5,6 @@ The Events are about the Node, or with ``--no-node`` about the pod of the driver
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable, Mapping
 
@@ -38,7 +37,7 @@ class EventRecorder:
         self._send = send
         self._owner = owner
         self._clock = clock
-        self._sent_at: dict[str, float] = {}
+        self._sent_at: dict[tuple[str, str], float] = {}
         self._limit = TokenBucket(BURST, 1 / INTERVAL, clock)
         self._recorded: dict[tuple[str, str], str] = {}
         self._waiting: dict[tuple[str, str], str] = {}
@@ -76,11 +75,13 @@ class EventRecorder:
         else:
             del self._recorded[key]
             self._waiting.pop(key, None)
+            self._sent_at.pop(key, None)
 
     def keep_alive(self, reason: str) -> None:
         """Record the unsolved problems with this reason again, if their Events may soon expire."""
-        if self._clock() >= self._sent_at.get(reason, math.inf) + REPEAT:
-            self._waiting |= {key: note for key, note in self._recorded.items() if key[0] == reason}
+        for key, sent_at in self._sent_at.items():
+            if key[0] == reason and self._clock() >= sent_at + REPEAT:
+                self._waiting[key] = self._recorded[key]
 
     def flush(self) -> None:
         due = list(self._waiting.items())[: int(self._limit.available())]
@@ -92,6 +93,6 @@ class EventRecorder:
             return  # publishing fails for the same reason and logs it
         for key, note in due:
             self._send(owner, key[0], note)
-            self._sent_at[key[0]] = self._clock()
+            self._sent_at[key] = self._clock()
             del self._waiting[key]
         self._limit.take(len(due))

@@ -52,6 +52,8 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between checks of the lock while another instance holds it; longest wait for a message.
 _LOCK_INTERVAL, _WAIT_MAX = 0.5, 3600.0
+#: These Events tell dra explain and dra doctor why devices are missing, so they must not expire.
+_RENEWED_EVENTS = ("DevicesRejected", "InvalidPool", "DiscoveryFailed", "PoolNameConflict")
 #: Names of the tasks that do not publish a pool; no pool can have such a name.
 _WITHDRAW, _DELETE_OTHERS = "<withdraw>", "<delete others>"
 
@@ -253,6 +255,8 @@ class Publisher:
         except Exception as error:  # noqa: BLE001 - the driver must still serve claims
             again = self._report_failure({"": error}, Again.on_change())
         if not self.standby:
+            for reason in _RENEWED_EVENTS:
+                self._events.keep_alive(reason)
             self._events.flush()
         return again
 
@@ -322,7 +326,6 @@ class Publisher:
 
     def _finish(self, pool_count: int, *, is_complete: bool) -> Again:
         """Report a step that has nothing left to write."""
-        self._events.keep_alive("DevicesRejected")  # dra explain and dra doctor quote the Event
         if not is_complete:
             _log.info("waiting for the kubelet before publishing")
             self._last_error = "new pools are published once a kubelet has registered the driver"
