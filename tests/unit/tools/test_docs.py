@@ -47,6 +47,7 @@ def test_the_pages_that_released_messages_and_alerts_name_stay():
         "use": "cel explain host-devices",
     }
     paths = [f"docs/{part}/{name}.md" for part, names in pages.items() for name in names.split()]
+    paths += ["docs/operate/runbooks.md", "docs/operate/troubleshooting.md"]
     assert [path for path in paths if not (ROOT / path).exists()] == []
 
 
