@@ -5,6 +5,7 @@ A correction keeps the user's operator and operands, so that it selects what the
 
 from __future__ import annotations
 
+import contextlib
 import re
 from typing import Final
 
@@ -22,6 +23,7 @@ _NUMBERS: Final = ("int", "uint", "double")
 _OPERAND_TYPES: Final = re.compile(r"applied to '\(([\w.]+), ([\w.]+)\)'")
 _STRING: Final = re.compile(r"""(["'])([^"'\\]*)\1""")
 _QUANTITY_LITERAL: Final = re.compile(rf"quantity\({_STRING.pattern}\)")
+_VERSION_LITERAL: Final = re.compile(rf"semver\({_STRING.pattern}\)")
 #: A longer comparison is not quoted in a message.
 _QUOTED_MAX: Final = 300
 _ATTRIBUTE_DOMAIN: Final = 'name the domain: device.attributes["DRIVER"].NAME'
@@ -64,7 +66,8 @@ def version_comparisons(source: str, attribute: str) -> dict[Comparison, str]:
             continue
         for field, value in ((item.left, item.right), (item.right, item.left)):
             if reads_attribute.search(field) and _STRING.fullmatch(value):
-                found[item] = _compare_to(_as_version(item.left), item, _as_version(item.right))
+                with contextlib.suppress(InvalidValue):
+                    found[item] = _compare_to(_as_version(item.left), item, _as_version(item.right))
     return found
 
 
@@ -78,15 +81,15 @@ def _comparison_hint(source: str, issue: Issue) -> str:
         return ""
     left_type, right_type = types.groups()
     both = {left_type, right_type}
-    if _SEMVER in both and both <= {_SEMVER, "string", *_ATTRIBUTE}:
-        left, right = _as_version(item.left), _as_version(item.right)
-    elif _QUANTITY in both and both <= {_QUANTITY, "string", *_NUMBERS}:
-        try:
+    try:
+        if _SEMVER in both and both <= {_SEMVER, "string", *_ATTRIBUTE}:
+            left, right = _as_version(item.left), _as_version(item.right)
+        elif _QUANTITY in both and both <= {_QUANTITY, "string", *_NUMBERS, *_ATTRIBUTE}:
             left, right = _as_quantity(item.left, left_type), _as_quantity(item.right, right_type)
-        except InvalidValue as error:
-            return str(error)
-    else:
-        return ""
+        else:
+            return ""
+    except InvalidValue as error:
+        return str(error)
     return f"replace {item} with {_compare_to(left, item, right)}"
 
 
@@ -95,10 +98,14 @@ def _compare_to(left: str, comparison: Comparison, right: str) -> str:
 
 
 def _as_version(operand: str) -> str:
-    literal = _STRING.fullmatch(operand)
+    """Raises InvalidValue for a text such as "latest", which would fail for every device."""
+    literal = _STRING.fullmatch(operand) or _VERSION_LITERAL.fullmatch(operand)
     if literal is None:
         return operand
-    return f'semver("{semver.from_reported(literal[2])}")'
+    version = semver.from_reported(literal[2])
+    if not semver.has_syntax(version):
+        raise InvalidValue(f"{literal[2]!r} is not a version: use MAJOR.MINOR.PATCH")
+    return f'semver("{version}")'
 
 
 def _as_quantity(operand: str, cel_type: str) -> str:
@@ -111,6 +118,11 @@ def _as_quantity(operand: str, cel_type: str) -> str:
         return f"quantity({operand})"
     if re.fullmatch(r"[0-9.]+([eE][+-]?[0-9]+)?", operand):
         return f'quantity("{operand}")'
+    if cel_type in _ATTRIBUTE:
+        raise InvalidValue(
+            "an attribute is not a quantity; read amounts from device.capacity, and compare them "
+            "with .compareTo(…)"
+        )
     if cel_type != "int":
         raise InvalidValue(f"write {operand} as a quantity, and compare with .compareTo(…)")
     return f'quantity("0").add({operand})'  # quantity(string(…)) exceeds the cost limit

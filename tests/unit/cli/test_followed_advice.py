@@ -98,6 +98,8 @@ def test_a_corrected_comparison_keeps_its_operator_and_amount(operator, amount):
         (f'["40Gi"].all(x, {MEMORY} < x)', "s"),
         (f'device.capacity["{DRIVER}"].?memory.orValue(quantity("0")) > "40Gi"', "l"),
         (f'{VERSION} >= semver("1.10.0")', "ml"),
+        (f'{VERSION} >= semver("1.10")', "ml"),
+        (f"semver('v2') > {VERSION}", "sm"),
     ],
 )
 def test_lint_and_explain_correct_a_comparison_anywhere_in_a_selector(written, meant):
@@ -156,6 +158,18 @@ def test_a_version_that_is_ordered_like_a_string(written, meant):
     advice = explain(claim(expression=written), pod())
     assert selected(followed(advice, written)) == meant
     assert "would fit with " in advice
+
+
+@pytest.mark.parametrize("value", ['"latest"', 'semver("latest")'])
+def test_no_comparison_is_proposed_with_a_text_that_is_not_a_version(value):
+    advice = explain(claim(expression=f"{VERSION} >= {value}"), pod())
+    assert "a version" in advice
+    assert "compareTo" not in advice
+
+
+def test_an_amount_that_is_looked_up_among_the_attributes():
+    advice = lint(claim(expression=f'{ATTRIBUTES}.memory >= quantity("40Gi")'))
+    assert "read amounts from device.capacity" in advice
 
 
 def test_a_version_that_is_equated_with_a_string():
