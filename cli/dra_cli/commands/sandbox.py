@@ -35,6 +35,9 @@ def sandbox() -> None:
     operators run against it as real programs. Containers are simulated: "kubectl logs" prints the
     devices that a container received.
 
+    A new sandbox has no driver, operator or DeviceClass. Run the examples below in a checkout, or
+    in the directory that "dra manifests" creates.
+
     Examples:
       # Start a sandbox, and point this shell at it
       eval "$(dra sandbox up)"
@@ -42,8 +45,15 @@ def sandbox() -> None:
       # Run a driver with simulated GPUs on its first node
       dra-driver --profile gpu &
 
-      # Stop the driver and the sandbox
-      kill $!
+      # Create the DeviceClass gpu.example.com, and two pods that use it
+      kubectl apply -f manifests/examples/deviceclasses.yaml
+      kubectl apply -k manifests/examples/two-pods
+
+      # Run the operator, which "dra drain" needs
+      dra-operator --no-leader-election &
+
+      # Stop the driver, the operator and the sandbox
+      kill %dra-driver %dra-operator
       dra sandbox down
     """
 

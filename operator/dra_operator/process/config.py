@@ -35,6 +35,10 @@ The operator works with any DRA driver. It usually runs as a Deployment that the
 installs, but it can also run outside the cluster with a kubeconfig.
 
 Examples:
+  # Try the operator in a sandbox, which has no namespace for its Lease
+  eval "$(dra sandbox up)"
+  dra-operator --no-leader-election
+
   # Run a single instance that only logs which pods the taints would evict
   dra-operator --mode observe --no-leader-election
 
