@@ -9,6 +9,8 @@ from __future__ import annotations
 import importlib.metadata
 import os
 import re
+import shlex
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -218,12 +220,24 @@ def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
 def _help_text(profiles: Profiles) -> str:
     """Returns the description and examples. Those of a vendor's program use its own profiles."""
     command = profiles.program
+    if profiles.is_vendor_program and command == PROGRAM:
+        command = _own_command()  # dra-driver would run a built-in profile instead
     if profiles.default is None:
         command += f" --profile {profiles.names()[0]}"
     text = flags.HELP.format(command=command)
     if profiles.is_vendor_program:
         return text
     return text + flags.PROFILE_EXAMPLES.format(command=command)
+
+
+def _own_command() -> str:
+    """Returns the command that starts a vendor's program which has not stated its name."""
+    path = Path(sys.argv[0])
+    if path.name == "__main__.py":
+        return f"python -m {path.parent.name}"
+    if path.suffix == ".py":
+        return shlex.join(["python", str(path)])
+    return path.name
 
 
 def _settings(

@@ -116,6 +116,22 @@ def test_the_examples_of_a_vendors_program_run_its_own_driver(names, capsys):
     assert {parse_driver(words[1:], profiles).profile for words in commands} == {"a"}
 
 
+@pytest.mark.parametrize(
+    ("path", "command"),
+    [
+        ("my_driver.py", "python my_driver.py"),
+        ("/src/acme/__main__.py", "python -m acme"),
+        ("/usr/bin/acme", "acme"),
+    ],
+)
+def test_the_examples_of_a_program_without_a_name_run_it(path, command, capsys, monkeypatch):
+    monkeypatch.setattr("sys.argv", [path])
+    driver_config.parse(["--help"], driver_config.Profiles({"a": GpuProfile}))
+    examples = examples_of(capsys.readouterr().out)
+    assert command in examples.splitlines()
+    assert "dra-driver" not in examples
+
+
 @pytest.mark.usefixtures("shell")
 def test_the_expressions_in_the_examples_evaluate(tmp_path):
     device = {"name": "gpu-0", "attributes": {"index": {"int": 0}}}
