@@ -573,7 +573,8 @@ class TestBatch:
                 {"expression": f'{CAPACITY}.memory.isGreaterThan(quantity("39Gi"))'}
                 | {"device": device},
                 {"id": None, "kind": None, "device": None, "expression": loops(6)},
-            ]
+            ],
+            "--timeout=3600",  # on a slow machine, the default would come before the cost limit
         )
         facts = {"outputType": "bool", "maxCost": 5, "aboveLimit": False}
         assert status == 1
