@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextvars import ContextVar
-from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import aiohttp
 from kopf._cogs.clients import errors, watching
@@ -22,32 +22,46 @@ _TURNS: Final = 5
 _OBJECTS_MAX: Final = 1000
 
 
-@dataclass(slots=True)
 class _Download:
-    content: aiohttp.StreamReader
-    counted: int = 0
+    """Counts the bytes of a response. For a watch, it also stands in for ``response.content``.
 
-    def take_new_bytes(self) -> int:
-        new = self.content.total_bytes - self.counted
-        self.counted += new
-        return new
-
-
-class _Pace:
-    """kopf reads changes faster than it handles those of one object, and queues them without limit.
-
+    kopf reads changes faster than it handles those of one object, and queues them without limit.
     It handles different objects at the same time, so only a repeated object needs a pause.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, content: aiohttp.StreamReader) -> None:
+        self._content = content
+        self._counted = 0
         self._changed: set[str | None] = set()
+        self._must_pause = False
 
-    async def wait(self, uid: str | None) -> None:
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._content, name)
+
+    def take_new_bytes(self) -> int:
+        new = self._content.total_bytes - self._counted
+        self._counted += new
+        return new
+
+    def note_change(self, uid: str | None) -> None:
         if uid in self._changed or len(self._changed) >= _OBJECTS_MAX:
             self._changed.clear()
-            for _ in range(_TURNS):
-                await asyncio.sleep(0)
+            self._must_pause = True
         self._changed.add(uid)
+
+    async def iter_chunked(self, size: int) -> AsyncIterator[bytes]:
+        """Gives kopf one event at a time, and pauses in between.
+
+        A pause must be part of kopf's read. Its inactivity timeout cancels the task, which anywhere
+        else would end the watch for good.
+        """
+        async for chunk in self._content.iter_chunked(size):
+            for line in io.BytesIO(chunk):
+                yield line
+                if self._must_pause:
+                    self._must_pause = False
+                    for _ in range(_TURNS):
+                        await asyncio.sleep(0)
 
 
 #: The latest response in this task. kopf has a task for each watch.
@@ -65,15 +79,17 @@ def collecting() -> Iterator[None]:
 async def _watch(
     garbage: HandlerGarbage, watch: Callable[..., AsyncIterator[Any]], **arguments: Any
 ) -> AsyncIterator[Any]:
-    pace = _Pace()
     async for event in watch(**arguments):
         if download := _DOWNLOAD.get(None):
             garbage.expect(download.take_new_bytes())
-        if isinstance(event, dict) and event["type"] == "MODIFIED":
-            await pace.wait(event["object"].get("metadata", {}).get("uid"))
+            if isinstance(event, dict) and event["type"] == "MODIFIED":
+                download.note_change(event["object"].get("metadata", {}).get("uid"))
         yield event
 
 
 async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.ClientResponse) -> None:
     await check(response)
-    _DOWNLOAD.set(_Download(response.content))
+    download = _Download(response.content)
+    _DOWNLOAD.set(download)
+    if "watch" in response.url.query:
+        response.content = cast("aiohttp.StreamReader", download)

@@ -33,6 +33,19 @@ SLOW = """
 async def work(**_):
     await asyncio.sleep(0.3)
 """
+BLOCKING = """
+import time
+
+@kopf.on.startup()
+def configure(settings, **_):
+    settings.watching.inactivity_timeout = 3
+
+@kopf.on.event("configmaps")
+async def block(labels, **_):
+    structlog.get_logger().info("handled", change=int(labels["change"]))
+    if labels["change"] == "5":
+        time.sleep(4)
+"""
 OWN_LOGIN = """
 @kopf.on.login()
 def log_in(**_):
@@ -90,3 +103,17 @@ def test_a_burst_of_changes_is_read_at_the_pace_of_kopf(embedded_api, tmp_path, 
             os.kill(operator.pid, signal.SIGCONT)
         operator.wait_for(last, timeout=60)
         assert process_figures.peak(operator.pid) - before < 40
+
+
+def test_a_watch_that_times_out_during_a_burst_continues_in_order(embedded_api, tmp_path):
+    with running_operator(embedded_api, tmp_path, FILTERED + BLOCKING, 1, 10) as operator:
+        operator.wait_for(change(embedded_api, [1], 1), timeout=60)
+        os.kill(operator.pid, signal.SIGSTOP)
+        try:
+            change(embedded_api, range(2, 20), 1)
+        finally:
+            os.kill(operator.pid, signal.SIGCONT)
+        operator.wait_for("handled", 20, timeout=60)
+        change(embedded_api, [20], 1)
+        operator.wait_for("handled", 21, timeout=60)
+        assert [item["change"] for item in operator.events("handled")] == list(range(21))
