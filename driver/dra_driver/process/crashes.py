@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import atexit
 import faulthandler
 import signal
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
-#: faulthandler takes these signals together with SIGSEGV.
-_OTHER_SIGNALS: Final = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL)
+#: faulthandler takes all of these signals, or none.
+_SIGNALS: Final = (signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL)
 #: Bytes that are enough for a ``struct sigaction`` of any platform.
 _SIGACTION_SIZE: Final = 512
 _STANDARD_ERROR: Final = 2
@@ -29,10 +32,21 @@ def enable_tracebacks() -> None:
     handler_of.restype = ctypes.c_void_p
     if handler_of(signal.SIGSEGV):
         return
-    kept = {}
-    for number in filter(handler_of, _OTHER_SIGNALS):
-        kept[number] = ctypes.create_string_buffer(_SIGACTION_SIZE)
-        sigaction(number, None, kept[number])
-    faulthandler.enable(_STANDARD_ERROR, all_threads=False)
-    for number, action in kept.items():
-        sigaction(number, action, None)
+
+    def call_keeping(numbers: Iterable[int], function: Callable[[], object]) -> None:
+        kept = {number: ctypes.create_string_buffer(_SIGACTION_SIZE) for number in numbers}
+        for number, action in kept.items():
+            sigaction(number, None, action)
+        function()
+        for number, action in kept.items():
+            sigaction(number, action, None)
+
+    enable = partial(faulthandler.enable, _STANDARD_ERROR, all_threads=False)
+    call_keeping(filter(handler_of, _SIGNALS), enable)
+    own_handler = handler_of(signal.SIGSEGV)
+
+    @atexit.register
+    def keep_handlers_of_libraries() -> None:
+        """Python would reset them when it shuts down, although a library's threads still run."""
+        if taken := [number for number in _SIGNALS if handler_of(number) != own_handler]:
+            call_keeping(taken, faulthandler.disable)

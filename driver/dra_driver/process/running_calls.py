@@ -26,6 +26,8 @@ _log = structlog.get_logger(__name__)
 SLOW = 30.0
 #: How many of the innermost frames are logged.
 _FRAMES: Final = 50
+#: The flag of unshare(2) for the root directory, the working directory and the umask.
+_CLONE_FS: Final = 0x200
 
 
 @dataclass(slots=True)
@@ -75,17 +77,28 @@ class RunningCalls:
 def watching_constructor() -> Iterator[None]:
     """Log the stack of a slow constructor. It blocks the main thread, so another one watches."""
     calls = RunningCalls()
-    returned = threading.Event()
+    watching, returned = threading.Event(), threading.Event()
 
     def watch() -> None:
+        _unshare_directories()
+        watching.set()
         while not returned.wait(SLOW):
             calls.log_slow()
 
     with calls.track("__init__"), contextlib.ExitStack() as stack:
         with contextlib.suppress(ThreadLimitReached):
             stack.callback(threads.start("constructor-watch", watch).join)
-        stack.callback(returned.set)
+            stack.callback(returned.set)
+            watching.wait()
         yield
+
+
+def _unshare_directories() -> None:
+    """A constructor cannot enter a mount namespace while another thread shares its directories."""
+    with contextlib.suppress(ImportError, OSError, AttributeError):
+        import ctypes  # noqa: PLC0415 - a minimal image may lack libffi
+
+        ctypes.CDLL(None).unshare(_CLONE_FS)
 
 
 def _describe(call: _Call) -> dict[str, object]:

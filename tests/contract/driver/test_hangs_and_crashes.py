@@ -144,3 +144,36 @@ signal.raise_signal({raised})
     done = subprocess.run([sys.executable, "-Ic", source], capture_output=True, check=False)
     assert done.returncode == (raised if handled == raised else -raised)
     assert (b"Fatal Python error" in done.stderr) is (handled != raised)
+
+
+def test_a_handler_that_a_library_installs_later_stays_until_the_process_ends():
+    """Java's threads still run, and need their handler, after Python has shut down."""
+    source = f"""
+import ctypes, resource
+from dra_driver.process import crashes
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+crashes.enable_tracebacks()
+libc = ctypes.CDLL(None)
+libc.signal({signal.SIGSEGV}, libc._exit)
+libc.__cxa_atexit(libc["raise"], ctypes.c_void_p({signal.SIGSEGV}), None)
+"""
+    done = subprocess.run([sys.executable, "-Ic", source], check=False)
+    assert done.returncode == signal.SIGSEGV
+
+
+@pytest.mark.variation
+@pytest.mark.skipif(sys.platform != "linux", reason="needs mount namespaces")
+def test_a_watched_constructor_can_enter_a_mount_namespace():
+    source = """
+import ctypes, os
+from dra_driver.process import running_calls
+def enter_own_namespace():
+    print(ctypes.CDLL(None).setns(os.open("/proc/self/ns/mnt", os.O_RDONLY), 0))
+enter_own_namespace()
+with running_calls.watching_constructor():
+    enter_own_namespace()
+"""
+    unwatched, watched = subprocess.check_output([sys.executable, "-Ic", source]).split()
+    if unwatched != b"0":
+        pytest.skip("needs CAP_SYS_ADMIN")
+    assert watched == b"0"
