@@ -45,7 +45,7 @@ class Version:
     text: str
 
     @classmethod
-    def of(cls, text: str) -> Version:
+    def of(cls, text: str | bytes) -> Version:
         """Converts a version as hardware reports it to a semantic version.
 
         ``535.104.05`` becomes ``535.104.5``, and ``12.8`` or ``v12.8`` becomes ``12.8.0``. Numbers
@@ -53,9 +53,15 @@ class Version:
         ``6.1.4+300``.
 
         Text that cannot be converted, such as ``N/A``, is kept and raises no error. Only the device
-        with that version is then rejected.
+        with that version is then rejected. The same goes for None and for numbers: the float
+        ``12.10`` equals ``12.1``. Bytes, as C libraries return them, are decoded.
         """
-        return cls(semver.from_reported(text))
+        value: Any = text
+        if isinstance(value, bytes):
+            value = value.partition(b"\0")[0].decode(errors="replace")
+        if isinstance(value, str):
+            value = semver.from_reported(value)
+        return cls(value)
 
 
 @dataclass(frozen=True, slots=True)

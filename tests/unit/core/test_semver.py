@@ -53,6 +53,16 @@ def test_text_that_is_no_version_is_kept_for_the_validation_to_quote(text):
     assert not has_syntax(text)
 
 
+@pytest.mark.parametrize("reported", [b"535.104.05", b"535.104.05\0\xff"])
+def test_a_version_from_a_c_library_is_decoded(reported):
+    assert Version.of(reported) == Version("535.104.5")
+
+
+@pytest.mark.parametrize("value", [None, 12.10, 12080])
+def test_a_value_that_is_no_text_is_left_to_the_validation_of_its_device(value):
+    assert Version.of(value) == Version(value)
+
+
 def test_the_parts() -> None:
     version = SemVer.parse("1.2.3-rc.10+b.01")
     assert version.pre == ("rc", 10)
