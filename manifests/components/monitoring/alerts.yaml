@@ -241,7 +241,8 @@ spec:
             runbook: docs/operate/runbooks.md#devicedrivercallhung
         - alert: DeviceClaimsFailing
           # The same claim fails again, or no claim succeeds. The range spans the longest pause between two attempts:
-          # 90 seconds for the kubelet, and 5 minutes for the driver's own recovery.
+          # 90 seconds for the kubelet, and 5 minutes for the driver's own recovery. The last part bridges attempts
+          # that take minutes to fail, but end too soon for DeviceDriverCallHung.
           expr: |-
             max by (driver, node, operation) (
               (
@@ -249,6 +250,11 @@ spec:
                 or (
                   increase(dra_driver_claim_operation_seconds_count{operation=~"prepare|unprepare",result="failed"}[6m]) > 0
                   unless ignoring (result) increase(dra_driver_claim_operation_seconds_count{result="done"}[6m]) > 0
+                )
+                or (
+                  increase(dra_driver_claim_repeated_failures_total[14m]) > 0
+                  and ignoring (result) increase(dra_driver_claim_operation_seconds_sum{result="failed"}[14m]) > 120
+                  and ignoring (operation, method) max_over_time(dra_driver_oldest_call_seconds{method=~"prepare|unprepare"}[6m]) > 60
                 )
               )
               * on (job, instance, namespace, pod) group_left (driver, node)

@@ -39,6 +39,19 @@ def prepares(result):
     return f"dra_driver_claim_operation_seconds_count{{{labels}}}"
 
 
+def timing_out(seconds, period, until=80):
+    """One claim's prepare() fails after ``seconds``, once in each period."""
+    failures = [min(time, until * 60) // period for time in TIMES]
+    ages = [max(0, min(time, until * 60) % period - (period - seconds)) for time in TIMES]
+    series = {
+        repeats("prepare"): [max(0, count - 1) for count in failures],
+        prepares("failed"): failures,
+        prepares("failed").replace("_count", "_sum"): [count * seconds for count in failures],
+        f'dra_driver_oldest_call_seconds{{{POD},method="prepare"}}': ages,
+    }
+    return {name: " ".join(map(str, values)) for name, values in series.items()}
+
+
 def rejected(pod=POD):
     return f'dra_driver_publisher_devices_rejected{{{pod},pool="p",by="validation"}}'
 
@@ -78,6 +91,12 @@ CASES = {
         {prepares("failed"): counting(90), prepares("done"): "3x160"},
         {18: FAILING},
     ),
+    "each attempt takes five minutes": (
+        timing_out(300, 420, until=56),
+        dict.fromkeys(range(30, 57), FAILING) | {63: None},
+    ),
+    "each attempt almost hangs": (timing_out(590, 750), dict.fromkeys(range(41, 80), FAILING)),
+    "two slow failures": (timing_out(300, 420, until=14), NEVER),
     "recovery fails": (
         {repeats("recover"): counting(305)},
         dict.fromkeys(range(22, 80), FAILING.replace("prepare", "recover")),

@@ -56,7 +56,9 @@ def test_every_metric_is_exported() -> None:
     used = re.findall(r"dra_operator_(\w+)", json.dumps([RULES, DASHBOARD]))
     assert {"devices", "devices_in_use", "claims_pending"} <= set(used)
     assert {f"dra_operator_{name}" for name in used} <= Metrics().declared.keys()
-    used = re.findall(r"(dra_driver_\w+?)(?:_count|_bucket)?\b", json.dumps([RULES, DASHBOARD]))
+    used = re.findall(
+        r"(dra_driver_\w+?)(?:_count|_sum|_bucket)?\b", json.dumps([RULES, DASHBOARD])
+    )
     assert "dra_driver_info" in used
     assert set(used) <= DriverMetrics().declared.keys()
 
