@@ -133,7 +133,7 @@ STATES: Final[Mapping[Phase, State]] = {
     ),
     Phase.RETURNED: State("the card is in service again", (), ()),
     Phase.FAILED: State(
-        "the card stays out until it is retried, replaced, tested again, or returned by a person",
+        "the card is quarantined until it is retried, replaced, tested again, or uncordoned",
         (),
         (Phase.DRAINING,),
     ),
