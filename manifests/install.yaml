@@ -11,6 +11,7 @@ metadata:
   name: dragoman-operator
 preemptionPolicy: Never
 value: 1000000000
+
 ---
 # Source: dragoman/templates/namespaces.yaml
 apiVersion: v1
@@ -48,6 +49,7 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
   namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: v1
@@ -57,6 +59,7 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
   namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -339,6 +342,7 @@ spec:
     storage: true
     subresources:
       status: {}
+
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -1330,6 +1334,7 @@ spec:
     storage: true
     subresources:
       status: {}
+
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -1661,6 +1666,7 @@ rules:
   # The resources of dragoman.internal do not exist. The admission policy asks for these permissions.
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [driver], verbs: [obey]}
   - {apiGroups: [dragoman.internal], resources: [drivers], resourceNames: ["host.dragoman.internal"], verbs: [publish]}
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1687,6 +1693,7 @@ rules:
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}
   - {apiGroups: [resource.k8s.io], resources: [devicetaintrules/status], verbs: [patch]}
   - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [list]}
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1703,6 +1710,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-driver
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1719,6 +1727,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-operator
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 # Events about the Node are created in the namespace default.
@@ -1731,6 +1740,7 @@ metadata:
   namespace: default
 rules:
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1743,6 +1753,7 @@ metadata:
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [dragoman-operator], verbs: [get, update]}
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1760,6 +1771,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-driver
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1777,6 +1789,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-operator
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/driver.yaml
 apiVersion: apps/v1
@@ -1967,6 +1980,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -1980,6 +1994,7 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'fuse'
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -1993,6 +2008,7 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'kvm'
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -2006,6 +2022,7 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'render'
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -2080,6 +2097,7 @@ spec:
     name: node
   - expression: 'request.operation == ''DELETE'' ? oldObject : object'
     name: slice
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2143,6 +2161,7 @@ spec:
   - expression: authorizer.group('resource.k8s.io').resource('resourceclaims').subresource('driver').namespace(request.namespace)
       .name(variables.drivers[0]).check('arbitrary-node:patch').allowed()
     name: mayOnAnyNode
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2210,6 +2229,7 @@ spec:
     name: annotations
   - expression: oldObject.metadata.?annotations.orValue({})
     name: oldAnnotations
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2263,6 +2283,7 @@ spec:
   - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in variables.deviceFields)
       || item[name] == null)).filter(names, size(names) > 0)
     name: wrong
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2311,6 +2332,7 @@ spec:
       entry.driver) + variables.before.filter(entry, !(entry in variables.after)).map(entry,
       entry.driver)
     name: drivers
+
 ---
 # Source: dragoman/templates/operator-repair.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2360,6 +2382,7 @@ spec:
       !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
       ).filter(names, size(names) > 0).map(names, names[0])
     name: unknown
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2372,6 +2395,7 @@ spec:
   policyName: dragoman-driver-own-slices
   validationActions:
   - Deny
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2397,6 +2421,7 @@ spec:
   policyName: dragoman-operator-own-rules
   validationActions:
   - Deny
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -2409,6 +2434,7 @@ spec:
   policyName: dragoman-maintenance-fields
   validationActions:
   - Deny
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
