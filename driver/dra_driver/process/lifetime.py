@@ -15,7 +15,7 @@ from prometheus_client import generate_latest
 from dra_core import __version__
 from dra_core.errors import InvalidValue, ThreadLimitReached
 from dra_driver.interfaces import Context, PoolSource
-from dra_driver.process import config, running_calls
+from dra_driver.process import config, constructor_watch
 from dra_driver.process.config import Profiles, Settings
 from dra_driver.process.metrics import Metrics
 from dra_service.process import threads, vendor_code
@@ -57,7 +57,7 @@ class Lifetime:
             start_thread=lambda name, work: self._vendor_threads.append(self.thread(name, work)),
             at_shutdown=self._at_shutdown.append,
         )
-        with running_calls.watching_constructor(), self.control.interruptible():
+        with constructor_watch.watching(), self.control.interruptible():
             driver = self.profile(self._context)
         if not hasattr(driver, "pools"):
             raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")

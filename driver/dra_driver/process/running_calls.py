@@ -17,17 +17,12 @@ from typing import Final
 
 import structlog
 
-from dra_core.errors import ThreadLimitReached
-from dra_service.process import threads
-
 _log = structlog.get_logger(__name__)
 
 #: Seconds after which the stack of a call is logged.
 SLOW = 30.0
 #: How many of the innermost frames are logged.
 _FRAMES: Final = 50
-#: The flag of unshare(2) for the root directory, the working directory and the umask.
-_CLONE_FS: Final = 0x200
 
 
 @dataclass(slots=True)
@@ -71,34 +66,6 @@ class RunningCalls:
             if self._by_thread.get(thread) is call:  # otherwise the stack is of later work
                 call.is_logged = True
                 _log.warning("driver call is still running", **_describe(call), stack=stack)
-
-
-@contextlib.contextmanager
-def watching_constructor() -> Iterator[None]:
-    """Log the stack of a slow constructor. It blocks the main thread, so another one watches."""
-    calls = RunningCalls()
-    watching, returned = threading.Event(), threading.Event()
-
-    def watch() -> None:
-        _unshare_directories()
-        watching.set()
-        while not returned.wait(SLOW):
-            calls.log_slow()
-
-    with calls.track("__init__"), contextlib.ExitStack() as stack:
-        with contextlib.suppress(ThreadLimitReached):
-            stack.callback(threads.start("constructor-watch", watch).join)
-            stack.callback(returned.set)
-            watching.wait()
-        yield
-
-
-def _unshare_directories() -> None:
-    """A constructor cannot enter a mount namespace while another thread shares its directories."""
-    with contextlib.suppress(ImportError, OSError, AttributeError):
-        import ctypes  # noqa: PLC0415 - a minimal image may lack libffi
-
-        ctypes.CDLL(None).unshare(_CLONE_FS)
 
 
 def _describe(call: _Call) -> dict[str, object]:

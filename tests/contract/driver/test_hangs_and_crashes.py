@@ -52,6 +52,7 @@ def wait_reported(driver, method):
 
 def test_a_hung_constructor_is_logged_before_the_port_opens_and_can_be_stopped(harness, start):
     (harness.folder / "hang-__init__").touch()
+    (harness.folder / "thread").touch()
     driver = start()
     wait_reported(driver, "__init__")
     assert driver.stop() == 0
@@ -159,21 +160,3 @@ libc.__cxa_atexit(libc["raise"], ctypes.c_void_p({signal.SIGSEGV}), None)
 """
     done = subprocess.run([sys.executable, "-Ic", source], check=False)
     assert done.returncode == signal.SIGSEGV
-
-
-@pytest.mark.variation
-@pytest.mark.skipif(sys.platform != "linux", reason="needs mount namespaces")
-def test_a_watched_constructor_can_enter_a_mount_namespace():
-    source = """
-import ctypes, os
-from dra_driver.process import running_calls
-def enter_own_namespace():
-    print(ctypes.CDLL(None).setns(os.open("/proc/self/ns/mnt", os.O_RDONLY), 0))
-enter_own_namespace()
-with running_calls.watching_constructor():
-    enter_own_namespace()
-"""
-    unwatched, watched = subprocess.check_output([sys.executable, "-Ic", source]).split()
-    if unwatched != b"0":
-        pytest.skip("needs CAP_SYS_ADMIN")
-    assert watched == b"0"

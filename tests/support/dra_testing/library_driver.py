@@ -1,12 +1,14 @@
 """A driver on a C library that can hang, fail or crash. Run this file as a script.
 
 Files in the directory ``$STATE`` control it: ``hang-METHOD``, ``fail-METHOD``, ``crash-METHOD``,
-and ``invalid`` for a device with an invalid version. A call counts as slow after half a second.
+``invalid`` for a device with an invalid version, and ``thread`` for a library that starts a thread
+when it is loaded. A call counts as slow after half a second.
 """
 
 import ctypes
 import os
 import resource
+import threading
 from pathlib import Path
 
 from dra_driver import api
@@ -62,4 +64,6 @@ class Cards:
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     running_calls.SLOW = 0.5
+    if is_set("thread"):
+        threading.Thread(target=threading.Event().wait, daemon=True).start()
     raise SystemExit(api.main(profiles={"cards": Cards}))
