@@ -16,7 +16,8 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: dragoman-driver
+  # Overlays may already have a PodMonitor called dragoman-driver.
+  name: dragoman-drivers-and-publishers
   namespace: dragoman-operator
 spec:
   namespaceSelector:

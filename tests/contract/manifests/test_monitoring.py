@@ -92,6 +92,12 @@ def test_a_monitor_in_the_operators_namespace_finds_the_drivers(file: str) -> No
     assert endpoint["port"] in [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
 
 
+def test_an_overlay_can_keep_a_monitor_that_is_named_after_its_driver() -> None:
+    monitors = yaml.safe_load_all((FOLDER / "podmonitor.yaml").read_text())
+    names = {monitor["metadata"]["name"] for monitor in monitors}
+    assert names.isdisjoint({"dragoman-driver", "dragoman-cluster-publisher"})
+
+
 def test_every_alert_names_a_command_that_tells_more() -> None:
     for name, alert in ALERTS.items():
         assert re.search(r"`(kubectl )?dra \w+", alert["annotations"]["description"]), name
