@@ -42,6 +42,8 @@ def with_hints(error: CompileError) -> str:
     """Returns the summary of a compile error, followed by the corrections that are known."""
     hints = [hint for part, hint in _FIXED.items() if part in error.summary]
     hints += [_comparison_hint(error.source, issue) for issue in error.issues[:SHOWN_ERRORS]]
+    if not any(hints) and f"applied to '({_QUANTITY}" in error.summary:
+        hints.append('use the methods of a quantity, such as .compareTo(quantity("…")) and .add(…)')
     return "; ".join([error.summary, *filter(None, dict.fromkeys(hints))])
 
 

@@ -167,6 +167,11 @@ def test_no_comparison_is_proposed_with_a_text_that_is_not_a_version(value):
     assert "compareTo" not in advice
 
 
+@pytest.mark.parametrize("rest", ['in ["40Gi"]', '+ quantity("1Gi") == quantity("41Gi")'])
+def test_another_operator_on_a_quantity_leads_to_its_methods(rest):
+    assert ".compareTo(quantity(" in lint(claim(expression=f"{MEMORY} {rest}"))
+
+
 def test_an_amount_that_is_looked_up_among_the_attributes():
     advice = lint(claim(expression=f'{ATTRIBUTES}.memory >= quantity("40Gi")'))
     assert "read amounts from device.capacity" in advice
