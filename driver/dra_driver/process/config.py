@@ -232,9 +232,10 @@ def _help_text(profiles: Profiles) -> str:
 
 def _own_command() -> str:
     """Returns the command that starts a vendor's program which has not stated its name."""
+    module = getattr(sys.modules["__main__"], "__spec__", None)
+    if module is not None and module.name != "__main__":
+        return f"python -m {module.name.removesuffix('.__main__')}"
     path = Path(sys.argv[0])
-    if path.name == "__main__.py":
-        return f"python -m {path.parent.name}"
     if path.suffix == ".py":
         return shlex.join(["python", str(path)])
     return path.name

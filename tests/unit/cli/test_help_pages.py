@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import textwrap
+from importlib.machinery import ModuleSpec
 from unittest import mock
 
 import click
@@ -117,15 +118,17 @@ def test_the_examples_of_a_vendors_program_run_its_own_driver(names, capsys):
 
 
 @pytest.mark.parametrize(
-    ("path", "command"),
+    ("path", "module", "command"),
     [
-        ("my_driver.py", "python my_driver.py"),
-        ("/src/acme/__main__.py", "python -m acme"),
-        ("/usr/bin/acme", "acme"),
+        ("my_driver.py", None, "python my_driver.py"),
+        ("/src/acme/gpu/__main__.py", "acme.gpu.__main__", "python -m acme.gpu"),
+        ("/src/acme/gpu.py", "acme.gpu", "python -m acme.gpu"),
+        ("/usr/bin/acme", None, "acme"),
     ],
 )
-def test_the_examples_of_a_program_without_a_name_run_it(path, command, capsys, monkeypatch):
+def test_the_examples_of_an_unnamed_program_run_it(path, module, command, capsys, monkeypatch):
     monkeypatch.setattr("sys.argv", [path])
+    monkeypatch.setattr("__main__.__spec__", module and ModuleSpec(module, None))
     driver_config.parse(["--help"], driver_config.Profiles({"a": GpuProfile}))
     examples = examples_of(capsys.readouterr().out)
     assert command in examples.splitlines()
