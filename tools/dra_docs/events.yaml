@@ -120,7 +120,7 @@ dra-operator:
   RepairHeld:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A [mass fault](../operate/repair-operations.md#resume-after-the-circuit-breaker-trips) waits for a person. The note has the command that confirms it.
+    meaning: The [circuit breaker](../operate/repair-operations.md#resume-after-the-circuit-breaker-trips) has tripped. The note has the command that resumes repairs.
   RepairCardMoved:
     type: Warning
     object: DeviceRepairPolicy
@@ -132,7 +132,7 @@ dra-operator:
   RepairCancelled:
     type: Normal
     object: DeviceRepairPolicy
-    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or the repair was called off, its node is gone, another repair has taken over, or another maintenance got the device first; or a person has dismissed a latched fault.
+    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or the repair was called off, its node is gone, another repair has taken over, or another maintenance got the device first; or an administrator has dismissed a latched fault.
   RepairDraining:
     type: Warning
     object: DeviceRepairPolicy
@@ -140,7 +140,7 @@ dra-operator:
   RepairFailed:
     type: Warning
     object: DeviceRepairPolicy
-    meaning: A repair is Failed, and its card stays out. The note says whether it is retried by itself, or what to do.
+    meaning: A repair is Failed, and its card stays out of service. The note says whether it is retried by itself, or what to do.
   RepairRefused:
     type: Warning
     object: DeviceRepairPolicy

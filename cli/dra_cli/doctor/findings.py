@@ -82,13 +82,13 @@ class Code(enum.StrEnum):
     POLICY_NOT_READY = "policy-not-ready"
     #: Failed cards wait for room under maxUnavailable of a DeviceRepairPolicy.
     POLICY_BRAKING = "policy-braking"
-    #: A mass fault waits for a person.
+    #: The circuit breaker of a repair policy has tripped, and requires manual intervention.
     POLICY_HELD = "policy-held"
     #: A repair keeps its card out of service, and its DeviceRepairPolicy was deleted or renamed.
     POLICY_MISSING = "policy-missing"
     #: A node has the condition `DeviceNeedsReboot`, or NVIDIA's driver reports a lost GPU.
     NEEDS_REBOOT = "needs-reboot"
-    #: A repair is Failed: its card stays out for a retry, a reboot, the vendor or a person.
+    #: A repair is Failed. Its card awaits a retry, a reboot, a replacement or manual intervention.
     REPAIR_FAILED = "repair-failed"
     #: The card of a repair is not published.
     CARD_UNPUBLISHED = "card-unpublished"
@@ -130,7 +130,7 @@ class Code(enum.StrEnum):
     #: The controller of a Deployment with devices fails to create pods, as under a full quota.
     PODS_NOT_CREATED = "pods-not-created"
     # A node
-    #: Drivers cannot register: the kubelet's folder is missing or not writable.
+    #: Drivers cannot register: the kubelet's directory is missing or not writable.
     KUBELET_FOLDER = "kubelet-folder"
     #: The kubelet does not serve its sockets.
     KUBELET_STOPPED = "kubelet-stopped"
@@ -140,7 +140,7 @@ class Code(enum.StrEnum):
     NOT_REGISTERED = "not-registered"
     #: Drivers cannot write CDI files.
     CDI_FOLDER = "cdi-folder"
-    #: containerd has CDI disabled, or reads other folders.
+    #: containerd has CDI disabled, or reads other directories.
     CDI_IGNORED = "cdi-ignored"
     #: Container runtimes ignore a damaged CDI file.
     CDI_INVALID = "cdi-invalid"
@@ -192,12 +192,12 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),
     Code.POLICY_BRAKING: (
         _WARNING,
-        "let repairs finish, mend any Failed cards, or raise maxFailed or maxUnavailable",
+        "let repairs finish, fix any Failed cards, or raise maxFailed or maxUnavailable",
     ),
     Code.POLICY_HELD: (_WARNING, "look for the common cause, and then follow the message"),
     Code.POLICY_MISSING: (_WARNING, "create the policy again"),
     Code.NEEDS_REBOOT: (_WARNING, "drain the node, and reboot it"),
-    Code.REPAIR_FAILED: (_WARNING, "mend the card, and run dra repair start CARD --test-only"),
+    Code.REPAIR_FAILED: (_WARNING, "fix the card, and run dra repair start CARD --test-only"),
     Code.CARD_UNPUBLISHED: (_WARNING, "see the driver's log; a lost card often needs a reboot"),
     Code.CARD_MOVED: (_WARNING, "drain the card on its new node, or test it: dra repair start"),
     Code.RESET_HANGS: (_ERROR, "reboot the node"),
@@ -217,21 +217,21 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.RECOVERY_FAILED: (_WARNING, "see in the driver's log whether its retries still fail"),
     Code.POD_OVERDUE: (_ERROR, "start the driver and the kubelet of that node, or see their logs"),
     Code.FORMER_PLUGIN: (_ERROR, "delete the pods that got the resource from the plugin"),
-    Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its folder with --kubelet-root"),
+    Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its directory with --kubelet-root"),
     Code.KUBELET_STOPPED: (_ERROR, "start the kubelet: systemctl status kubelet"),
     Code.SOCKET_STALE: (_WARNING, "restart the driver; if it was uninstalled, delete the socket"),
     Code.NOT_REGISTERED: (_ERROR, "restart the driver, and see the log of the kubelet"),
-    Code.CDI_FOLDER: (_ERROR, "make the folder writable for drivers"),
+    Code.CDI_FOLDER: (_ERROR, "make the directory writable for drivers"),
     Code.CDI_IGNORED: (
         _ERROR,
-        "set enable_cdi, add to the folders in cdi_spec_dirs, and restart containerd",
+        "set enable_cdi, add to the directories in cdi_spec_dirs, and restart containerd",
     ),
     Code.CDI_INVALID: (_ERROR, "delete the file, or restart the program that wrote it"),
     Code.CDI_CONFLICT: (_ERROR, "delete one of the files"),
     Code.RECORD_DAMAGED: (_WARNING, "run dra state verify and repair, and check the disk"),
     Code.CLAIM_FORGOTTEN: (
         _WARNING,
-        "if the devices are unused, run: dra state repair --forget UID --yes FOLDER",
+        "if the devices are unused, run: dra state repair --forget UID --yes DIRECTORY",
     ),
 }
 

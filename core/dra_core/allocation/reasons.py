@@ -270,7 +270,7 @@ class Code(enum.StrEnum):
     #: Fix: change the pod's `nodeSelector`, affinity or tolerations.
     NO_NODE = "no-node"
     #: The node of the pod, or that of its claim's devices, was deleted.
-    #: Fix: delete the pod, so that it and its claim are made anew.
+    #: Fix: delete the pod, so that it and its claim are recreated.
     NODE_DELETED = "node-deleted"
     #: What a cluster autoscaler has said about the pod.
     AUTOSCALER = "autoscaler"

@@ -146,7 +146,7 @@ class Metrics(MetricSet):
             "repairs_waiting", "Failed devices that wait for their repair to start.", "policy"
         )
         self.repair_policy_held = self.gauge(
-            "repair_policy_held", "1 while a mass fault waits for a person, else 0.", "policy"
+            "repair_policy_held", "1 while the circuit breaker is tripped, else 0.", "policy"
         )
         self.repair_policy_refused = self.gauge(
             "repair_policy_refused", "1 for a policy that starts no repairs, else 0.", "policy"
