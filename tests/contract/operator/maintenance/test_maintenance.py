@@ -788,6 +788,15 @@ def test_items_can_only_be_removed(admin: Admin) -> None:
         admin.api("PATCH", f"{PATH}/m", {"spec": {"dryRun": True}})
 
 
+def wait_until_garbage_is_collected(cluster):
+    """Kubernetes cannot collect the dependents of a CRD that was deleted before it noticed it."""
+    owner = {**KIND, "name": "gone", "uid": "1"}
+    orphan = {"metadata": {"name": "orphan", "ownerReferences": [owner]}}
+    cluster.api("POST", "/api/v1/namespaces/default/configmaps", orphan)
+    get = ("get", "configmap/orphan", "--namespace=default", "--ignore-not-found")
+    wait_for("the orphan is deleted", lambda: not cluster.kubectl(*get), LONG, interval=1.0)
+
+
 def test_uninstalling_during_a_drain_leaves_no_rule(pytestconfig, tmp_path):
     """It has its own cluster, because it removes the CRD that the other tests need."""
     with installed(pytestconfig, tmp_path) as cluster:
@@ -796,6 +805,7 @@ def test_uninstalling_during_a_drain_leaves_no_rule(pytestconfig, tmp_path):
         admin.budget(0)
         admin.maintain("m", {"node": "node-1"})
         admin.wait_status("m", phase="Draining")
+        wait_until_garbage_is_collected(cluster)
         overlay = operator_harness.MANIFESTS.parents[1] / "overlays" / "operator"
         cluster.kubectl("delete", "--ignore-not-found", "-k", str(overlay))
         wait_for("the rules are deleted", lambda: not admin.tainted(), LONG)
