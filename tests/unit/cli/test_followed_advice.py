@@ -119,7 +119,8 @@ def test_the_selector_of_a_maintenance_is_corrected_too():
 def test_no_comparison_is_proposed_that_would_not_work(rest):
     advice = lint(claim(expression=f"{MEMORY} {rest}"))
     assert "does not compile" in advice
-    assert "compareTo" not in advice
+    assert "replace " not in advice
+    assert "memory.compareTo" not in advice
 
 
 @pytest.mark.parametrize(
