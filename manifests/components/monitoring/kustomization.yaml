@@ -1,4 +1,4 @@
-# For the Prometheus Operator: scraping of the operator and the drivers, alerts, and a dashboard that the sidecar of
+# For the Prometheus Operator: scraping of the operator, alerts, and a dashboard that the sidecar of
 # Grafana's Helm chart finds. Add this component to an overlay that has components/operator (docs/operate/monitoring.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

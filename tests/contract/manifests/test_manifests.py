@@ -315,6 +315,22 @@ def test_prometheus_finds_the_operator(control_plane: Cluster, tmp_path: Path) -
     assert find(items, "ConfigMap", "dragoman-dashboard")["data"].keys() == {"dashboard.json"}
 
 
+def test_drivers_are_scraped_only_on_request(control_plane: Cluster, tmp_path: Path) -> None:
+    """An overlay may already scrape them, and a second PodMonitor would double their sums."""
+
+    def monitors(*names):
+        components = [os.path.relpath(MANIFESTS / "components" / name, tmp_path) for name in names]
+        (tmp_path / "kustomization.yaml").write_text(json.dumps({"components": components}))
+        items = render(control_plane, str(tmp_path))
+        return {item["metadata"]["name"] for item in items if item["kind"] == "PodMonitor"}
+
+    assert monitors("operator", "monitoring") == {"dragoman-operator"}
+    assert monitors("operator", "monitoring", "monitoring-drivers") == {
+        "dragoman-operator",
+        "dragoman-drivers-and-publishers",
+    }
+
+
 @pytest.fixture(scope="module")
 def policy(control_plane: Cluster) -> Iterator[Cluster]:
     """RBAC rules, the admission policy, and two nodes."""

@@ -19,6 +19,7 @@ from dra_operator.process.metrics import Metrics
 from dra_testing.promtool import find_promtool
 
 FOLDER = Path(__file__).parents[3] / "manifests" / "components" / "monitoring"
+DRIVER_MONITOR = FOLDER.with_name("monitoring-drivers") / "podmonitor.yaml"
 DASHBOARD = json.loads((FOLDER / "dashboard.json").read_text())
 RULES = yaml.safe_load((FOLDER / "alerts.yaml").read_text())["spec"]
 ALERTS = {rule["alert"]: rule for group in RULES["groups"] for rule in group["rules"]}
@@ -81,7 +82,8 @@ def test_every_alert_has_a_runbook_and_is_listed() -> None:
     "file", ["base/driver-daemonset.yaml", "components/cluster-publisher/deployment.yaml"]
 )
 def test_a_monitor_in_the_operators_namespace_finds_the_drivers(file: str) -> None:
-    of_operator, monitor = yaml.safe_load_all((FOLDER / "podmonitor.yaml").read_text())
+    of_operator = yaml.safe_load((FOLDER / "podmonitor.yaml").read_text())
+    monitor = yaml.safe_load(DRIVER_MONITOR.read_text())
     workload = next(yaml.safe_load_all((FOLDER.parents[1] / file).read_text()))
     pod = workload["spec"]["template"]
     assert monitor["metadata"]["namespace"] == of_operator["metadata"]["namespace"]
@@ -93,9 +95,8 @@ def test_a_monitor_in_the_operators_namespace_finds_the_drivers(file: str) -> No
 
 
 def test_an_overlay_can_keep_a_monitor_that_is_named_after_its_driver() -> None:
-    monitors = yaml.safe_load_all((FOLDER / "podmonitor.yaml").read_text())
-    names = {monitor["metadata"]["name"] for monitor in monitors}
-    assert names.isdisjoint({"dragoman-driver", "dragoman-cluster-publisher"})
+    name = yaml.safe_load(DRIVER_MONITOR.read_text())["metadata"]["name"]
+    assert name not in {"dragoman-driver", "dragoman-cluster-publisher"}
 
 
 def test_every_alert_names_a_command_that_tells_more() -> None:
