@@ -201,6 +201,13 @@ def _wrong_type(device: Device) -> str:
             )
         if len({type(v) for v in items}) != 1:
             return f"attribute {name!r} is {value!r}; a tuple needs values of one type"
+        versions: list[object] = [item.text for item in items if isinstance(item, Version)]
+        for version in versions:
+            if not isinstance(version, str):
+                return (
+                    f"attribute {name!r} has the version {version!r}; use a string such as "
+                    "'1.2.3', or leave the attribute out if the version is unknown"
+                )
     capacities: Mapping[str, object] = device.capacity
     for name, capacity in capacities.items():
         if not isinstance(capacity, Capacity):

@@ -53,6 +53,8 @@ def consuming(counter_set: str, counter: str) -> dict[str, Any]:
         (named("b", attributes={"m": (1, True)}), "needs values of one type"),
         (named("b", attributes={"m": ()}), "needs values of one type"),
         (named("b", attributes={"m": Version("535.104")}), "attributes[m].version: "),
+        (named("b", attributes={"m": Version.of(None)}), "'m' has the version None; use a string"),
+        (named("b", attributes={"m": (Version.of(12.8),)}), "'m' has the version 12.8; use a "),
         (named("b", attributes={"m": "x" * 65}), "attributes[m].string: "),
         (named("b", attributes={"m": 2**63}), "a 64-bit integer"),
         (named("b", attributes={"m": 1, "gpu.example.com/m": 2}), "are the same attribute"),
