@@ -103,7 +103,7 @@ def test_pods_keep_their_resource_when_intels_plugin_is_replaced(cluster, stack)
 
     plugin.stop()
     wait_for("the plugin is gone", lambda: allocatable() == "0", 60.0)
-    # One at a time: in a burst, the scheduler can reject a pod that fits, and retry minutes later.
+    # One at a time: before 1.38, the scheduler counts the share of a pod twice while binding it.
     for number in range(5):
         name = f"new-{number}"
         pods.apply(requesting(name, I915))
