@@ -50,11 +50,12 @@ def test_the_default_pod_logs_the_stack_while_it_hangs(cluster):
     assert "in __init__" in log
 
 
-def test_a_privileged_pod_prints_the_stack_when_its_startup_probe_gives_up(cluster):
+def test_a_privileged_pod_logs_the_stack_when_its_startup_probe_gives_up(cluster):
     install_hanging_driver(cluster, securityContext={"privileged": True})
     container = {"name": "driver", "startupProbe": {"failureThreshold": round(15 * slowdown())}}
     patch = {"spec": {"template": {"spec": {"containers": [container]}}}}
     cluster.kubectl("patch", "-n", NAMESPACE, "daemonset", DAEMONSET, "-p", json.dumps(patch))
     log = wait_for_stack(cluster, "--previous")
     assert "driver call is still running" not in log
+    assert "stopped in the driver's constructor" in log
     assert "in __init__" in log

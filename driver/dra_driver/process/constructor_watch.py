@@ -1,35 +1,42 @@
 """Shows where a vendor's constructor hangs, although it blocks the main thread.
 
 A second thread can log the stack in time. But Linux lets only a process with a single thread enter
-a user namespace, so a process that could do that prints the stack when it is stopped instead. A
-timer signal is no alternative, because it would cut short a sleep in a C library.
+a user namespace, so a process that could do that logs the stack only when it is stopped.
+
+Signals are no alternative. A timer would cut short a sleep in a C library. A second handler for
+SIGTERM would clash with the vendor's handlers, and forked children would inherit it.
 """
 
 from __future__ import annotations
 
 import contextlib
-import faulthandler
-import signal
 import threading
+import traceback
 from collections.abc import Iterator
 from typing import Final
 
+import structlog
+
 from dra_core.errors import ThreadLimitReached
-from dra_driver.process import crashes, running_calls
+from dra_driver.process import running_calls
 from dra_service.process import threads
+from dra_service.process.program import Control
+
+_log = structlog.get_logger(__name__)
 
 #: With this flag, unshare(2) changes nothing. It fails if the process has several threads.
 _CLONE_THREAD: Final = 0x10000
 
 
 @contextlib.contextmanager
-def watching() -> Iterator[None]:
-    """Reveal the stack of a constructor that hangs in the ``with`` block."""
-    if _may_enter_namespaces():
-        with _printing_stack_on(signal.SIGTERM), _printing_stack_on(signal.SIGINT):
-            yield
-    else:
-        with _logging_stack_if_slow():
+def watching(control: Control) -> Iterator[None]:
+    """Reveal the stack of a constructor that hangs in the ``with`` block, and let it be stopped."""
+    # This is the only trace of a hang in C that no thread watches and that SIGTERM does not end.
+    _log.info("calling the driver's constructor")
+    with contextlib.ExitStack() as stack:
+        if not _may_enter_namespaces():
+            stack.enter_context(_logging_stack_if_slow())
+        with control.interruptible(), _logging_stack_if_stopped(control):
             yield
 
 
@@ -44,16 +51,15 @@ def _may_enter_namespaces() -> bool:
 
 
 @contextlib.contextmanager
-def _printing_stack_on(number: signal.Signals) -> Iterator[None]:
-    """Print the stack before the signal's handler runs. This also works during a call into C."""
-    faulthandler.register(number, crashes.STANDARD_ERROR, all_threads=False, chain=True)
-    signal.siginterrupt(number, True)  # faulthandler would let a blocked system call continue
-    own_handler = crashes.handler_of(number)
+def _logging_stack_if_stopped(control: Control) -> Iterator[None]:
     try:
         yield
-    finally:
-        if crashes.handler_of(number) == own_handler:  # otherwise it is the constructor's
-            faulthandler.unregister(number)
+    except SystemExit as interruption:
+        if control.stopping:  # otherwise the constructor has exited by itself
+            frames = list(traceback.walk_tb(interruption.__traceback__))
+            stack = running_calls.format_stack(frames)
+            _log.info("stopped in the driver's constructor", stack=stack)
+        raise
 
 
 @contextlib.contextmanager

@@ -13,33 +13,24 @@ from typing import Final
 _SIGNALS: Final = (signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL)
 #: Bytes that are enough for a ``struct sigaction`` of any platform.
 _SIGACTION_SIZE: Final = 512
-STANDARD_ERROR: Final = 2
-
-
-def handler_of(number: int) -> int:
-    """Returns the address of a signal's handler, or 0 for the default action.
-
-    ``signal.getsignal`` does not see a handler that C code has installed.
-    """
-    import ctypes  # noqa: PLC0415 - a minimal image may lack libffi
-
-    function = ctypes.pythonapi["PyOS_getsig"]
-    function.restype = ctypes.c_void_p
-    return function(number) or 0
+_STANDARD_ERROR: Final = 2
 
 
 def enable_tracebacks() -> None:
     """Turn on faulthandler, except for the signals that a library already handles.
 
-    Runtimes such as Go's and Java's need their handlers in normal operation.
+    Runtimes such as Go's and Java's need their handlers in normal operation. ``signal.getsignal``
+    does not see a handler that C code has installed, so this asks the C library.
     """
     try:
         import ctypes  # noqa: PLC0415 - a minimal image may lack libffi
 
         sigaction = ctypes.CDLL(None).sigaction
-        if handler_of(signal.SIGSEGV):
-            return
+        handler_of = ctypes.pythonapi["PyOS_getsig"]
     except (ImportError, OSError, AttributeError):
+        return
+    handler_of.restype = ctypes.c_void_p
+    if handler_of(signal.SIGSEGV):
         return
 
     def call_keeping(numbers: Iterable[int], function: Callable[[], object]) -> None:
@@ -50,7 +41,7 @@ def enable_tracebacks() -> None:
         for number, action in kept.items():
             sigaction(number, action, None)
 
-    enable = partial(faulthandler.enable, STANDARD_ERROR, all_threads=False)
+    enable = partial(faulthandler.enable, _STANDARD_ERROR, all_threads=False)
     call_keeping(filter(handler_of, _SIGNALS), enable)
     own_handler = handler_of(signal.SIGSEGV)
 

@@ -57,7 +57,7 @@ class Lifetime:
             start_thread=lambda name, work: self._vendor_threads.append(self.thread(name, work)),
             at_shutdown=self._at_shutdown.append,
         )
-        with constructor_watch.watching(), self.control.interruptible():
+        with constructor_watch.watching(self.control):
             driver = self.profile(self._context)
         if not hasattr(driver, "pools"):
             raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")

@@ -11,8 +11,9 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from types import FrameType
 from typing import Final
 
 import structlog
@@ -74,12 +75,19 @@ def _describe(call: _Call) -> dict[str, object]:
 
 
 def _stack_of(thread: int) -> str:
-    """Says where a thread is. Variables and source text are left out: they may be credentials."""
     innermost = sys._current_frames().get(thread)  # noqa: SLF001 - documented, despite its name
     if innermost is None:
         return ""
-    lines = [
+    frames = list(traceback.walk_stack(innermost))
+    return format_stack(frames[::-1])
+
+
+def format_stack(frames: Sequence[tuple[FrameType, int]]) -> str:
+    """Says where a call is, given its frames and line numbers from the outermost on.
+
+    Variables and source text are left out: they may be credentials.
+    """
+    return "\n".join(
         f'File "{frame.f_code.co_filename}", line {number}, in {frame.f_code.co_name}'
-        for frame, number in traceback.walk_stack(innermost)
-    ]
-    return "\n".join(reversed(lines[:_FRAMES]))
+        for frame, number in frames[-_FRAMES:]
+    )

@@ -59,6 +59,22 @@ def test_a_hung_constructor_is_logged_before_the_port_opens_and_can_be_stopped(h
     assert not driver.events("probe server started")
 
 
+@pytest.mark.variation(keep=1)
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_stopping_a_hung_constructor_logs_its_stack(harness, start, number):
+    (harness.folder / "hang-__init__").touch()
+    driver = start()
+    driver.wait_for("calling the driver's constructor")
+    wait_for("it hangs", (harness.folder / "hanging").exists, 60.0)
+    driver.signal(number)
+    driver.wait_for("stopped in the driver's constructor")
+    (stopped,) = driver.events("stopped in the driver's constructor")
+    assert "in __init__\n" in stopped["stack"]
+    assert "in call_library\n" in stopped["stack"]
+    assert SECRET not in stopped["stack"]
+    assert driver.process.wait(60) == 0
+
+
 @pytest.mark.variation
 @pytest.mark.parametrize("has_node", [True, False])
 def test_hung_discovery_is_logged_once_and_measured(harness, start, has_node):

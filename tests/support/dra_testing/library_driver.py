@@ -2,7 +2,7 @@
 
 Files in the directory ``$STATE`` control it: ``hang-METHOD``, ``fail-METHOD``, ``crash-METHOD``,
 ``invalid`` for a device with an invalid version, and ``thread`` for a library that starts a thread
-when it is loaded. A call counts as slow after half a second.
+when it is loaded. A call that hangs creates ``hanging``, and counts as slow after half a second.
 """
 
 import ctypes
@@ -26,6 +26,7 @@ def call_library(method, _token=SECRET):
     if is_set(f"crash-{method}"):
         ctypes.string_at(0)
     while is_set(f"hang-{method}"):
+        Path(os.environ["STATE"], "hanging").touch()
         ctypes.CDLL(None).usleep(50_000)
     if is_set(f"fail-{method}"):
         raise api.PreparationFailed("the card does not answer")
