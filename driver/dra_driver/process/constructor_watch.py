@@ -32,7 +32,7 @@ _CLONE_THREAD: Final = 0x10000
 def watching(control: Control) -> Iterator[None]:
     """Reveal the stack of a constructor that hangs in the ``with`` block, and let it be stopped."""
     # This is the only trace of a hang in C that no thread watches and that SIGTERM does not end.
-    _log.info("calling the driver's constructor")
+    _log.debug("calling the driver's constructor")
     with contextlib.ExitStack() as stack:
         if not _may_enter_namespaces():
             stack.enter_context(_logging_stack_if_slow())
