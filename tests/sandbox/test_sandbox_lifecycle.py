@@ -40,6 +40,13 @@ def test_down_tells_a_shell_that_names_the_sandbox_how_to_leave_it(
     assert "run: unset KUBECONFIG DRA_DRIVER_NODE_NAME " in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("name", "flags"), [("main", ""), ("mine", " --name mine")])
+def test_status_says_how_to_start_that_sandbox(name, flags, short_path, monkeypatch, capsys):
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    assert dra(["sandbox", "status", f"--name={name}"]) == 1
+    assert capsys.readouterr().out.endswith(f"start it with: dra sandbox up{flags}\n")
+
+
 def test_without_its_extra_it_names_the_package_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "grpc", None)
     with pytest.raises(SandboxFailed, match=r"'grpc' is missing.*'dragoman\[sandbox\]'"):

@@ -181,8 +181,11 @@ def status(name: str) -> int:
 
     found = Sandbox.find(name)
     if found is None:
+        start = "dra sandbox up"
+        if name != "main":
+            start += f" --name {name}"
         # As a comment, because a shell may evaluate this output.
-        terminal.line(f"# sandbox {name!r} is not running; start it with: dra sandbox up")
+        terminal.line(f"# sandbox {name!r} is not running; start it with: {start}")
         return 1
     _print_settings(found)
     for program, pid in found.programs().items():
