@@ -13,6 +13,7 @@ import contextlib
 import threading
 import traceback
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 import structlog
@@ -24,8 +25,9 @@ from dra_service.process.program import Control
 
 _log = structlog.get_logger(__name__)
 
-#: With this flag, unshare(2) changes nothing. It fails if the process has several threads.
-_CLONE_THREAD: Final = 0x10000
+_STATUS: Final = Path("/proc/self/status")
+_SECCOMP_FILTER: Final = "2"
+_CAP_SYS_ADMIN: Final = 1 << 21
 
 
 @contextlib.contextmanager
@@ -38,16 +40,30 @@ def watching(control: Control) -> Iterator[None]:
             stack.enter_context(_logging_stack_if_slow())
         with control.interruptible(), _logging_stack_if_stopped(control):
             yield
+    _log.debug("the driver's constructor returned")
 
 
 def _may_enter_namespaces() -> bool:
-    """Returns False if another thread or a seccomp profile already rules that out."""
-    try:
-        import ctypes  # noqa: PLC0415 - a minimal image may lack libffi
+    """Returns False if another thread or the container's security context rules that out.
 
-        return bool(ctypes.CDLL(None).unshare(_CLONE_THREAD) == 0)
-    except (ImportError, OSError, AttributeError):
+    The default seccomp profile of containerd allows unshare(2) only with CAP_SYS_ADMIN. This does
+    not try the call, because a custom profile may kill the process for it.
+    """
+    try:
+        lines = _STATUS.read_text(errors="replace").splitlines()
+    except OSError:  # not Linux
         return False
+    status = {}
+    for line in lines:
+        name, _, value = line.partition(":")
+        status[name] = value.strip()
+    if status.get("Threads", "1") != "1":
+        return False
+    if status.get("Seccomp") != _SECCOMP_FILTER:
+        return True
+    if status.get("NoNewPrivs") != "1":  # not the chart's pod, so the filter may be lenient
+        return True
+    return bool(int(status["CapBnd"], 16) & _CAP_SYS_ADMIN)
 
 
 @contextlib.contextmanager
@@ -58,7 +74,7 @@ def _logging_stack_if_stopped(control: Control) -> Iterator[None]:
         if control.stopping:  # otherwise the constructor has exited by itself
             frames = list(traceback.walk_tb(interruption.__traceback__))
             stack = running_calls.format_stack(frames)
-            _log.info("stopped in the driver's constructor", stack=stack)
+            _log.warning("stopped in the driver's constructor", stack=stack)
         raise
 
 
