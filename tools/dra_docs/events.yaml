@@ -15,7 +15,7 @@ dra-driver:
   DeviceStatusFailed:
     type: Warning
     object: Node
-    meaning: The API server refuses [the data of a prepared device](../build/claims.md#data-about-prepared-devices), or a binding condition of the driver, in the status of its claim, usually for lack of a permission.
+    meaning: The API server rejects [the data of a prepared device](../build/claims.md#data-about-prepared-devices), or a binding condition of the driver, in the status of its claim, usually for lack of a permission.
   DeviceUnhealthy:
     type: Warning
     object: Node
@@ -102,7 +102,7 @@ dra-operator:
   DeviceConditionRefused:
     type: Warning
     object: ResourceClaim
-    meaning: The API server refuses the binding conditions of a device, as invalid or [for lack of a permission](../operate/troubleshooting.md#a-claim-refuses-every-patch).
+    meaning: The API server rejects the binding conditions of a device, as invalid or [for lack of a permission](../operate/troubleshooting.md#a-claim-refuses-every-patch).
   DeviceDetached:
     type: Normal
     object: ResourceClaim
@@ -198,7 +198,7 @@ dra-operator:
   DeviceTaintRuleStatusRefused:
     type: Warning
     object: DeviceTaintRule
-    meaning: The API server refuses the condition in the status of the rule. Evictions go on.
+    meaning: The API server rejects the condition in the status of the rule. Evictions go on.
   DeviceTainted:
     type: Normal
     object: ResourceClaim

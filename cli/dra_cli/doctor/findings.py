@@ -29,7 +29,7 @@ class Code(enum.StrEnum):
     #: Slices of a pool are missing, so none of its devices is allocated.
     POOL_INCOMPLETE = "pool-incomplete"
     #: The slices of a pool contradict each other, so none of its devices is allocated. Or the
-    #: node selector of a device has several terms, which the scheduler refuses.
+    #: node selector of a device has several terms, which the scheduler rejects.
     POOL_INVALID = "pool-invalid"
     #: The drivers of several nodes write the same pool.
     POOL_OF_SEVERAL_NODES = "pool-of-several-nodes"
@@ -70,7 +70,7 @@ class Code(enum.StrEnum):
     DRIVER_NOWHERE = "driver-nowhere"
     #: A driver has ResourceSlices, but no device in any of them.
     DRIVER_EMPTY = "driver-empty"
-    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are refused.
+    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are rejected.
     DEVICES_REJECTED = "devices-rejected"
     #: The API server drops fields of a driver's devices, mostly because a feature gate is off.
     FIELDS_DROPPED = "fields-dropped"
@@ -78,7 +78,7 @@ class Code(enum.StrEnum):
     DRIVER_SILENT = "driver-silent"
     #: A DeviceMaintenance or a DeviceRepairPolicy waits for an operator that does not run.
     OPERATOR_MISSING = "operator-missing"
-    #: The operator refuses a DeviceRepairPolicy, or cannot read its alerts.
+    #: The operator rejects a DeviceRepairPolicy, or cannot read its alerts.
     POLICY_NOT_READY = "policy-not-ready"
     #: Failed cards wait for room under maxUnavailable of a DeviceRepairPolicy.
     POLICY_BRAKING = "policy-braking"

@@ -11,10 +11,10 @@ class Code(enum.StrEnum):
     UNKNOWN_FIELD = "UnknownField"
     #: A value has the wrong type, or the server does not serve this kind in this `apiVersion`.
     UNDECODABLE = "Undecodable"
-    #: The driver refuses these opaque parameters. Needs its admission policy among the files, or
+    #: The driver rejects these opaque parameters. Needs its admission policy among the files, or
     #: `--profile`.
     INVALID_PARAMETERS = "InvalidParameters"
-    #: The profile `host` refuses this device set.
+    #: The profile `host` rejects this device set.
     INVALID_SET = "InvalidDeviceSet"
     # Warnings about any object
     #: The API server drops the field, because its feature gate is off.

@@ -79,7 +79,7 @@ class Code(enum.StrEnum):
     #: These nodes have room for the pod, but lack a kind of device that other nodes have.
     #: Fix: if they should have it, see whether its driver runs there.
     NODE_WITHOUT_DEVICES = "node-without-devices"
-    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are refused.
+    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are rejected.
     #: Fix: correct the driver, or roll it back.
     DEVICES_REJECTED = "devices-rejected"
     #: Enough devices fit, but not on one node.
@@ -196,7 +196,7 @@ class Code(enum.StrEnum):
     #: Fix: see the message; usually the driver or the operator needs a further right.
     STATUS_REFUSED = "status-refused"
     # How far a workload has come
-    #: The API server would refuse the object, or the pods of the workload.
+    #: The API server would reject the object, or the pods of the workload.
     #: Fix: see the message.
     REFUSED = "refused"
     #: A LimitRange or RuntimeClass adds something to the pod that decides where it fits.
