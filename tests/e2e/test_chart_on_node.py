@@ -1,15 +1,17 @@
-"""The chart on a real node: with a wrong folder of the kubelet, and rolled back on a full node."""
+"""The chart on a real node: a wrong folder of the kubelet, a rollback, and a hung constructor."""
 
 import json
 import re
 import shlex
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
 import dra_core
 from dra_core.quantity import Quantity
+from dra_testing import library_driver
 from dra_testing.command_line import dra
 from dra_testing.pods import Namespace, claim, pod, request
 from testcluster import helm, installation
@@ -17,7 +19,7 @@ from testcluster.driver_image import ensure_driver_image
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running
 from testcluster.images import BUSYBOX
-from testcluster.installation import NAMESPACE, REPOSITORY
+from testcluster.installation import DAEMONSET, NAMESPACE, REPOSITORY
 from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.node
@@ -132,3 +134,41 @@ def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypa
     for command in commands:
         cluster.kubectl(*command)
     wait_for("its return", lambda: "Returned" in cluster.kubectl("get", "devicerepairs"), 240.0)
+
+
+def install_hanging_driver(cluster, **values):
+    script = 'export STATE=/dev/shm; : >$STATE/hang-__init__; exec python3 -c "$@"'
+    program = Path(library_driver.__file__).read_text()
+    driver = {
+        "name": library_driver.DRIVER,
+        "profile": "cards",
+        "command": ["sh", "-c", script, "sh", program],
+    }
+    helm.install(cluster, driver=driver | values, operator={"enabled": False})
+
+
+def wait_for_stack(cluster, *flags):
+    def log():
+        selector = f"--selector=app.kubernetes.io/name={DAEMONSET}"
+        text = cluster.kubectl("logs", "-n", NAMESPACE, selector, "--tail=-1", *flags, check=False)
+        return text if "in call_library" in text else None
+
+    return wait_for("the log has the stack", log, 120.0)
+
+
+def test_the_default_pod_logs_the_stack_while_it_hangs(cluster):
+    install_hanging_driver(cluster)
+    log = wait_for_stack(cluster)
+    assert log.count("driver call is still running") == 1
+    assert "in __init__" in log
+
+
+def test_a_privileged_pod_logs_the_stack_when_its_startup_probe_gives_up(cluster):
+    install_hanging_driver(cluster, securityContext={"privileged": True})
+    container = {"name": "driver", "startupProbe": {"failureThreshold": round(15 * slowdown())}}
+    patch = {"spec": {"template": {"spec": {"containers": [container]}}}}
+    cluster.kubectl("patch", "-n", NAMESPACE, "daemonset", DAEMONSET, "-p", json.dumps(patch))
+    log = wait_for_stack(cluster, "--previous")
+    assert "driver call is still running" not in log
+    assert "stopped in the driver's constructor" in log
+    assert "in __init__" in log

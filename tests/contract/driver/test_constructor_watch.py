@@ -1,6 +1,7 @@
 """A watched constructor can do everything that an unwatched one can."""
 
 import platform
+import signal
 import subprocess
 import sys
 import threading
@@ -10,6 +11,7 @@ import pytest
 
 from dra_driver.process import constructor_watch
 from dra_service.process.program import Control
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs namespaces")
 
@@ -39,9 +41,14 @@ assert libc.prctl(22, 2, struct.pack("HP", 4, ctypes.addressof(steps)), 0, 0) ==
 """
 
 
-def run(body, watch="constructor_watch.watching", before=""):
-    command = [sys.executable, "-Iuc", PROGRAM.format(body=body, watch=watch, before=before)]
-    done = subprocess.run(command, capture_output=True, text=True, check=True)
+def command(body, watch="constructor_watch.watching", before=""):
+    return [sys.executable, "-Iuc", PROGRAM.format(body=body, watch=watch, before=before)]
+
+
+def run(*arguments, **options):
+    done = subprocess.run(
+        command(*arguments, **options), capture_output=True, text=True, check=True
+    )
     assert not done.stderr
     return done.stdout.splitlines()
 
@@ -114,3 +121,18 @@ def test_its_children_terminate_without_printing_a_stack():
     assert run("os.wait() if os.fork() else signal.raise_signal(signal.SIGTERM)") == [
         "stopping: True"
     ]
+
+
+@pytest.mark.variation(keep=1)
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_interrupts_a_blocked_system_call(number):
+    blocked = command("print(); os.read(os.pipe()[0], 1)")
+    with subprocess.Popen(blocked, stdout=subprocess.PIPE) as process:
+        try:
+            process.stdout.readline()
+            status = Path(f"/proc/{process.pid}/status")
+            wait_for("it is blocked", lambda: "S (sleeping)" in status.read_text())
+            process.send_signal(number)
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
