@@ -2,8 +2,8 @@
 
 An attacher connects devices to nodes through a fabric manager, a storage system or the like. The
 operator decides when to attach, repeats failed calls, and writes the result into the ResourceClaim.
-The vendor declares the attacher as an entry point in the group ``dragoman.attachers``, and
-``--attacher DRIVER=NAME`` makes the operator use it for a driver::
+``--attacher DRIVER=MODULE:CLASS`` makes the operator use an attacher for a driver. A package can
+also name it with an entry point in the group ``dragoman.attachers``, for ``DRIVER=NAME``::
 
     class MyAttacher:
         EXTERNAL_CONDITIONS = ()

@@ -1,9 +1,11 @@
-"""Loads attachers from the entry points in the group ``dragoman.attachers``."""
+"""Loads attachers by ``MODULE:CLASS``, or from the entry points in ``dragoman.attachers``."""
 
 from __future__ import annotations
 
+import inspect
+import re
 from collections.abc import Mapping
-from importlib.metadata import entry_points
+from importlib.metadata import EntryPoint, entry_points
 from typing import Final, cast
 
 from dra_core.errors import InvalidValue
@@ -15,6 +17,8 @@ from dra_operator.attaching.time_limit import TimeLimitedAttacher
 from dra_service.process import vendor_code
 
 GROUP: Final = "dragoman.attachers"
+_CLASS_PATH: Final = re.compile(r"[\w.]+:[\w.]+")
+_METHODS: Final = ("attach", "verify", "detach", "list_attachments")
 
 
 def load(
@@ -33,20 +37,54 @@ def load(
 
 
 def _create(driver: str, name: str, options: Mapping[str, str]) -> Attacher:
-    found = {entry.name: entry for entry in entry_points(group=GROUP)}
-    if name not in found:
-        known = ", ".join(sorted(found)) or "none"
-        raise InvalidValue(f"--attacher {driver}={name}: unknown attacher; installed: {known}")
-    try:
-        factory = cast("AttacherFactory", found[name].load())
-    except Exception as error:  # importing a vendor's package can raise anything
-        raise InvalidValue(
-            f"--attacher {driver}={name}: cannot load {found[name].value}: {error}"
-        ) from error
-    attacher = cast(
-        "Attacher", deprecated.adapted(factory(Context(driver, dict(options))), Attacher)
-    )
+    flag = f"--attacher {driver}={name}"
+    factory = _import_factory(flag, _entry_point(flag, name))
+    context = Context(driver, dict(options))
+    _check_signature(flag, factory, context)
+    attacher = cast("Attacher", deprecated.adapted(factory(context), Attacher))
     owner = f"attacher {name!r}"
-    vendor_code.check_methods(owner, attacher, ("attach", "verify", "detach", "list_attachments"))
+    missing = [f"{method}()" for method in _METHODS if not hasattr(attacher, method)]
+    # An installed attacher that lacks a method has always started, and must continue to.
+    if missing and _CLASS_PATH.fullmatch(name):
+        raise InvalidValue(f"{owner} lacks {', '.join(missing)}; see dra_operator.api.Attacher")
+    vendor_code.check_methods(owner, attacher, _METHODS)
+    if not hasattr(attacher, "EXTERNAL_CONDITIONS"):
+        raise InvalidValue(
+            f"{owner} has no EXTERNAL_CONDITIONS; add EXTERNAL_CONDITIONS = () to its class"
+        )
     check_tuple(f"EXTERNAL_CONDITIONS of {owner}", attacher.EXTERNAL_CONDITIONS or ())
     return attacher
+
+
+def _entry_point(flag: str, name: str) -> EntryPoint:
+    installed = {entry.name: entry for entry in entry_points(group=GROUP)}
+    if name in installed:
+        return installed[name]
+    if _CLASS_PATH.fullmatch(name):
+        return EntryPoint(name, name, GROUP)
+    known = ", ".join(sorted(installed)) or "none"
+    raise InvalidValue(
+        f"{flag}: unknown attacher; installed: {known}; for your own class, use MODULE:CLASS"
+    )
+
+
+def _import_factory(flag: str, entry: EntryPoint) -> AttacherFactory:
+    try:
+        return cast("AttacherFactory", entry.load())
+    except Exception as error:  # importing a vendor's package can raise anything
+        message = f"{flag}: cannot load {entry.value}: {error}"
+        if isinstance(error, ModuleNotFoundError):
+            message += "; install the module, or add its directory to PYTHONPATH"
+        raise InvalidValue(message) from error
+
+
+def _check_signature(flag: str, factory: AttacherFactory, context: Context) -> None:
+    """Reject a factory that cannot take the context. Errors inside one keep their traceback."""
+    try:
+        inspect.signature(factory, follow_wrapped=False).bind(context)
+    except ValueError:
+        return  # a compiled class may not declare its signature
+    except TypeError as error:
+        raise InvalidValue(
+            f"{flag}: an attacher must be a class with __init__(self, context): {error}"
+        ) from error

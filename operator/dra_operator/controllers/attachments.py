@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+import structlog
+
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse
 from dra_operator.attaching import attacher_loader, claim_client
@@ -13,6 +15,8 @@ from dra_operator.cache.store import Change
 from dra_operator.manager import Manager, When
 from dra_operator.process.resources import CLAIMS, RULES, SLICES
 from dra_service.process import retries
+
+_log = structlog.get_logger(__name__)
 
 NAME: Final = "attachments"
 #: Threads that delete expired taints.
@@ -24,6 +28,9 @@ _TRIES: Final = 6
 def setup(manager: Manager) -> None:
     s, api = manager.settings, manager.api
     attachers = attacher_loader.load(s.attachers, s.attacher_options)
+    for driver, name in s.attachers.items():
+        # The options are left out, because they may contain credentials.
+        _log.info("attacher loaded", driver=driver, attacher=name)
     # Each driver has its own, so that a slow attacher delays no other.
     workers = {driver: manager.workers(NAME, "attach", STEPS, growing=True) for driver in attachers}
     cluster_id = ""

@@ -35,9 +35,9 @@ The operator works with any DRA driver. It usually runs as a Deployment that the
 installs, but it can also run outside the cluster with a kubeconfig.
 
 Examples:
-  # Try the operator in a sandbox, which has no namespace for its Lease
+  # Try the operator in a sandbox, which sets the namespace of its Lease
   eval "$(dra sandbox up)"
-  dra-operator --no-leader-election
+  dra-operator
 
   # Run a single instance that only logs which pods the taints would evict
   dra-operator --mode observe --no-leader-election
@@ -194,8 +194,8 @@ def _parameters() -> list[click.Parameter]:
             ["--attacher", "attachers"],
             multiple=True,
             metavar="DRIVER=NAME",
-            help="Attach this driver's devices with the named attacher. The flag can be "
-            "repeated.  [default: none]",
+            help="Attach this driver's devices with this attacher. NAME is an installed attacher, "
+            "or MODULE:CLASS. The flag can be repeated.  [default: none]",
         ),
         click.Option(
             ["--attacher-option", "attacher_options"],
@@ -383,7 +383,7 @@ def _check_url(url: str) -> None:
 def _attacher(text: str) -> tuple[str, str]:
     driver, equals, name = text.partition("=")
     if not equals or not name:
-        raise InvalidValue(f"--attacher {text!r} must be DRIVER=NAME")
+        raise InvalidValue(f"--attacher {text!r} must be DRIVER=NAME or DRIVER=MODULE:CLASS")
     names.check_driver_name(driver)
     return driver, name
 

@@ -1,0 +1,73 @@
+"""``--attacher DRIVER=MODULE:CLASS`` loads a class without an entry point."""
+
+import sys
+
+import pytest
+
+from dra_core.errors import InvalidValue
+from dra_operator.attaching import attacher_loader
+
+DRIVER = "my.example.com"
+MODULE = """
+class NoMethods:
+    def __init__(self, context):
+        self.context = context
+
+class NoConstant(NoMethods):
+    def attach(self, request, timeout): ...
+    def verify(self, request, timeout): ...
+    def detach(self, device, owner, timeout): ...
+    def list_attachments(self, timeout):
+        return [self.context]
+
+class Complete(NoConstant):
+    EXTERNAL_CONDITIONS = ()
+
+class NoContext: ...
+
+class Buggy:
+    def __init__(self, context):
+        len(5)
+
+instance = Complete(None)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _module(tmp_path, monkeypatch):
+    (tmp_path / "own.py").write_text(MODULE)
+    monkeypatch.syspath_prepend(tmp_path)
+    yield
+    sys.modules.pop("own", None)
+
+
+def test_the_class_gets_its_driver_and_options():
+    attachers = attacher_loader.load({DRIVER: "own:Complete"}, {DRIVER: {"url": "x"}})
+    (context,) = attachers[DRIVER].list_attachments(60)
+    assert context.driver == DRIVER
+    assert context.options == {"url": "x"}
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        ("absent:Complete", "install the module, or add its directory to PYTHONPATH"),
+        ("own:Absent", "has no attribute 'Absent'"),
+        ("own:", "for your own class, use MODULE:CLASS"),
+        ("./own.py:Complete", "for your own class, use MODULE:CLASS"),
+        (".own:Complete", "cannot load .own:Complete"),
+        ("own:instance", "must be a class with __init__(self, context)"),
+        ("own:NoContext", "must be a class with __init__(self, context)"),
+        ("own:NoMethods", "lacks attach(), verify(), detach(), list_attachments()"),
+        ("own:NoConstant", "add EXTERNAL_CONDITIONS = () to its class"),
+    ],
+)
+def test_a_mistake_is_explained(name, message):
+    with pytest.raises(InvalidValue) as error:
+        attacher_loader.load({DRIVER: name}, {})
+    assert message in str(error.value)
+
+
+def test_a_bug_in_the_constructor_is_not_blamed_on_its_signature():
+    with pytest.raises(TypeError, match="has no len"):
+        attacher_loader.load({DRIVER: "own:Buggy"}, {})
