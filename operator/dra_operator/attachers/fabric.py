@@ -78,7 +78,7 @@ class FabricAttacher:
         if not usable or len(existing) > 1:
             return AttachProgress(False, "waiting for an earlier attachment to be removed")
         state = usable[0].state
-        return AttachProgress(state == "attached", f"state in the fabric: {state}")
+        return AttachProgress(state == "attached", f"the fabric reports the device as {state}")
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
         for item in self._find(request.device, request.owner, timeout):
@@ -94,7 +94,7 @@ class FabricAttacher:
                     self._client.detach(item.id, timeout)
         except (Unreachable, RequestError) as error:
             raise RetryLater(str(error)) from error
-        return AttachProgress(not existing, "state in the fabric: detaching")
+        return AttachProgress(not existing, "the fabric reports the device as detaching")
 
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:
         found = []

@@ -10,7 +10,7 @@ import structlog
 from dra_core.repair.latches import Latch
 from dra_core.repair.repair_policy import KIND, Policy
 from dra_core.repair.repair_progress import Repair
-from dra_core.repair.repair_states import Phase, PolicyPhase
+from dra_core.repair.repair_states import Phase, PolicyPhase, Trigger
 from dra_core.repair.repair_waits import is_finished
 from dra_core.wire import JSON
 from dra_operator.process.interfaces import OwnObject
@@ -28,6 +28,14 @@ _EVENTS: Final = {
     Phase.TESTING: ("Normal", "RepairTesting"),
     Phase.RETURNED: ("Normal", "RepairSucceeded"),
     Phase.FAILED: ("Warning", "RepairFailed"),
+}
+_NOTES: Final = {
+    Phase.DRAINING: "Draining {card}",
+    Phase.REPAIRING: "Running the repair pod for {card}",
+    Phase.RESTARTING: "Restarting the driver of {card}",
+    Phase.TESTING: "Running the test pod for {card}",
+    Phase.RETURNED: "Device {card} is back in service",
+    Phase.FAILED: "The repair of {card} failed",
 }
 _WARNINGS: Final[Mapping[str, str]] = {
     PolicyPhase.BRAKING: "RepairBraking",
@@ -87,8 +95,7 @@ class Reporter:
             reason=text,
         )
         if repair.phase in _EVENTS:
-            note = f"{repair.title}, attempt {repair.attempt.number}: {text}"
-            self._events.record(self._subject, *_EVENTS[repair.phase], note)
+            self._events.record(self._subject, *_EVENTS[repair.phase], _note(repair))
 
     def _count_ended(self, repair: Repair) -> None:
         """For a repair that lets go of its card without a return. A Failed one stays Failed."""
@@ -102,3 +109,21 @@ class Reporter:
         duration = repair.since - (repair.started_at or repair.since)
         self._metrics.repairs_finished_total.labels(result=result).inc()
         self._metrics.repair_duration_seconds.labels(result).observe(duration.total_seconds())
+
+
+def _note(repair: Repair) -> str:
+    """Returns the text of the Event for the phase that a repair has entered."""
+    note = _NOTES[repair.phase].format(card=repair.title)
+    if repair.attempt.number > 1:
+        note += f" in attempt {repair.attempt.number}"
+    if repair.phase is Phase.RETURNED:
+        return note
+    if repair.message:
+        return f"{note}: {repair.message}"
+    if repair.phase is not Phase.DRAINING:
+        return note
+    fault = repair.fault
+    # Other faults are described by a whole sentence, or by a user's own text.
+    if fault.trigger is Trigger.FAULT and fault.text.startswith(("taint ", "alert ")):
+        return f"{note} because of {fault.text}"
+    return f"{note}: {fault.text}"

@@ -37,6 +37,35 @@ def reasons(world):
     return [call.args[2] for call in world.events.record.call_args_list]
 
 
+def notes(world):
+    return [call.args[3] for call in world.events.record.call_args_list]
+
+
+def test_each_event_says_what_the_repair_does():
+    world = World(2)
+    world.fail(GPU)
+    world.run(20, repaired_by_pod(world))
+
+    card = notes(world)[0].split()[1]
+    assert card.endswith(f"/{GPU}")
+    assert notes(world) == [
+        f"Draining {card} because of taint {KEY}=79:NoSchedule",
+        f"Running the repair pod for {card}",
+        f"Running the test pod for {card}",
+        f"Device {card} is back in service",
+    ]
+
+
+def test_events_say_why_a_repair_is_repeated_and_why_it_fails():
+    world = World(2, attempts=2)
+    world.fail(GPU)
+    world.run(20, lambda _: "Failed")
+
+    _, _, second_drain, _, failure = notes(world)
+    assert f"{GPU} in attempt 2: pod " in second_drain
+    assert failure.endswith(f"{GPU} failed in attempt 2: {message(world)}")
+
+
 def test_a_card_is_drained_repaired_tested_and_returned():
     world = World(2)
     for device in world.devices:
