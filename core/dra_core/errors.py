@@ -8,6 +8,7 @@
     │   ├── InvalidQuantity     not a resource.Quantity
     │   ├── InvalidVersion      not a semantic version
     │   └── InvalidObject       an API object lacks what the API server guarantees
+    │       ├── InvalidClaimParameters  the driver rejects parameters that are in the claim itself
     │       └── InvalidField    the same, and it is known in which field
     ├── ClaimError              a claim cannot be prepared or unprepared
     │   ├── ClaimGone           the claim does not exist, or has another UID
@@ -97,6 +98,10 @@ class InvalidVersion(InvalidValue):
 
 class InvalidObject(InvalidValue):
     """An object, or a part of it such as the parameters of a claim, is not valid."""
+
+
+class InvalidClaimParameters(InvalidObject):
+    """The author of a claim wrote invalid parameters. Those of a DeviceClass do not raise this."""
 
 
 class InvalidField(InvalidObject):

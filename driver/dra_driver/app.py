@@ -268,6 +268,7 @@ class _KubeletPlugin:
             with_taints=monitor.with_taints if monitor else lambda pool: pool,
             prepared=claims.prepared.results,
             held=claims.prepared.hardware,
+            pod_interfaces=claims.prepared.pod_interfaces,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
             others=self._others,
             awaits_registration=node.registration_timeout > 0,

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar, overload
 
 from dra_core.claims.parameter_shapes import Shape, expected, shape_of
-from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.errors import InvalidClaimParameters, InvalidObject, InvalidValue
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.quantity import Quantity
 from dra_core.wire import json_text
@@ -73,9 +73,10 @@ def configuration(claim: Claim, result: AllocationResult, kind: object) -> Any:
             raise ValueError(f"they are nested too deeply; the limit is {_DEPTH} levels")  # noqa: TRY301
         return read(shape, chosen.parameters if chosen else {})
     except ValueError as error:
-        raise InvalidObject(
-            f"invalid parameters in the {source} for request {result.request!r}: {error}"
-        ) from error
+        message = f"invalid parameters in the {source} for request {result.request!r}: {error}"
+        if chosen and source == "claim":
+            raise InvalidClaimParameters(message) from error
+        raise InvalidObject(message) from error
 
 
 def read(shape: Shape, value: Any) -> Any:

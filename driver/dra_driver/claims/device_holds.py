@@ -41,6 +41,8 @@ class Hold:
     claim: str
     results: tuple[AllocationResult, ...] | None
     hardware: Mapping[DeviceId, Hardware] = empty_map()
+    #: The unshared devices for which ``prepare`` has reported a network interface in the pod.
+    pod_interfaces: frozenset[DeviceId] = frozenset()
 
     def has(self, device: DeviceId) -> bool:
         return any(exclusivity.same_device(r.device_id, device) for r in self.results or ())
@@ -143,6 +145,10 @@ class DeviceHolds:
                 for result in hold.results or ()
                 if not result.admin_access and (found := hold.hardware.get(result.device_id))
             }
+
+    def pod_interfaces(self) -> set[DeviceId]:
+        with self._lock:
+            return {device for hold in self._holds.values() for device in hold.pod_interfaces}
 
     def _check_unknown(self, uid: ClaimUID) -> None:
         for unknown in self._unknown - {uid}:

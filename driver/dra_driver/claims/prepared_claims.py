@@ -114,6 +114,10 @@ class PreparedClaims:
         """Returns the devices in use as they were when their claims were prepared."""
         return self._holds.hardware()
 
+    def pod_interfaces(self) -> set[DeviceId]:
+        """Returns the devices that may have moved into the network namespace of their pod."""
+        return self._holds.pod_interfaces()
+
     def take_blocking(self) -> frozenset[ClaimUID]:
         """Returns the claims because of which others were refused since the last call."""
         return self._holds.take_blocking()
@@ -186,8 +190,13 @@ class PreparedClaims:
                 self._holds.add(claim, hold)
 
     def _hold(self, record: ClaimRecord) -> Hold:
-        claim = record.claim
-        return Hold(str(claim.reference), claim.results_of(self._driver), record.hardware)
+        results = record.claim.results_of(self._driver)
+        pod_interfaces = frozenset(
+            result.device_id
+            for result, details in zip(results, record.details.devices, strict=False)
+            if "networkData" in details and not result.share_id
+        )
+        return Hold(str(record.claim.reference), results, record.hardware, pod_interfaces)
 
     def _hold_without_record(self, claim: ClaimUID) -> Hold | None:
         """Returns what the CDI file says, or None if this instance already knows more."""

@@ -5,12 +5,25 @@ from __future__ import annotations
 import threading
 from typing import Final
 
-from dra_core.errors import DeviceAbsent
+from dra_core.errors import DeviceAbsent, InvalidClaimParameters
 from dra_core.names import ClaimUID
 from dra_driver.process.metrics import Metrics
 
 #: Failures that are remembered; several times the pods of a node.
 _REMEMBERED: Final = 1024
+
+
+def result_label(operation: str, error: BaseException | None) -> str:
+    """Returns the ``result`` under which the metrics count an operation on a claim.
+
+    Invalid parameters in a claim are its author's mistake, and no failure of the driver. In a
+    recovery they are a failure, because the driver has accepted the same parameters before.
+    """
+    if error is None:
+        return "done"
+    if operation == "prepare" and isinstance(error, InvalidClaimParameters):
+        return "invalid_parameters"
+    return "failed"
 
 
 class RepeatedFailures:
@@ -27,7 +40,7 @@ class RepeatedFailures:
             return  # an unplugged device is expected to fail until it is back
         with self._lock:
             had_failed = self._failed.pop((operation, claim), False)
-            if error is None:
+            if result_label(operation, error) != "failed":
                 return
             self._failed[operation, claim] = True
             if len(self._failed) > _REMEMBERED:

@@ -32,17 +32,28 @@ class Metrics(MetricSet):
         )
         self.claim_operation_seconds = self.histogram(
             "claim_operation_seconds",
-            "Time to prepare or unprepare a claim, by operation and result.",
+            "Time to prepare or unprepare a claim, by operation and result: done, failed, or "
+            "invalid_parameters if the claim's own parameters are invalid.",
             "operation",
             "result",
         )
         self.claim_repeated_failures_total = self.counter(
             "claim_repeated_failures_total",
-            "Failed operations whose previous attempt for the same claim also failed.",
+            "Failed operations whose previous attempt for the same claim also failed. Invalid "
+            "parameters in the claim itself do not count.",
             "operation",
         )
         self.orphaned_claims = self.gauge(
             "orphaned_claims", "Prepared claims that are deleted or deallocated."
+        )
+        self.devices = self.gauge(
+            "devices",
+            "Devices by state: present (returned by pools(), or moved into a pod as its network "
+            "interface), withdrawn (the same, while the driver cannot prepare claims) or vanished "
+            "(in use, but no longer returned). All are 0 unless this instance is the publisher.",
+            "driver",
+            "node",
+            "state",
         )
         self.device_health = self.gauge(
             "device_health", "Devices by state of health, if the profile reports it.", "state"
@@ -85,6 +96,7 @@ class Metrics(MetricSet):
         )
         for labels in itertools.product(_OPERATIONS, _RESULTS):
             self.claim_operation_seconds.labels(*labels)
+        self.claim_operation_seconds.labels("prepare", "invalid_parameters")
         for operation in _OPERATIONS:
             self.claim_repeated_failures_total.labels(operation)
         for verb in _VERBS:

@@ -23,6 +23,7 @@ from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.event_sender import EventSender
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
+from dra_driver.publishing.device_census import PodInterfaces
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher import Publisher
@@ -68,6 +69,7 @@ class SliceController:
         identity: str,
         prepared: Prepared = dict,
         held: Held = dict,
+        pod_interfaces: PodInterfaces = frozenset,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         on_failure: Callable[[], None] = lambda: None,
         with_taints: Callable[[Pool], Pool] = lambda pool: pool,
@@ -104,6 +106,7 @@ class SliceController:
             holds_lock=lock.is_held,
             watch_shared=self._watch_shared,
             scopes=tuple(Scope) if shared else (Scope.NODE,),
+            pod_interfaces=pod_interfaces,
         )
         #: What has to happen before unused devices are offered again.
         self._withheld_until: frozenset[str] = frozenset()

@@ -197,6 +197,11 @@ class DesiredPools:
         self.none_valid: str | None = None
         self._last_report: DiscoveryResult | None = None
 
+    @property
+    def reported_pools(self) -> Sequence[Pool]:
+        """The pools of the last successful call of ``pools()``, including what is invalid."""
+        return self._last_report.pools if self._last_report else ()
+
     def follow_version(self, server_minor: int) -> None:
         """Validate the last report again if the server has other rules than were applied to it.
 

@@ -27,6 +27,7 @@ from dra_core.names import DriverName, NodeName, PoolName
 from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
+from dra_driver.publishing.device_census import DeviceCensus, PodInterfaces
 from dra_driver.publishing.discovery import SLOW, DesiredPools, DiscoveryResult
 from dra_driver.publishing.pool_writer import PoolWriter
 from dra_driver.publishing.rate_limits import (
@@ -120,6 +121,7 @@ class Publisher:
         holds_lock: Callable[[], bool] = lambda: True,
         watch_shared: Callable[[], None] = lambda: None,
         scopes: Collection[Scope] = tuple(Scope),
+        pod_interfaces: PodInterfaces = frozenset,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._api = api
@@ -168,6 +170,7 @@ class Publisher:
         self._events = events
         self._metrics = metrics
         metrics.pools_rejected.set_function(lambda: self._desired.invalid_count)
+        self._census = DeviceCensus(driver, node, metrics, pod_interfaces)
         self._started = clock()
         self._synchronized = False
         self._last_error = "the pools are not published yet"
@@ -289,6 +292,7 @@ class Publisher:
             if not before:
                 _log.info("another instance is the publisher, standing by")
                 self._metrics.devices_rejected.clear()  # only the publisher keeps it up to date
+                self._census.reset()
         elif before:
             _log.info("became the publisher")
 
@@ -302,6 +306,11 @@ class Publisher:
         self.features.read_version(self._api.minor_version)
         self._desired.follow_version(self.features.minor or NEWEST.minor)
         valid = self._collect_pools(is_withholding=is_withholding)
+        self._census.update(
+            self._desired.reported_pools,
+            self._retention.removed_in_use,
+            is_withholding=is_withholding,
+        )
         if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):
             self._store.require(Scope.SHARED)
             self._watch_shared()

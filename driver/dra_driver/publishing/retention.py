@@ -132,6 +132,8 @@ class Retention:
         self._recorded: dict[PoolName, Pool] | None = None
         self._recorded_at = -math.inf
         self.usage = usage
+        #: The removed or invalid devices that claims are known to use, see :meth:`removed_pools`.
+        self.removed_in_use: set[DeviceId] = set()
 
     def remember(self, published: Sequence[PublishedSlice]) -> None:
         """Remember the published devices, so that they can be restored if a slice is deleted."""
@@ -169,7 +171,9 @@ class Retention:
         }
         now = self._clock()
         self._removed_at = {device: self._removed_at.get(device, now) for device in removed}
-        names = sorted({device.pool for device in self._in_use(removed)} - pools.keys())
+        allocations = self._in_use(removed)
+        self.removed_in_use = {device for device, results in allocations.items() if results}
+        names = sorted({device.pool for device in allocations} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
     def _remember_held(self) -> None:

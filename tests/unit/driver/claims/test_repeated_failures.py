@@ -2,12 +2,13 @@
 
 import pytest
 
-from dra_core.errors import DeviceAbsent
+from dra_core.errors import DeviceAbsent, InvalidClaimParameters
 from dra_driver.claims.repeated_failures import RepeatedFailures
 from dra_driver.process.metrics import Metrics
 from dra_testing.metric_values import values
 
 BUG, ABSENT = OSError(), DeviceAbsent("unplugged")
+TYPO = InvalidClaimParameters("unknown kind")
 
 
 @pytest.mark.parametrize(
@@ -18,6 +19,8 @@ BUG, ABSENT = OSError(), DeviceAbsent("unplugged")
         ("prepare", [("a", ABSENT), ("a", ABSENT)], 1),
         ("recover", [("a", ABSENT), ("a", ABSENT)], 0),
         ("recover", [("a", BUG), ("a", BUG)], 1),
+        ("prepare", [("a", TYPO), ("a", TYPO), ("a", BUG)], 0),
+        ("recover", [("a", TYPO), ("a", TYPO)], 1),
         pytest.param("prepare", [(n, BUG) for n in (*range(2000), 1999, 0)], 1, id="bounded"),
     ],
 )
