@@ -6,7 +6,7 @@ The store's changes only mark pools. :meth:`DeviceCounts.report` counts those ag
 from __future__ import annotations
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -22,11 +22,12 @@ from dra_core.control import binding
 from dra_core.errors import DraError
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
+from dra_core.model.usage import ClaimInUse, SliceTaints
 from dra_core.names import DriverName
 from dra_core.pools import taints
 from dra_operator.cache.pools import Pool
 from dra_operator.cache.store import Change, Store, Stored
+from dra_operator.controllers.pod_waits import PodWaits
 from dra_operator.manager import Manager, When
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.metrics import Metrics
@@ -46,7 +47,9 @@ _CLASSES_INTERVAL: Final = 30.0
 def setup(manager: Manager) -> None:
     if manager.settings.namespaces:
         return  # devices that other namespaces use would look free
-    counts = DeviceCounts(manager.store, manager.metrics, _Classes(manager))
+    counts = DeviceCounts(
+        manager.store, manager.metrics, _Classes(manager), manager.clock.monotonic
+    )
 
     def report() -> float:
         """Pauses long enough to use at most 5% of a CPU core."""
@@ -80,14 +83,18 @@ class _Classes:
 
 class DeviceCounts:
     def __init__(
-        self, store: Store, metrics: Metrics, classes: Callable[[], Sequence[DeviceClass]] = tuple
+        self,
+        store: Store,
+        metrics: Metrics,
+        classes: Callable[[], Sequence[DeviceClass]] = tuple,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._classes = classes
         self._store = store
         self._metrics = metrics
-        #: The store's lock guards these two: pools to count again, and UIDs of waiting pods.
+        #: The store's lock guards these two: pools to count again, and the waiting pods.
         self._outdated: set[Pool] = set()
-        self._waiting: set[str] = set()
+        self._waits = PodWaits(clock)
         #: By UID of a claim: whose binding conditions it waits for. The same lock guards it.
         self._awaited: dict[str, set[DriverName]] = {}
         self._by_pool: dict[Pool, Counts] = {}
@@ -98,10 +105,7 @@ class DeviceCounts:
 
     def _changed(self, change: Change) -> None:
         item = change.item
-        if isinstance(item, Pod) and item.waits_for_scheduler:
-            self._waiting.add(change.uid)
-        else:
-            self._waiting.discard(change.uid)
+        self._waits.handle(change)
         if isinstance(item, ClaimInUse) and (drivers := binding.awaited_drivers(item)):
             self._awaited[change.uid] = drivers
         else:
@@ -125,6 +129,7 @@ class DeviceCounts:
             outdated, self._outdated = self._outdated, set()
             if export and not self._series:
                 outdated = set(cluster.published_pools((None, None, None)))
+            binding_waits = self._waits.measure_binding(cluster)
         if not export:
             for gauge in list(self._series):
                 self._replace(gauge, {})
@@ -136,16 +141,17 @@ class DeviceCounts:
         with self._store.locked() as cluster:
             unhealthy = Counter(device[:1] for device in cluster.unhealthy_devices())
             awaited = Counter((d,) for drivers in self._awaited.values() for d in drivers)
-        pending = self._pending()
+        self._report_pending()
         states = self._total.states
         drivers = {driver for driver, _ in states}
         known = [(d, state.value) for d in drivers for state in State if state is not State.UNKNOWN]
         self._replace(self._metrics.devices, {labels: states[labels] for labels in known})
         self._replace(self._metrics.devices_in_use, _largest(self._total.in_use))
-        self._replace(self._metrics.claims_pending, _largest(pending))
         zeros = {(driver,): 0 for driver in drivers}
         self._replace(self._metrics.devices_unhealthy, zeros | unhealthy)
         self._replace(self._metrics.claims_awaiting_binding, zeros | awaited)
+        longest_waits = {(driver,): seconds for driver, seconds in binding_waits.items()}
+        self._replace(self._metrics.binding_wait_seconds, longest_waits)
 
     def _count(self, pool: Pool) -> None:
         if before := self._by_pool.pop(pool, None):
@@ -162,28 +168,45 @@ class DeviceCounts:
             self._total.states.update(counts.states)
             self._total.in_use.update(counts.in_use)
 
-    def _pending(self) -> Counter[tuple[str, str]]:
-        """Count the unallocated claims of waiting pods, by namespace and DeviceClass.
+    def _report_pending(self) -> None:
+        """Export the number of unallocated claims and the longest wait, with the same labels."""
+        waits = self._pending_waits()
+        counts = _largest(Counter({labels: len(seconds) for labels, seconds in waits.items()}))
+        longest_waits = dict.fromkeys(counts, 0)
+        for labels, seconds in waits.items():
+            series = labels if labels in counts else OTHERS
+            longest_waits[series] = max(longest_waits[series], *seconds)
+        self._replace(self._metrics.claims_pending, counts)
+        self._replace(self._metrics.pending_wait_seconds, longest_waits)
+
+    def _pending_waits(self) -> dict[tuple[str, str], list[int]]:
+        """Returns how long pods have waited for each unallocated claim, by namespace and class.
 
         A pod gets its claim for extended resources only once it fits. Until then it counts as one.
         """
+        claim_waits: dict[tuple[str, str], int] = {}
+        extended_waits = []
         with self._store.locked() as cluster:
-            pods = [cluster.pods[uid] for uid in self._waiting]
-            names = {(pod.namespace, claim.name) for pod in pods for claim in pod.claims}
-            claims = [cluster.find_claim(*name) for name in names]
-            pods = [p for p in pods if not cluster.find_claim(p.namespace, p.extended_claim)]
-        resources = {name for pod in pods for name in pod.extended_resources}
+            for uid, seconds in self._waits.seconds_by_pod().items():
+                pod = cluster.pods[uid]
+                for pod_claim in pod.claims:
+                    key = (pod.namespace, pod_claim.name)
+                    claim_waits[key] = max(claim_waits.get(key, 0), seconds)
+                if not cluster.find_claim(pod.namespace, pod.extended_claim):
+                    extended_waits.append((pod, seconds))
+            claims = [(cluster.find_claim(*key), seconds) for key, seconds in claim_waits.items()]
+
+        waits = defaultdict(list)
+        for claim, seconds in claims:
+            if claim and not claim.results:
+                for class_name in {name for _, name in claim.classes}:
+                    waits[claim.namespace, class_name].append(seconds)
+        resources = {name for pod, _ in extended_waits for name in pod.extended_resources}
         classes = {r: c.metadata.name for r in resources if (c := backing(r, self._classes()))}
-        return Counter(
-            (claim.namespace, name)
-            for claim in claims
-            if claim and not claim.results
-            for name in {name for _, name in claim.classes}
-        ) + Counter(
-            (pod.namespace, name)
-            for pod in pods
-            for name in {classes[r] for r in pod.extended_resources if r in classes}
-        )
+        for pod, seconds in extended_waits:
+            for class_name in {classes[r] for r in pod.extended_resources if r in classes}:
+                waits[pod.namespace, class_name].append(seconds)
+        return waits
 
     def _replace(self, gauge: Gauge, values: Mapping[Any, int]) -> None:
         """Not with ``clear()``: a scrape would miss time series that stay."""

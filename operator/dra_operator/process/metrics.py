@@ -173,6 +173,17 @@ class Metrics(MetricSet):
             "namespace",
             "class",
         )
+        self.pending_wait_seconds = self.gauge(
+            "pending_wait_seconds",
+            "Longest wait of a pod with an unallocated claim, without time behind a gate.",
+            "namespace",
+            "class",
+        )
+        self.binding_wait_seconds = self.gauge(
+            "binding_wait_seconds",
+            "Longest wait of a pod for binding conditions, over all allocations of its claims.",
+            "driver",
+        )
         self.claims_awaiting_binding = self.gauge(
             "claims_awaiting_binding",
             "Allocated claims that wait for a binding condition, by driver.",
