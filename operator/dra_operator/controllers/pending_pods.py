@@ -129,6 +129,8 @@ class PendingPods:
             scope = f"/namespaces/{namespace}" if namespace else ""
             path = f"{snapshots.CORE}{scope}/pods"
             for pod in snapshots.list_objects(self._api, path, "Pod", _PENDING):
+                if pod["spec"].get("schedulingGates"):
+                    continue  # it waits for its queue, and the scheduler has not tried it yet
                 created = times.parse(pod["metadata"]["creationTimestamp"])
                 if created <= created_before and reduced.needs_devices(pod):
                     yield pod
