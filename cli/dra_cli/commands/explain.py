@@ -19,7 +19,8 @@ from dra_cli.outputs import explanations
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.errors import DraError, InvalidValue, counted
+from dra_core.errors import ApiForbidden, ApiNotFound, DraError, InvalidValue, counted
+from dra_core.pending import kueue
 from dra_core.pending.progress import explain_claim
 from dra_core.pending.waiting import explain_one, explain_waiting, explain_workload
 from dra_core.wire import JSON
@@ -91,7 +92,7 @@ def explain(
 
     KIND is pod, claim, deployment, statefulset, replicaset, daemonset, job, cronjob, or another
     kind that "dra simulate" supports, such as jobset. NAME can also be NAMESPACE/NAME. A single
-    NAME without KIND refers to a pod.
+    NAME without KIND refers to a pod. KIND/NAME can also be any object that Kueue manages.
 
     The command works with any DRA driver on Kubernetes 1.34 or later, and changes nothing. With -f,
     it reads manifests or the output of "dra snapshot" instead of a cluster.
@@ -123,14 +124,15 @@ def explain(
         named = [cluster.resolved(item, client, snapshot) for item in named]
         named = [replace(item, namespace=item.namespace or default) for item in named]
         scope = "" if all_namespaces else default
+        owner_namespace = default if client else namespace or "default"
+        found = [_look_up(item, owner_namespace, client, snapshot) for item in named]
         if client:
-            found = [cluster.get(client, item) for item in named]
-            spaces = {item.namespace for item in named} or {scope}
+            spaces = set(map(namespace_of, found)) or {scope}
             space = min(spaces) if len(spaces) == 1 else ""
             nodes = _nodes_if_running(found)
             cluster.from_server(client, snapshot, space, terminal.notice, only_nodes=nodes)
         else:
-            found = [cluster.find(item, snapshot) for item in named] or _manifests(snapshot)
+            found = found or _manifests(snapshot)
         set_scheduler(snapshot, kubernetes_version, feature_gates)
         with cluster.valid(", ".join(map(str, named)) or "the pods"):
             pods = _pods(found, scope, labels, snapshot)
@@ -167,6 +169,24 @@ def _read(
     for text in cluster.unknown_kinds(snapshot):
         terminal.notice(text)
     return None, namespace or ("default" if named else "")
+
+
+def _look_up(
+    subject: Subject, owner_namespace: str, client: ApiClient | None, snapshot: ClusterSnapshot
+) -> JSON:
+    """Returns the named object. ``tfjob/NAME`` is a pod or, failing that, a Workload's owner."""
+    try:
+        return cluster.get(client, subject) if client else cluster.find(subject, snapshot)
+    except (ApiNotFound, ApiForbidden, InvalidValue):
+        if not subject.doubt:
+            raise
+        if client:
+            cluster.read_kueue_workloads(client, snapshot, owner_namespace, terminal.notice)
+        with cluster.valid("the Workloads"):
+            owner = cluster.kueue_owner(subject, owner_namespace, snapshot)
+        if owner is None:
+            raise
+        return owner
 
 
 def _nodes_if_running(items: Sequence[JSON]) -> list[str]:
@@ -209,6 +229,8 @@ def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
             raise InvalidValue(f"not allowed to list the pods of {workloads.title(item)}")
         custom = custom_workloads.BY_NAME.get(item["kind"])
         if custom and not workloads.pods_of(item, snapshot):
+            if explanation := kueue.explain_owner(item, snapshot):
+                return explanation
             raise InvalidValue(
                 f"{workloads.title(item)} has no pods that wait or run, going by the label "
                 f"{custom.name_label}; check name and namespace, or try its manifest with "
@@ -217,6 +239,8 @@ def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
         return explain_workload(item, snapshot)
     if item["kind"] == "Pod":
         return explain_one(item, snapshot)
+    if item["kind"] != "ResourceClaim" and (explanation := kueue.explain_owner(item, snapshot)):
+        return explanation
     return explain_claim(item, snapshot, explain_one)
 
 

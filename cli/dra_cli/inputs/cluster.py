@@ -14,10 +14,10 @@ from dra_cli.inputs.documents import Document, load
 from dra_cli.lint.pods import asks_for_devices, has_pod_spec
 from dra_cli.lint.references import generated_templates
 from dra_core.allocation.placement.nodes import requests
-from dra_core.cluster import rejections
+from dra_core.cluster import kueue_index, rejections
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
-from dra_core.pending import circumstances
+from dra_core.errors import ApiError, ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
+from dra_core.pending import kueue
 from dra_core.workloads import custom_workloads, workloads
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
@@ -31,7 +31,7 @@ _CORE_KINDS: Final = ("Pod", "Event", *snapshots.OF_NAMESPACE)
 _ROOTS: Final = {**dict.fromkeys(_CORE_KINDS, CORE), **_APPS}
 _IN_NAMESPACE: Final = ("ResourceClaim", "ResourceClaimTemplate", "Workload")
 _NAMED: Final = ("Node", "Pod", "ResourceClaim", "ResourceClaimTemplate", *workloads.KINDS)
-_KUEUE: Final = tuple(f"/apis/{circumstances.KUEUE}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
+_KUEUE: Final = tuple(f"/apis/{kueue_index.GROUP}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
 #: What an answer from files lacks without each kind.
 _NEEDED: Final = {
     "ResourceClaim": "devices in use appear available",
@@ -139,8 +139,10 @@ def read_about(
         snapshots.read_refused_writes(client, cluster, items)
     missing = "errors reported by the kubelet are not shown"
     for namespace in sorted(set(map(namespace_of, pods))):
-        about = {pod["metadata"]["name"] for pod in pods if namespace_of(pod) == namespace}
-        field = f"name={min(about)}" if len(about) == 1 else "kind=Pod"
+        about = {pod["metadata"]["name"]: pod for pod in pods if namespace_of(pod) == namespace}
+        field = f"name={min(about)}"
+        if len(about) > 1 or any(map(kueue_index.pod_group, about.values())):
+            field = "kind=Pod"
         query, where = {"fieldSelector": f"involvedObject.{field}"}, path("Event", namespace)
         if "Event" not in cluster.unlisted:
             snapshots.read_if_allowed(
@@ -155,12 +157,38 @@ def read_about(
     for item in items:
         snapshots.read_history(client, cluster, item)
     snapshots.read_owners(client, cluster, pods)
-    for namespace in {namespace_of(item) for item in items if circumstances.is_queued(item)}:
-        for root in _KUEUE:
-            with contextlib.suppress(ApiNotFound, ApiForbidden):
-                where = f"{root}/namespaces/{namespace}/workloads"
-                cluster.add(snapshots.list_objects(client, where, "Workload"))
-                break
+    for namespace in {namespace_of(item) for item in items if kueue.may_be_queued(item)}:
+        read_kueue_workloads(client, cluster, namespace, notice)
+
+
+def read_kueue_workloads(
+    client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice
+) -> None:
+    """Adds Kueue's Workloads of a namespace, or of all if it is "", as far as they can be read."""
+    if cluster.has_listed("Workload", namespace):
+        return
+    scope = f"/namespaces/{namespace}" if namespace else ""
+    for root in _KUEUE:
+        try:
+            cluster.add(snapshots.list_objects(client, f"{root}{scope}/workloads", "Workload"))
+        except ApiNotFound:
+            continue
+        except ApiForbidden:
+            return  # this is also the answer of a cluster without Kueue
+        except ApiError as error:
+            notice(f"the Workloads of Kueue are not known: {error}")
+            return
+        break
+    cluster.listed.add(("Workload", namespace))
+
+
+def kueue_owner(subject: Subject, namespace: str, cluster: ClusterSnapshot) -> JSON | None:
+    """Reads NAMESPACE/NAME as KIND/NAME, and returns a stand-in if that object owns a Workload."""
+    for kind in cluster.kueue().owner_kinds(namespace, subject.name):
+        if subject.namespace.lower() in (kind.lower(), f"{kind.lower()}s"):
+            metadata = {"namespace": namespace, "name": subject.name}
+            return {"kind": kind, "metadata": metadata, "spec": {}}
+    return None
 
 
 def names(client: ApiClient, kind: str, namespace: str) -> list[str]:

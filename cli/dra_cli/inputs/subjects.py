@@ -29,7 +29,7 @@ _GROUPS: Final = (
 )
 _OTHER_KIND: Final = (
     "; if {!r} is a kind and not a namespace, select its pods with -l LABELS: that kind is not "
-    "supported"
+    "supported, unless the object has a Kueue Workload"
 )
 _KEY, _VALUE = r"[A-Za-z0-9][\w./-]*", r"[\w.-]*"
 _REQUIREMENT: Final = re.compile(

@@ -17,6 +17,7 @@ from dra_core.allocation.allocator.node_selectors import unknown_node
 from dra_core.allocation.placement.nodes import Amounts
 from dra_core.allocation.placement.places import Fleet
 from dra_core.cluster import terminating
+from dra_core.cluster.kueue_index import KueueIndex
 from dra_core.control import eviction
 from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
@@ -81,6 +82,7 @@ class ClusterSnapshot:
         #: By namespace and name of a pod, its Events. Built on demand.
         self._events: dict[Key, list[JSON]] | None = None
         self._fleet: Fleet | None = None
+        self._kueue: KueueIndex | None = None
         #: By PodGroup, the names of its pods.
         self._members: dict[Key, set[str]] = {}
 
@@ -134,6 +136,8 @@ class ClusterSnapshot:
             self._fleet = None
         elif kind == "Event":
             self._events = None
+        if kind in ("Event", "Workload"):
+            self._kueue = None
         if deleted:
             self.objects.get(kind, {}).pop(key, None)
         else:
@@ -270,6 +274,11 @@ class ClusterSnapshot:
         named = self._events.get((namespace_of(pod), pod["metadata"]["name"]), ())
         found = [event for event in named if (event["involvedObject"].get("uid") or uid) == uid]
         return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
+
+    def kueue(self) -> KueueIndex:
+        if self._kueue is None:
+            self._kueue = KueueIndex(self.objects)
+        return self._kueue
 
     def pods_of_claim(self, claim: str) -> list[str]:
         """Returns the names of the pods for which ``namespace/name`` is reserved.

@@ -19,7 +19,7 @@ from dra_core.allocation.placement.neighbours import applies, required_terms
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue
-from dra_core.pending import circumstances, omissions
+from dra_core.pending import circumstances, kueue, omissions
 from dra_core.pending.pod_sizes import PodSizes, exact_size, without_size
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -215,7 +215,7 @@ def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: Cluste
         namespace = ""
     remarks = (
         *circumstances.autoscaler(pod, cluster),
-        *circumstances.queue(pod, cluster),
+        *kueue.admission(pod, cluster),
         *omissions.of_pod(pod, cluster),
     )
     surroundings = [list(_reasons(remark, pod)) for remark in remarks]

@@ -1,4 +1,4 @@
-"""What else decides about a pod that waits for devices: plugins, priority, autoscaler, Kueue."""
+"""What else decides about a pod that waits for devices: plugins, priority, autoscaler."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from dra_core.repair.repair_pods import REPAIR_LABEL
 from dra_core.wire import JSON
 from dra_core.wire.pods import node_of
 
-KUEUE: Final = "kueue.x-k8s.io"
 #: Reasons of Events of the Cluster Autoscaler and of Karpenter.
 AUTOSCALER_EVENTS: Final = ("NotTriggerScaleUp", "TriggeredScaleUp", "FailedScaleUp", "Nominated")
 _TAKEN: Final = frozenset({Code.IN_USE, Code.CAPACITY_LEFT, Code.COUNTERS_LEFT})
@@ -141,36 +140,3 @@ def autoscaler(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
             text = f"the autoscaler says: {event.get('reason')}: {event.get('message')}"
             yield Finding(Code.AUTOSCALER, text, {"reason": event.get("reason")})
             return
-
-
-def is_queued(item: JSON) -> bool:
-    """Returns whether Kueue holds a pod by a scheduling gate, or a job by ``suspend``."""
-    spec = item["spec"]
-    if any(gate["name"].startswith(f"{KUEUE}/") for gate in spec.get("schedulingGates") or []):
-        return True
-    return bool(spec.get("suspend")) and f"{KUEUE}/queue-name" in (
-        item["metadata"].get("labels") or {}
-    )
-
-
-def queue(item: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """Says that Kueue holds a pod or job, with the message of its Workload."""
-    if not is_queued(item):
-        return
-    metadata = item["metadata"]
-    owners = {(item.get("kind"), metadata["name"])}
-    owners |= {(owner["kind"], owner["name"]) for owner in metadata.get("ownerReferences") or []}
-    said = [
-        f"; Workload {name} says: {condition['message']}"
-        for (namespace, name), workload in cluster.objects.get("Workload", {}).items()
-        if namespace == namespace_of(item)
-        for owner in workload["metadata"].get("ownerReferences") or []
-        if (owner["kind"], owner["name"]) in owners
-        for condition in (workload.get("status") or {}).get("conditions") or []
-        if condition["type"] in ("QuotaReserved", "Admitted")
-        and condition["status"] == "False"
-        and condition.get("message")
-    ]
-    name = (metadata.get("labels") or {}).get(f"{KUEUE}/queue-name")
-    text = f"Kueue has not admitted it{f' from queue {name}' if name else ''}"
-    yield Finding(Code.QUEUED, text + (said[0] if said else "; see kubectl get workloads"))

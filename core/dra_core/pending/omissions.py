@@ -13,7 +13,7 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
-from dra_core.pending import circumstances
+from dra_core.pending import kueue
 from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import other_scheduler
@@ -131,7 +131,7 @@ def before_scheduling(workload: JSON, pod: JSON) -> Iterator[Finding]:
     if gates := [gate["name"] for gate in pod["spec"].get("schedulingGates") or []]:
         text = f"the pod is not scheduled until its scheduling gates are removed: {listed(gates)}"
         yield omission("gates", text, gates=gates)
-    if queue := {**labels_of(pod), **labels_of(workload)}.get(f"{circumstances.KUEUE}/queue-name"):
+    if queue := {**labels_of(pod), **labels_of(workload)}.get(kueue.QUEUE_LABEL):
         yield omission("queue", f"whether Kueue admits it from queue {queue}", queue=queue)
     elif workload["spec"].get("suspend"):
         yield omission("suspended", "it is suspended, and makes no pods until it is resumed")

@@ -27,7 +27,7 @@ from dra_core.control.binding import binding_state
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
-from dra_core.pending import circumstances, omissions
+from dra_core.pending import circumstances, kueue, omissions
 from dra_core.pending.starting import devices_of, explain_on_node, failed_container
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -85,7 +85,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
         )
         later = [d for d in details if d.code not in REMARKS]
         text += f", and it would not fit then either: {cause_of(later)}" if later else ""
-        queued = circumstances.queue(pod, cluster)
+        queued = kueue.admission(pod, cluster)
         return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *later))
     cause = cause_of(details)
     text = f"{name} is pending: {cause}" if cause else f"{name} is pending"
@@ -157,11 +157,18 @@ def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -
 
 
 def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
-    deleted = Finding(Code.POD_DELETED, f"{name} is being deleted")
+    code = Code.POD_DELETED
+    removal = "deleted"
     condition = condition_of(pod, "DisruptionTarget")
     if condition.get("status") == "True":
-        text = f"{name} is being evicted: {condition.get('message') or condition.get('reason')}"
-        deleted = Finding(Code.POD_EVICTED, text)
+        code = Code.POD_EVICTED
+        removal = f"evicted: {condition.get('message') or condition.get('reason')}"
+    finalizers = pod["metadata"].get("finalizers")
+    if finalizers and (has_ended(pod) or not node_of(pod)):
+        state = f"has ended ({phase_of(pod)})" if has_ended(pod) else "will not start"
+        text = f"{name} {state}, but its finalizer {listed(finalizers)} keeps it; it was {removal}"
+        return Finding(code, text, {"finalizers": finalizers})
+    deleted = Finding(code, f"{name} is being {removal}")
     if not terminating.is_overdue(pod, cluster):
         return deleted
     facts = {"overdue": True, "drivers": sorted(terminating.drivers(pod, cluster))}

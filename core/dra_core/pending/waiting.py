@@ -10,11 +10,12 @@ from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of, withou
 from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue, counted, listed
-from dra_core.pending import advice, circumstances, hangs
+from dra_core.pending import advice, hangs, kueue
 from dra_core.pending.alike import Explanations
 from dra_core.pending.progress import explain_new_pod, explain_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
+    condition_of,
     has_condition,
     node_of,
 )
@@ -53,9 +54,37 @@ def explain_waiting(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Finding:
 
 def explain_workload(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     """Explains the pods of a workload that wait or, if it has no pods, one that it would create."""
+    explanation = _explain_pods(workload, cluster)
+    outcome = _job_outcome(workload)
+    if not outcome:
+        return explanation
+    # The Job starts no more pods, so neither waiting nor freeing a device helps it.
+    details = without_advice(item for item in explanation.details if item.code is not Code.QUEUED)
+    text = f"{workloads.title(workload)} {outcome}"
+    if details and not explanation.facts["pods"]:
+        text += "; if you recreate it, this is what a new pod would find"
+    summary = "" if has_condition(workload, "Complete") else f"it {outcome}"
+    return replace(explanation, text=text, details=details, summary=summary)
+
+
+def _job_outcome(workload: JSON) -> str:
+    """Says how a Job has ended, or returns "". It has FailureTarget while its pods terminate."""
+    if workload["kind"] != "Job":
+        return ""
+    for condition_type in ("Failed", "FailureTarget"):
+        if has_condition(workload, condition_type):
+            condition = condition_of(workload, condition_type)
+            parts = ("has failed", condition.get("reason"), condition.get("message"))
+            return ": ".join(filter(None, parts))
+    return "has completed" if has_condition(workload, "Complete") else ""
+
+
+def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     pods, name = workloads.pods_of(workload, cluster), workloads.title(workload)
     failures = list(_failures(workload, len(pods), cluster))
-    details = [*circumstances.queue(workload, cluster), *failures]
+    details = list(failures)
+    if not any(map(kueue.is_queued, pods)):  # otherwise the pods quote Kueue
+        details = [*kueue.admission(workload, cluster), *failures]
     if not pods:
         state = "is suspended" if workload["spec"].get("suspend") else "has no pods"
         text, reasons = (
