@@ -40,6 +40,10 @@ NAME: Final = "device metrics"
 #: in one series, whose label values are not valid as names of namespaces or classes.
 SERIES_MAX: Final = 500
 OTHERS: Final = ("(others)", "(others)")
+#: To keep scrapes cheap in a busy cluster, a wait has a series only if it has lasted this many
+#: seconds, or is one of the few longest.
+_LONG_WAIT: Final = 600
+_LONGEST_WAITS: Final = 3
 #: Seconds between two lists of DeviceClasses, while a pod waits for an extended resource.
 _CLASSES_INTERVAL: Final = 30.0
 
@@ -177,7 +181,7 @@ class DeviceCounts:
             series = labels if labels in counts else OTHERS
             longest_waits[series] = max(longest_waits[series], *seconds)
         self._replace(self._metrics.claims_pending, counts)
-        self._replace(self._metrics.pending_wait_seconds, longest_waits)
+        self._replace(self._metrics.pending_wait_seconds, _notable_waits(longest_waits))
 
     def _pending_waits(self) -> dict[tuple[str, str], list[int]]:
         """Returns how long pods have waited for each unallocated claim, by namespace and class.
@@ -224,6 +228,11 @@ def _subtract(total: Counter[tuple[str, str]], part: Counter[tuple[str, str]]) -
     for labels in part:
         if not total[labels]:
             del total[labels]
+
+
+def _notable_waits(waits: Mapping[tuple[str, str], int]) -> dict[tuple[str, str], int]:
+    long_waits = {labels: seconds for labels, seconds in waits.items() if seconds >= _LONG_WAIT}
+    return long_waits | dict(Counter(waits).most_common(_LONGEST_WAITS))
 
 
 def _largest(found: Counter[tuple[str, str]]) -> Mapping[tuple[str, str], int]:

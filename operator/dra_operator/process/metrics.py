@@ -175,7 +175,8 @@ class Metrics(MetricSet):
         )
         self.pending_wait_seconds = self.gauge(
             "pending_wait_seconds",
-            "Longest wait of a pod with an unallocated claim, without time behind a gate.",
+            "Longest wait of a pod with an unallocated claim, without time behind a scheduling "
+            "gate. Exported for waits of 10 minutes or more, and for the three longest.",
             "namespace",
             "class",
         )

@@ -100,6 +100,18 @@ def test_waits_beyond_the_limit_of_series_are_among_the_others(replica, monkeypa
     assert waits == {"pending_wait_seconds/ml/a": 10, "pending_wait_seconds/(others)/(others)": 30}
 
 
+def test_short_waits_add_only_a_few_series(replica):
+    def classes(metrics):
+        return sorted(name[-1] for name in metrics if name.startswith("pending_wait"))
+
+    for name in "abcde":
+        replica.claim(name, device_class=name)
+        replica.pod(name)
+        replica.wait(10)
+    assert classes(replica.wait(300)) == list("abc")
+    assert classes(replica.wait(300)) == list("abcde")
+
+
 def test_a_new_leader_knows_the_waits_from_its_time_on_standby(replica):
     replica.leads = False
     replica.claim("queued")
