@@ -38,9 +38,11 @@ class Conformance:
     REQUEST: ClassVar[Mapping[str, Any]] = {}
     #: The checks to skip because they do not apply to this driver. Map each name to the reason.
     WAIVED: ClassVar[Mapping[str, str]] = {}
-    #: A command to run alongside the driver, for example to publish its devices.
+    #: A command to run alongside the driver, for example to publish or attach its devices. If
+    #: you set it, the checks never set binding conditions themselves.
     CONTROLLER: ClassVar[Sequence[str]] = ()
-    #: The number of seconds to wait for the driver to start, and for each call.
+    #: The number of seconds to wait for the driver to start, for each call, and for ``CONTROLLER``
+    #: to set a claim's binding conditions.
     TIMEOUT: ClassVar[float] = 60
     #: Whether the driver gets its own ``/var/lib/kubelet``, CDI directories and boot ID.
     MOUNT_NAMESPACE: ClassVar[bool] = True

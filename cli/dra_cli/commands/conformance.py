@@ -98,7 +98,8 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     "--controller",
     metavar="COMMAND",
     callback=_words,
-    help="Run this program alongside the driver, for example to publish its devices.",
+    help="Run this program alongside the driver, for example to publish or attach its devices. "
+    "With this flag, the checks never set binding conditions themselves.",
 )
 @sandbox_options
 @click.option(
@@ -107,7 +108,8 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     show_default=True,
     metavar="DURATION",
     callback=_seconds,
-    help="Wait this long for the driver to start, and for each call.",
+    help="Wait this long for the driver to start, for each call, and for --controller to set a "
+    "claim's binding conditions.",
 )
 @click.option(
     "--log",

@@ -23,17 +23,16 @@ from dra_core.model.devices import DeviceId
 from dra_core.schema.servers import Server
 from dra_core.wire import tables
 from dra_sandbox.checks import slices
+from dra_sandbox.checks.binding import BindingConditions
 from dra_sandbox.checks.outcomes import NotApplicable
 from dra_sandbox.cluster import JSON
-from dra_sandbox.sandbox import Sandbox, SandboxFailed
+from dra_sandbox.sandbox import Sandbox
 
 NODE: Final = "node-1"
 #: The subrequest that is allocated for a request with ``first_available``.
 SUBREQUEST: Final = "second"
 _API: Final = "resource.k8s.io/v1"
 _NAMESPACE: Final = "conformance"
-#: Seconds to wait for somebody to meet the binding conditions of a device.
-_BINDING_TIMEOUT: Final = 10.0
 
 
 @dataclass(frozen=True)
@@ -71,7 +70,9 @@ class Claims:
         server: Server,
         request: Mapping[str, Any],
         parameters: Mapping[str, Any] | None,
+        binding: BindingConditions,
     ) -> None:
+        self._binding = binding
         self._sandbox, self._request, self._parameters = sandbox, request, parameters
         self._allocated: dict[str, Claim] = {}
         self._gates_off = gates.off_in(server.minor, server.gates)
@@ -201,21 +202,7 @@ class Claims:
     def _wait_until_usable(self, claim: Claim) -> None:
         if any(result.skip_node_operations for result in claim.results):
             raise NotApplicable(f"{claim} has skipNodeOperations, so a kubelet leaves out calls")
-        if needed := {(r.device, c) for r in claim.results for c in r.binding_conditions}:
-            try:
-                self._sandbox.wait("bound", lambda: needed <= self._met(claim), _BINDING_TIMEOUT)
-            except SandboxFailed:
-                raise NotApplicable(
-                    f"no controller meets the binding conditions of {claim}"
-                ) from None
-
-    def _met(self, claim: Claim) -> set[tuple[str, str]]:
-        return {
-            (item["device"], condition["type"])
-            for item in self.statuses(claim)
-            for condition in item.get("conditions") or ()
-            if condition["status"] == "True"
-        }
+        self._binding.ensure_met(claim.reference, claim.results)
 
     def statuses(self, claim: Claim) -> list[JSON]:
         found = self._sandbox.get("ResourceClaim", claim.reference.name, _NAMESPACE)

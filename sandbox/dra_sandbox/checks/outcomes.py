@@ -24,6 +24,10 @@ class Refused(CallFailed):
     """The driver has answered a call with an error."""
 
 
+class NotBound(Failed):
+    """The binding conditions of a claim are not met, so the driver was not called for it."""
+
+
 class NotApplicable(DraError):
     """The message says what the driver or its devices lack for the check."""
 

@@ -95,6 +95,7 @@ def two_shares(trial: Trial) -> None:
 
 def _claim_with_two_shares(trial: Trial, shared: dict[DeviceId, Device]) -> tuple[Claim, Device]:
     """The shares differ if they can: of two equal variables, nobody sees that one is lost."""
+    trial.need_working_prepare()
     for (name, device), larger in itertools.product(shared.items(), (1, 0)):
         shares = _share(device, 0), _share(device, larger)
         try:
@@ -133,11 +134,17 @@ def _check_no_clash(trial: Trial, item: Prepared, whom: str) -> None:
                     f"prepare uses {name} for {whom}, as {seen[name]!r} and as {value!r}; a "
                     "container gets only the last"
                 )
-    trial.wait(lambda: len(trial.claims.statuses(item.claim)) > 1, _STATUS_TIMEOUT)
+    trial.wait(lambda: _devices_with_data(trial, item.claim) > 1, _STATUS_TIMEOUT)
     networks = (status.get("networkData") or {} for status in trial.claims.statuses(item.claim))
     for name, count in Counter(network.get("interfaceName", "") for network in networks).items():
         if name and count > 1:
             raise Failed(f"prepare uses the interface name {name} for {whom}")
+
+
+def _devices_with_data(trial: Trial, claim: Claim) -> int:
+    """Counts the entries in a claim's status, except those that have only conditions."""
+    statuses = trial.claims.statuses(claim)
+    return sum("networkData" in status or "data" in status for status in statuses)
 
 
 def admin_access(trial: Trial) -> None:

@@ -70,11 +70,12 @@ def run(trial: Trial, name: str, earlier: Iterable[Result] = ()) -> Result:
     try:
         with trial.running():
             CHECKS[name](trial)
-        if trial.warning:
-            result = Result(name, "passed", f"warning: {_message(trial.warning)}")
+        warnings = filter(None, [trial.warning, trial.binding.take_warning()])
+        if warning := "; ".join(warnings):
+            result = Result(name, "passed", f"warning: {_message(warning)}")
     except Failed as error:
         fault = error.fault if isinstance(error, CallFailed) else ""
-        result = Result(name, "failed", _message(error), fault=fault)
+        result = Result(name, "failed", trial.binding.with_remedy(_message(error)), fault=fault)
         if first := next((other for other in earlier if _repeats(result, other)), None):
             result = Result(name, "skipped", f"it meets the failure of {first.check!r} again")
     except NotApplicable as error:

@@ -26,9 +26,10 @@ from dra_core.model.devices import Device, DeviceId
 from dra_core.schema import servers
 from dra_sandbox import containers, driver_commands, node_folders, processes
 from dra_sandbox.checks import daemons, prepared, slices, traces
+from dra_sandbox.checks.binding import CONTROLLER, BindingConditions
 from dra_sandbox.checks.claims import NODE, Claim, Claims, Request
 from dra_sandbox.checks.namespace import Namespace
-from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable, Refused
+from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable, NotBound, Refused
 from dra_sandbox.checks.prepared import Prepared
 from dra_sandbox.cluster import JSON
 from dra_sandbox.containers import Edits
@@ -72,7 +73,6 @@ class Trial:
         self.node = sandbox.node(NODE)
         self.folder = self.node.kubelet_root.parent
         self._server = servers.server(sandbox.version, settings.feature_gates)
-        self.claims = Claims(sandbox, self._server, settings.request, settings.parameters)
         self.plugin = direct.Plugin("", "", ())
         self.marks: list[traces.Mark] = []
         self._process: subprocess.Popen[bytes] | None = None
@@ -93,8 +93,13 @@ class Trial:
         #: Why further checks would only repeat a failure: all of them, or those with claims.
         self._cannot_start = self._cannot_prepare = ""
         self._apply_node()
+        controller = None
         if settings.controller:
-            sandbox.run_program("controller", settings.controller)
+            controller = sandbox.run_program(CONTROLLER, settings.controller)
+        self.binding = BindingConditions(sandbox, controller, settings.timeout)
+        self.claims = Claims(
+            sandbox, self._server, settings.request, settings.parameters, self.binding
+        )
 
     def _apply_node(self) -> None:
         boot_id = self.node.boot_id.read_text()
@@ -111,6 +116,7 @@ class Trial:
         if self._cannot_start:
             raise NotApplicable(self._cannot_start)
         clean = False
+        self.binding.begin_check()
         self.warning = ""
         self._incomplete = ""
         try:
@@ -120,7 +126,7 @@ class Trial:
                 self._idle = self._hardware()
             try:
                 yield
-            except NotApplicable:
+            except (NotApplicable, NotBound):
                 clean = self._end_claims()
                 raise
             clean = self._end_claims()
@@ -315,10 +321,9 @@ class Trial:
         return slices.devices(self.sandbox, self.plugin.name)
 
     def has_ordinary_devices(self) -> bool:
-        """Returns whether a device needs nothing but the calls of a kubelet."""
+        """Returns whether a kubelet would make all its calls for some device."""
         specs = [s.spec for p in slices.pools(self.sandbox, self.plugin.name) for s in p.slices]
-        devices = (d for spec in specs if not spec.skip_node_operations for d in spec.devices)
-        return any(not device.binding_conditions for device in devices)
+        return any(spec.devices and not spec.skip_node_operations for spec in specs)
 
     def _hardware(self) -> Counter[str]:
         hook = self.settings.hardware
@@ -355,6 +360,10 @@ class Trial:
 
     # -- claims --
 
+    def need_working_prepare(self) -> None:
+        if self._cannot_prepare:
+            raise NotApplicable(self._cannot_prepare)
+
     def allocate(
         self,
         *requests: Request | Mapping[str, Any],
@@ -362,8 +371,7 @@ class Trial:
         other: bool = False,
         config: Sequence[JSON] | None = None,
     ) -> Claim:
-        if self._cannot_prepare:
-            raise NotApplicable(self._cannot_prepare)
+        self.need_working_prepare()
         return self.claims.allocate(
             self.plugin.name, *requests, only=only, other=other, config=config
         )

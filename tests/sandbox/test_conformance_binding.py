@@ -1,0 +1,165 @@
+"""The conformance checks test a driver whose devices have binding conditions."""
+
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from dra_testing.command_line import dra
+
+pytestmark = pytest.mark.variation
+
+DRIVER = """
+import threading, time
+from dra_driver import api
+from dra_service.kube.client import ApiClient
+
+CLAIMS = "/apis/resource.k8s.io/v1/namespaces/conformance/resourceclaims"
+
+class Good:
+    SUMMARY = "devices with binding conditions"
+    DRIVER_NAME = "my.example.com"
+    OPTIONS = ()
+    CONDITIONS = ("Attached",)
+    OWN = ""
+
+    def __init__(self, context):
+        self.context = context
+        self.client = ApiClient.connect(None)
+        if self.OWN:
+            threading.Thread(target=self.attach, daemon=True).start()
+
+    def attach(self):
+        while True:
+            time.sleep(0.2)
+            for claim in self.client.get(CLAIMS)["items"] or ():
+                names = {key: claim["metadata"][key] for key in ("namespace", "name", "uid")}
+                try:
+                    self.context.set_binding_condition(api.BindingConditionUpdate(
+                        api.ClaimReference(**names), "node-1", "dev-0", self.OWN,
+                        met=True, reason="Own",
+                    ))
+                except api.DraError:
+                    pass  # it is not allocated yet
+
+    def pools(self):
+        device = api.Device(
+            "dev-0",
+            allow_multiple_allocations=True,
+            binds_to_node=True,
+            binding_conditions=self.CONDITIONS,
+            binding_failure_conditions=("Broken",),
+        )
+        return [api.Pool(self.context.node_name, (device,))]
+
+    def prepare(self, claim, results):
+        statuses = self.client.get(f"{CLAIMS}/{claim.reference.name}")["status"]["devices"]
+        assert len(statuses) == len(results)
+        for status in statuses:
+            met = [item for item in status["conditions"] if item["status"] == "True"]
+            reasons = {item["type"]: item["reason"] for item in met}
+            assert set(reasons) == set(self.CONDITIONS)
+            assert reasons.get(self.OWN, "Own") == "Own"
+        return [api.ContainerEdits(env={"DEVICE": result.device}) for result in results]
+
+    def unprepare(self, claim):
+        pass
+
+class UnprepareRaises(Good):
+    def unprepare(self, claim):
+        raise RuntimeError("stuck")
+
+class Attaches(Good):
+    OWN = "Attached"
+
+class Confirms(Good):
+    CONDITIONS = ("Attached", "Found")
+    OWN = "Found"
+
+class Breaks(Good):
+    OWN = "Broken"
+"""
+PROJECT = """
+from dra_sandbox.conformance import Conformance
+import bound
+
+class TestConformance(Conformance):
+    PROFILE = bound.UnprepareRaises
+"""
+OPERATOR = f"--controller={shlex.quote(sys.executable)} -m dra_operator"
+WARNING = "passed warning: the driver did not set the binding condition Attached, so the checks"
+
+
+@pytest.fixture(autouse=True)
+def _driver(tmp_path, monkeypatch):
+    (tmp_path / "bound.py").write_text(DRIVER)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+
+
+def run(variant, *flags):
+    """Returns the exit status, and the results of prepare, unprepare and two-shares."""
+    driver = sys.executable, "-m", "dra_driver", f"--profile=bound:{variant}"
+    done = dra(
+        "conformance", "-o=json", "--only=prepare,unprepare,two-shares", *flags, "--", *driver
+    )
+    assert done.status < 2, done.err
+    results = [f"{item['outcome']} {item['message']}".strip() for item in done.json()["checks"]]
+    return done.status, results
+
+
+def test_a_driver_whose_unprepare_raises_fails_under_pytest(tmp_path):
+    (tmp_path / "test_project.py").write_text(PROJECT)
+    command = [sys.executable, "-m", "pytest", "-k", "slices_are_valid or leaves_nothing"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "1 failed, 1 passed" in done.stdout
+    assert "unprepare fails" in done.stdout
+    assert "run your attacher with --controller (CONTROLLER in pytest)" in done.stdout
+
+
+@pytest.mark.parametrize("variant", ["Good", "Confirms"])
+def test_the_checks_set_only_what_the_driver_does_not_and_say_so_once(variant):
+    status, (first, *others) = run(variant)
+    assert first.startswith(WARNING)
+    assert others == ["passed", "passed"]
+    assert status == 0
+
+
+def test_a_driver_that_attaches_by_itself_gets_no_help():
+    assert run("Attaches") == (0, ["passed"] * 3)
+
+
+def test_a_failure_condition_is_not_overridden():
+    status, results = run("Breaks")
+    assert results[0].startswith("failed dev-0 has the binding failure condition Broken")
+    assert status == 1
+
+
+def test_the_operator_can_be_the_controller():
+    assert run("Good", f"{OPERATOR} --attacher my.example.com=delay") == (0, ["passed"] * 3)
+
+
+@pytest.mark.parametrize(
+    ("flags", "cause"),
+    [
+        ("--attacher other.example.com=delay", "; "),
+        ("--attacher my.example.com=misspelt", " (it exited with status 2: "),
+        (
+            "--attacher my.example.com=delay --attacher-option my.example.com:seconds=500",
+            " (attaching takes 500 s)",
+        ),
+    ],
+)
+def test_conditions_that_a_controller_leaves_unmet_fail_the_run(flags, cause):
+    status, (first, *others) = run("Good", "--timeout=20s", f"{OPERATOR} {flags}")
+    assert first.startswith(
+        f"failed the controller did not set the binding condition Attached{cause}"
+    )
+    assert "'dra-operator --attacher my.example.com=delay'" in first
+    assert others == ["skipped it meets the failure of 'prepare' again"] * 2
+    assert status == 1
+
+
+def test_a_request_that_no_device_fits_fails():
+    _, results = run("Good", "--request={selectors: [{cel: {expression: 'false'}}]}")
+    assert results[0].startswith("failed no device of the driver can be allocated")
