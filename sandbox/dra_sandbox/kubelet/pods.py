@@ -237,7 +237,16 @@ class Pods:
         for container in _containers(pod):
             self.logs.pop((*key(pod), container["name"]), None)
         containers.remove(self._folder, pod["metadata"]["uid"])
+        await self._set_final_phase(pod)
         await self._delete(pod)
+
+    async def _set_final_phase(self, pod: JSON) -> None:
+        """Finish a deleted pod that a finalizer keeps, so that its claims can be deallocated."""
+        current = self._informer.objects.get(key(pod))
+        if current is None or current["metadata"]["uid"] != pod["metadata"]["uid"]:
+            return
+        if current["metadata"].get("finalizers") and not is_finished(current):
+            await self._set_status(current, statuses.killed(current))
 
     async def _unprepare(self, pod: JSON) -> None:
         metadata = pod["metadata"]

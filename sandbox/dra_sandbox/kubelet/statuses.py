@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from dra_sandbox.client import JSON, now
 from dra_sandbox.kubelet.runtime import NOT_STARTED, Refusal
+
+#: The exit code after SIGKILL. A kubelet also reports it for a container that never started.
+_KILLED: Final = 137
 
 
 def running(pod: JSON, node: str) -> JSON:
@@ -58,6 +62,25 @@ def finished(started: JSON, code: int) -> JSON:
         ],
         "containerStatuses": [item | stopped for item in started["containerStatuses"]],
     }
+
+
+def killed(pod: JSON) -> JSON:
+    """Returns the last status of a deleted pod, whose containers have ignored SIGTERM."""
+    status = finished({"containerStatuses": []}, _KILLED)
+    for field in ("containerStatuses", "initContainerStatuses"):
+        if containers := pod["status"].get(field):
+            status[field] = [_killed_container(container) for container in containers]
+    return status
+
+
+def _killed_container(container: JSON) -> JSON:
+    state = container.get("state") or {}
+    if "terminated" in state:
+        return container
+    terminated: JSON = {"exitCode": _KILLED, "reason": "ContainerStatusUnknown"}
+    if "running" in state:
+        terminated |= {**state["running"], "reason": "Error", "finishedAt": now()}
+    return container | _stopped({"terminated": terminated})
 
 
 def restarting(pod: JSON) -> JSON:
