@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import cluster, options, subjects
+from dra_cli.inputs import cluster, gated_fields, options, subjects
 from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
@@ -121,6 +121,9 @@ def explain(
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:
         client, default = _read(files, connection, namespace or "", named, snapshot)
+        gated_fields.set_server_gates(snapshot, client, kubernetes_version, feature_gates)
+        with cluster.valid("the claims"):
+            gated_fields.drop_from_claims(snapshot, terminal.notice)
         named = [cluster.resolved(item, client, snapshot) for item in named]
         named = [replace(item, namespace=item.namespace or default) for item in named]
         scope = "" if all_namespaces else default

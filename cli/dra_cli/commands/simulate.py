@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 import click
 
 from dra_cli import terminal
 from dra_cli.commands import simulate_batch
-from dra_cli.inputs import cluster, manifests, options
+from dra_cli.inputs import cluster, gated_fields, manifests, options
 from dra_cli.inputs.connection import connect, server_options
 from dra_cli.inputs.documents import STANDARD_INPUT, Document
 from dra_cli.inputs.named_devices import NamedDevices
@@ -30,6 +30,9 @@ from dra_core.workloads import rivals, workloads
 from dra_service import help_pages
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
 
 
 @click.command(cls=help_pages.Command)
@@ -118,11 +121,17 @@ def simulate(
         notices.append(text)
         terminal.notice(text)
 
-    snapshot, documents, get = _read(
+    snapshot, documents, client = _read(
         files, namespace or "", connection, notice, moves_pods=bool(without)
     )
     set_scheduler(snapshot, kubernetes_version, feature_gates)
+    gated_fields.set_server_gates(snapshot, client, kubernetes_version, feature_gates)
+
+    def get(workload: JSON) -> JSON | None:
+        return cluster.stored(client, snapshot, workload) if client else None
+
     with cluster.valid("the objects"):
+        documents = list(manifests.without_gated_fields(documents, snapshot, notice))
         given = manifests.apply(documents, snapshot, get, pending=not without)
         for text in () if snapshot.whole else _unknown(snapshot, is_new=bool(given.wanted)):
             notice(text)
@@ -190,8 +199,8 @@ def _read(
     notice: Notice,
     *,
     moves_pods: bool,
-) -> tuple[ClusterSnapshot, list[Document], Callable[[JSON], JSON | None]]:
-    """Returns the cluster, the documents that are no snapshot, and a reader of its workloads."""
+) -> tuple[ClusterSnapshot, list[Document], ApiClient | None]:
+    """Returns the cluster, the documents that are no snapshot, and the client if it is live."""
     by_file = [list(cluster.documents([name])) for name in files]
     kinds = [[item.data.get("kind") for item in found] for found in by_file]
     for name, own in zip(files, kinds, strict=True):
@@ -208,7 +217,7 @@ def _read(
         else:
             documents += (cluster.in_namespace(item, namespace or default) for item in found)
     if client is None:
-        return snapshot, documents, lambda _: None
+        return snapshot, documents, None
     cluster.from_server(client, snapshot, "", notice, fallback=namespace or default)
     with cluster.valid("the objects"):
         spaces = [namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)]
@@ -217,7 +226,7 @@ def _read(
         spaces += (namespace_of(pod) for pod in others if volume_claims(pod))
     snapshots.read_for_new_pods(client, snapshot, spaces or [""])
     snapshots.read_driver_events(client, snapshot, rejections.REASONS)
-    return snapshot, documents, functools.partial(cluster.stored, client, snapshot)
+    return snapshot, documents, client
 
 
 def _unknown(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:

@@ -28,13 +28,13 @@ def read(client: ApiClient, notice: Notice) -> ApiFacts:
         group = {}
     versions = tuple(str(item["version"]) for item in group.get("versions") or ())
     return ApiFacts(
-        client.minor_version(), versions, _gates(client, notice), _clocks(client, notice)
+        client.minor_version(), versions, read_gates(client, notice), _clocks(client, notice)
     )
 
 
 def is_off(client: ApiClient, gate: str) -> bool:
     """Returns whether a gate is off. Without the right to read metrics, goes by its default."""
-    if gate in (gates := _gates(client, lambda _: None) or {}):
+    if gate in (gates := read_gates(client, lambda _: None) or {}):
         return not gates[gate]
     return not Server(nearest(client.minor_version())).has(gate)
 
@@ -55,7 +55,7 @@ def _clocks(client: ApiClient, notice: Notice) -> dict[str, float]:
     }
 
 
-def _gates(client: ApiClient, notice: Notice) -> dict[str, bool] | None:
+def read_gates(client: ApiClient, notice: Notice) -> dict[str, bool] | None:
     try:
         found = dict(_GATE.findall(client.text("/metrics")))
     except ApiError as error:

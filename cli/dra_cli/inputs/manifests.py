@@ -12,6 +12,7 @@ from typing import Any, Final
 from dra_cli.inputs import (
     api_types,
     cluster,
+    gated_fields,
     generated_claims,
     pod_templates,
     reapplying,
@@ -114,6 +115,18 @@ def apply(
     rules = [_key(item)[2] for item in applied if item.get("kind") == "DeviceTaintRule"]
     rules = [name for name in rules if name in snapshot.devices.rules.by_key]
     return Manifests(wanted, others, rules, [f"{kind} {name}" for kind, _, name in hooks])
+
+
+def without_gated_fields(
+    documents: Sequence[Document], snapshot: ClusterSnapshot, notice: Callable[[str], None]
+) -> Iterator[Document]:
+    """Yields the documents, and of the new ones only what the API server would store."""
+    for document in documents:
+        data = document.data
+        with cluster.valid(document.source):
+            if _is_new(data):
+                data = gated_fields.as_stored(data, snapshot, notice)
+        yield replace(document, data=data)
 
 
 def _is_hook(item: Mapping[str, Any]) -> bool:

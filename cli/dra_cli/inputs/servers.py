@@ -59,7 +59,7 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
     """
     from dra_core.allocation.allocator.gates import default_off  # noqa: PLC0415 - dra lint needs none
 
-    known = _parsed(gates)
+    known = parse_gates(gates)
     server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off
     return default_off(minor).difference(known) | {gate for gate, on in known.items() if not on}
 
@@ -90,13 +90,13 @@ def set_scheduler(cluster: ClusterSnapshot, version: str | None, gates: str) -> 
 
 def target_server(version: str, gates: str) -> Server:
     """Parses ``--kubernetes-version`` and ``--feature-gates``. Raises InvalidValue if invalid."""
-    found = server(version, _parsed(gates))
+    found = server(version, parse_gates(gates))
     if notice := newer_notice(int(version.split(".")[1])):
         terminal.notice(notice)
     return found
 
 
-def _parsed(gates: str) -> dict[str, bool]:
+def parse_gates(gates: str) -> dict[str, bool]:
     known = {}
     for part in filter(None, (p.strip() for p in gates.split(","))):
         name, _, value = part.partition("=")

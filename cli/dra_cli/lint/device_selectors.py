@@ -189,11 +189,13 @@ def _evaluate_device(selectors: Iterable[_Selector], device: _Device, deadline: 
 
 def _failure(selector: _Selector) -> str:
     device, error = selector.failed[0]
-    return (
+    text = (
         f"fails on {len(selector.failed)} of {counted(len(selector.evaluated), 'device')}, on "
-        f"{device.name} with {error.text!r}, so the scheduler does not allocate the claim. Check "
-        f"for the driver first, or for the field with has(…){_hints(selector)}"
+        f"{device.name} with {error.text!r}, so the scheduler does not allocate the claim"
     )
+    if any(failure.text.startswith("no such key") for _, failure in selector.failed):
+        text += ". Check for the driver first, or for the field with has(…)"
+    return text + _hints(selector)
 
 
 def _hints(selector: _Selector) -> str:

@@ -46,11 +46,11 @@ class Code(enum.StrEnum):
     #: Partitions in use on the same hardware have no compatibility group in common with this one.
     #: Fix: wait, or request a partition of the same kind.
     COMPATIBILITY_GROUPS = "compatibility-groups"
-    #: The device needs a feature gate of kube-scheduler that is off.
+    #: The device or the claim needs a feature gate that is off.
     #: Fix: enable it.
     FEATURE_GATE = "feature-gate"
     #: A claim uses the device.
-    #: Fix: wait, or delete the pod of that claim.
+    #: Fix: rule out lost devices with `dra doctor`; then wait, or delete the pod of that claim.
     IN_USE = "in-use"
     #: The device is tainted.
     #: Fix: ask why; tolerate the taint if the pod can live with it.
@@ -79,11 +79,12 @@ class Code(enum.StrEnum):
     #: These nodes have room for the pod, but lack a kind of device that other nodes have.
     #: Fix: if they should have it, see whether its driver runs there.
     NODE_WITHOUT_DEVICES = "node-without-devices"
-    #: A driver leaves out some or all devices: discovery fails, or devices or a pool are rejected.
-    #: Fix: correct the driver, or roll it back.
+    #: A driver leaves out some or all devices: discovery fails, devices were removed, or devices or
+    #: a pool are rejected.
+    #: Fix: run `dra doctor`; check the hardware, correct the driver, or roll it back.
     DEVICES_REJECTED = "devices-rejected"
     #: Enough devices fit, but not on one node.
-    #: Fix: request fewer.
+    #: Fix: rule out lost devices with `dra doctor`; then request fewer.
     TOO_FEW = "too-few-devices"
     #: `allocationMode: All` needs every device to be free.
     #: Fix: use `ExactCount`.
@@ -329,6 +330,8 @@ class Finding:
     facts: Mapping[str, Any] = empty_map()
     details: tuple[Finding, ...] = ()
     summary: str = ""
+    #: Whether it advises deleting another pod, or asking for fewer devices.
+    is_sacrifice: bool = False
 
 
 #: Findings that tell nothing against a pod.

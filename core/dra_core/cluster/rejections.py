@@ -119,7 +119,7 @@ def _published(cluster: ClusterSnapshot) -> dict[tuple[str, str], dict[str, set[
     found: dict[tuple[str, str], dict[str, set[str]]] = {}
     for pool in cluster.devices.pools():
         driver, name = pool.id
-        offered = [item for item in pool.devices if not _is_removed(item.device, driver)]
+        offered = [item for item in pool.devices if not is_removed(item.device, driver)]
         names = {form for d in offered for form in (d.id.device, original_name(d.id.device))}
         for node in {"", *(item.node_selection[0] or name for item in offered)}:
             found.setdefault((driver, node), {})[name] = set(names)
@@ -132,12 +132,12 @@ def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
         (published.id.driver, node)
         for pool in cluster.devices.pools()
         for published in pool.devices
-        if not _is_removed(published.device, published.id.driver)
+        if not is_removed(published.device, published.id.driver)
         for node in ("", published.node_selection[0] or pool.id[1])
     }
 
 
-def _is_removed(device: Device, driver: str) -> bool:
+def is_removed(device: Device, driver: str) -> bool:
     """Whether it is published only because a claim still has it."""
     keys = [taint.key for taint in device.taints]
     if UNREGISTERED_KEY in keys:

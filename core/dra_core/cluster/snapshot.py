@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from typing import Final
@@ -74,6 +74,8 @@ class ClusterSnapshot:
         self.has_all_claims = True
         #: ``spec`` of the :data:`HEADER`, if the files have one.
         self.header: JSON = {}
+        #: Returns the API server's feature gates, as far as they are known. It may send a request.
+        self.server_gates: Callable[[], Mapping[str, bool]] = dict
         #: By namespace, what counts against quotas without being among the objects.
         self.unseen_use: dict[str, Amounts] = {}
         self._numbers = itertools.count(1)
@@ -155,6 +157,7 @@ class ClusterSnapshot:
 
     def _read_header(self, spec: JSON) -> None:
         self.header = spec
+        self.server_gates = lambda: (spec.get("server") or {}).get("gates") or {}
         if "time" in spec:
             self.now = TIME.read(spec["time"], "spec.time")
         self._kinds.update(spec["kinds"])

@@ -19,7 +19,7 @@ from dra_core.allocation.placement.neighbours import applies, required_terms
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue
-from dra_core.pending import circumstances, kueue, omissions
+from dra_core.pending import circumstances, dropped_fields, kueue, omissions
 from dra_core.pending.pod_sizes import PodSizes, exact_size, without_size
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -199,6 +199,7 @@ def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: Cluste
     parts = [
         c and (c["spec"], c.get("status"), "deletionTimestamp" in c["metadata"]) for c in found
     ]
+    dropped = [dropped_fields.lost_since_applied(claim, cluster) for claim in found if claim]
     reduced = workloads.reduced_pod(pod)
     if not (admission.is_manifest(pod) and _has_limits(pod, cluster)):  # these may refuse a size
         reduced = without_size(reduced)
@@ -219,7 +220,7 @@ def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: Cluste
         *omissions.of_pod(pod, cluster),
     )
     surroundings = [list(_reasons(remark, pod)) for remark in remarks]
-    return json.dumps([namespace, spec, labels, made, parts, surroundings], default=str)
+    return json.dumps([namespace, spec, labels, made, parts, dropped, surroundings], default=str)
 
 
 def _selects_pods(spec: JSON) -> bool:

@@ -36,7 +36,7 @@ def rejected_devices(
     """
     reports = rejections.reports(cluster, rejections.REASONS)
     for driver in dict.fromkeys(item.driver for item in reports):
-        if not _may_select(findings, driver, cluster):
+        if not may_select(findings, driver, cluster):
             continue
         own = [item for item in reports if item.driver == driver]
         with_room = [item for item in own if item.node not in places.refused]
@@ -46,9 +46,16 @@ def rejected_devices(
 
 
 def stopped_drivers(
-    findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
+    findings: Sequence[Finding],
+    places: Places,
+    cluster: ClusterSnapshot,
+    *,
+    with_devices: bool = False,
 ) -> Iterator[Finding]:
-    """Names the nodes that could take the pod, and lack devices since their driver fails."""
+    """Names the nodes that could take the pod, and lack devices since their driver fails.
+
+    ``with_devices`` selects the nodes on which the failing driver still has devices instead.
+    """
     failing = [
         pod
         for pod in places.fleet.pods
@@ -61,13 +68,15 @@ def stopped_drivers(
     missed = []
     for pod in failing:
         drivers = driver_pods.named_drivers(pod, known) or known
-        absent = [driver for driver in drivers if (driver, node_of(pod)) not in offering]
-        if not drivers or any(_may_select(findings, driver, cluster) for driver in absent):
+        present = {driver for driver in drivers if (driver, node_of(pod)) in offering}
+        concerned = present if with_devices else drivers - present
+        if not drivers or any(may_select(findings, driver, cluster) for driver in concerned):
             missed.append(pod)
     if missed:
         nodes = sorted(set(map(node_of, missed)))
+        effect = "" if with_devices else ", and publishes no devices there"
         text = (
-            f"the DRA driver does not run on {listed(nodes)}, and publishes no devices there: pod "
+            f"the DRA driver does not run on {listed(nodes)}{effect}: pod "
             f"{'/'.join(key_of(missed[0]))}: {driver_pods.failure(missed[0])}"
         )
         yield Finding(Code.DRIVER_MISSING, text, {"nodes": nodes})
@@ -83,7 +92,7 @@ def pauses(places: Places) -> Iterator[Finding]:
             yield Finding(Code.NODE_PAUSED, text, {"node": node, "repair": repair})
 
 
-def _may_select(findings: Sequence[Finding], driver: str, cluster: ClusterSnapshot) -> bool:
+def may_select(findings: Sequence[Finding], driver: str, cluster: ClusterSnapshot) -> bool:
     classes = filter(None, map(cluster.classes.get, set(_class_names(findings))))
     selectors = [" ".join(s.expression or "" for s in item.spec.selectors) for item in classes]
     return any(driver in words or "device.driver" not in words for words in selectors)

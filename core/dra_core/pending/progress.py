@@ -23,11 +23,11 @@ from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
 from dra_core.cluster import refused_writes, terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.control.binding import binding_state
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
-from dra_core.pending import circumstances, kueue, omissions
+from dra_core.pending import circumstances, dropped_fields, kueue, lost_devices, omissions
+from dra_core.pending.binding import explain_binding
 from dra_core.pending.starting import devices_of, explain_on_node, failed_container
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -236,11 +236,17 @@ def _devices(
     others = () if found[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
     of_claims = [item for item in found if item.facts.get("request") not in places.backed]
     if idle.suspect and not any(map(_holds_on_any_node, found)):
-        yield from (*idle.suspect, *of_drivers, *plugins, *of_requests, *others)
+        ordered = [*idle.suspect, *of_drivers, *plugins, *of_requests, *others]
     elif cause_of(of_claims):  # it holds on the nodes with room, too
-        yield from (*of_requests, *idle.suspect, *others, *of_drivers, *plugins)
+        ordered = [*of_requests, *idle.suspect, *others, *of_drivers, *plugins]
     else:
-        yield from (*plugins, *of_requests, *idle.suspect, *others, *of_drivers)
+        ordered = [*plugins, *of_requests, *idle.suspect, *others, *of_drivers]
+    ordered = lost_devices.before_advice(ordered, claims, places, cluster)
+    dropped = list(dropped_fields.traces(claims, cluster))
+    if Code.CONSTRAINT in circumstances.codes(found):
+        yield from (*dropped, *ordered)
+    else:
+        yield from (*ordered, *dropped)
     yield from circumstances.pauses(places)
 
 
@@ -333,7 +339,7 @@ def _not_usable(claim: Claim, places: Places, cluster: ClusterSnapshot) -> Findi
     """Returns why the pod cannot use an allocated claim yet, or None if it can."""
     name, selector = claim.metadata.name, claim.allocation and claim.allocation.node_selector
     if not selector or any(matches_node(selector, node) for node in places.nodes.values()):
-        return _binding(claim, cluster)
+        return explain_binding(claim, cluster)
     reasons = [
         f"{node}: {why}"
         for node, why in places.refused.items()
@@ -356,27 +362,6 @@ def _not_usable(claim: Claim, places: Places, cluster: ClusterSnapshot) -> Findi
     return Finding(Code.OTHER_NODES, text, {"claim": name})
 
 
-def _binding(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
-    for result in claim.results or ():
-        missing, failed = binding_state(claim, result)
-        device = f"claim {claim.metadata.name}: device {result.device_id}"
-        facts: JSON = {"claim": claim.metadata.name, "device": str(result.device_id)}
-        if failed:
-            text = f"{device} cannot be attached: {failed.type}: {failed.message or failed.reason}"
-            return Finding(Code.BINDING_FAILED, text, facts)
-        if missing:
-            text = (
-                f"{device} is allocated, and the pod waits until it is attached: the controller of "
-                f"{result.driver} has to set the condition {', '.join(missing)}"
-            )
-            facts |= {"conditions": list(missing)}
-            if refusal := refused_writes.last_refusal(claim, cluster):
-                text += ", but the API server has refused its write"
-                return Finding(Code.BINDING, text, facts, (refusal,))
-            return Finding(Code.BINDING, text, facts)
-    return None
-
-
 def explain_claim(
     claim: JSON,
     cluster: ClusterSnapshot,
@@ -394,7 +379,7 @@ def explain_claim(
     waiting = [pod for pod in _pods_of(found, namespace, cluster) if pod not in users]
     whole = f"claim {namespace}/{name}"
     if found.results is not None:
-        lacking = _binding(found, cluster) or refused_writes.missing_data(found, cluster)
+        lacking = explain_binding(found, cluster) or refused_writes.missing_data(found, cluster)
         details: Sequence[Finding] = [*filter(None, [lacking]), devices_of(found)]
         ended = cluster.ended_users(f"{namespace}/{name}")
         marked = [f"{user} (ended)" if user in ended else user for user in users]

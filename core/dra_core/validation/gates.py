@@ -179,6 +179,8 @@ def _used(shape: Shape, value: Any) -> frozenset[str]:
 
 
 def _drop(shape: Shape, value: Any, disabled: frozenset[str], kept: tuple[str, ...]) -> None:
+    if value is None:  # a manifest can have null for any field
+        return
     if isinstance(shape, ListOf | MapOf):
         for item in _items(value):
             _drop(shape.item, item, disabled, kept)

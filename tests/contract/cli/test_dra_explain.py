@@ -182,7 +182,8 @@ def test_json_has_codes_and_a_missing_pod_is_an_error(explained: Explained) -> N
     assert done.stderr == f"dra: Pod {harness.name}/none does not exist\n"
     assert explained.run("rollout/train").stderr == (
         "dra: Pod rollout/train does not exist; if 'rollout' is a kind and not a namespace, "
-        "select its pods with -l LABELS: that kind is not supported\n"
+        "select its pods with -l LABELS: that kind is not supported, "
+        "unless the object has a Kueue Workload\n"
     )
 
 

@@ -146,7 +146,8 @@ def test_a_change_to_a_claim_is_tried_on_the_pod_that_waits_for_it(case: Case) -
 def test_a_device_of_a_pool_that_has_moved_counts_for_its_old_node(case: Case) -> None:
     case.load("pool-moves-between-nodes")
     case.requests[0]["exactly"]["count"] = 2
-    assert "at most 1 on one node\n    would fit with count: 1 (tried)" in case.explain("team/p")
+    assert "at most 1 on one node;" in case.explain("team/p")
+    assert "would fit with count: 1 (tried)" in case.explain("team/p")
 
 
 def test_one_request_may_need_two_changes(case: Case) -> None:
@@ -222,7 +223,7 @@ def test_kueue_is_quoted_for_a_suspended_job(case: Case) -> None:
     lines = case.explain("job.batch/train", "-n", "team").splitlines()
     assert lines[0].startswith("job team/train is suspended")
     assert lines[1].endswith("from queue gpus; Workload job-train-1 says: insufficient quota")
-    assert lines[2].endswith("4 are free, but no node has 4")
+    assert "4 are free, but no node has 4;" in lines[2]
     assert case.explain("-n", "team").splitlines() == lines
 
 

@@ -149,7 +149,7 @@ def test_replicas_are_placed_until_devices_are_scattered(simulate: Simulator) ->
         f"  replica 1 on node-1: {GPU}/node-1/d0, {GPU}/node-1/d1",
         f"  replica 2 on node-2: {GPU}/node-2/d0, {GPU}/node-2/d1",
     ]
-    assert lines[1].endswith("2 are free, but no node has 2")
+    assert "2 are free, but no node has 2;" in lines[1]
 
 
 def test_room_is_counted_for_each_workload_after_all_have_their_pods(simulate: Simulator) -> None:

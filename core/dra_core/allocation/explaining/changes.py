@@ -38,11 +38,19 @@ def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
     for reasons in sorted(variants, key=lambda item: max(r.distance for r in item))[:_VALUES]:
         alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
         for combination in itertools.product(*alternatives):
+            if _is_other_kind(codes, combination):
+                continue
             text = " and ".join(item.text for item in combination)
             removes = any(item.removes for item in combination)
             ambiguous = any(item.ambiguous for item in combination)
             found.setdefault(text, Change(text, _all(combination), removes, ambiguous))
     yield from sorted(found.values(), key=lambda change: change.removes)
+
+
+def _is_other_kind(codes: Sequence[Code], combination: Sequence[Change]) -> bool:
+    """Returns whether the changes select another device, and give up a capacity that it lacks."""
+    removed = [code for code, change in zip(codes, combination, strict=True) if change.removes]
+    return Code.SELECTOR in codes and Code.CAPACITY_MISSING in removed
 
 
 def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:

@@ -25,12 +25,13 @@ from dra_core.allocation.reasons import Code, Finding, SelectorFailed
 from dra_core.cel import CelError
 from dra_core.errors import listed
 from dra_core.model.claims import DEVICES_MAX, Claim
-from dra_core.model.devices import AttributeValue
+from dra_core.model.devices import AttributeValue, Version
 from dra_core.model.requests import DeviceClaim, DeviceConstraint
 from dra_core.wire.pods import containers_of
 
 #: For how many nodes that the pod cannot run on a change of the pod is tried.
 _POD_NODES: Final = 10
+_TYPE_NAMES: Final = {str: "strings", int: "integers", bool: "booleans", Version: "versions"}
 
 #: The devices that fit each request or subrequest.
 _Fitting = dict[Option, list[PublishedDevice]]
@@ -46,7 +47,7 @@ def explain_together(result: Result, trials: Trials) -> Finding:
             text = f"requests {count} devices, but a claim can have at most {DEVICES_MAX}"
             return Finding(Code.COMBINATION, f"claim {claim.metadata.name} {text}; use two claims")
     if result.short:
-        return Finding(Code.NODE_RESOURCES, f"devices fit, but {result.short}")
+        return Finding(Code.NODE_RESOURCES, f"devices fit; {result.short}")
     if not result.complete:
         return Finding(
             Code.NOT_SEARCHED,
@@ -186,7 +187,7 @@ def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
 
         noun = "requests" if len(names) > 1 else "request"
         text = f"without {noun} {' and '.join(sorted(names))}"
-        yield Edit(text, f"claim {claim.metadata.name}", claim, apply)
+        yield Edit(text, f"claim {claim.metadata.name}", claim, apply, is_sacrifice=True)
 
 
 def _attribute(constraint: DeviceConstraint) -> str:
@@ -345,7 +346,10 @@ def _constraint(
     facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
     text = f"{kind} {attribute} needs {needed}; {'; '.join(parts)}"
     summary = f"no node has enough free devices that satisfy {kind} {attribute}"
-    if first.match_attribute and _overlap(attribute, of_first, len(alike), trials):
+    if first.match_attribute and (mismatch := _type_mismatch(attribute, of_first)):
+        summary = f"{kind} {attribute} cannot be met: {mismatch}"
+        text = f"{kind} {attribute} needs {needed}; {mismatch}"
+    elif first.match_attribute and _overlap(attribute, of_first, len(alike), trials):
         names = listed(option.name for option in of_first)
         noun = "requests" if len(of_first) > 1 else "request"
         summary = f"the partitions for {noun} {names} do not fit on one card together"
@@ -354,6 +358,25 @@ def _constraint(
             "has enough of its shared counters left for them all"
         )
     return Finding(Code.CONSTRAINT, text, facts, changes, summary)
+
+
+def _type_mismatch(attribute: str, fitting: _Fitting) -> str:
+    """Names two requests whose free devices have the attribute in different types, or none."""
+    types: dict[str, set[str]] = {}
+    for option, devices in fitting.items():
+        request = option.name.partition("/")[0]  # any of its subrequests may match
+        for device in devices:
+            value = _value(attribute, option, device)
+            for scalar in value if isinstance(value, tuple) else (value,):
+                if type_name := _TYPE_NAMES.get(type(scalar)):
+                    types.setdefault(request, set()).add(type_name)
+    for first, second in itertools.combinations(types, 2):
+        if types[first].isdisjoint(types[second]):
+            return (
+                f"{first} has {' or '.join(sorted(types[first]))} and {second} has "
+                f"{' or '.join(sorted(types[second]))}, which never match"
+            )
+    return ""
 
 
 def _overlap(attribute: str, fitting: _Fitting, groups: int, trials: Trials) -> bool:

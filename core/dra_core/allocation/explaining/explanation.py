@@ -16,6 +16,7 @@ from dra_core.allocation.allocator.search import TIMED_OUT
 from dra_core.allocation.explaining import effort, pod_changes, supply
 from dra_core.allocation.explaining.combinations import explain_together, remedies
 from dra_core.allocation.explaining.groups import Group, grouped
+from dra_core.allocation.explaining.idle_nodes import may_select
 from dra_core.allocation.explaining.request_trials import RequestTrials, similar_classes
 from dra_core.allocation.explaining.selector_reasons import names_driver, not_of_class
 from dra_core.allocation.explaining.trials import Trials, with_devices
@@ -154,11 +155,35 @@ def _missing_class(
     hint = f"is its driver installed? existing classes: {known}"
     if near:
         hint = f"did you mean {' or '.join(near)}?"
+    if drivers := _drivers_without_class(missing, trials.places):
+        lacking = f"driver {drivers[0]} publishes devices, but has no DeviceClass"
+        if len(drivers) > 1:
+            lacking = f"drivers {listed(drivers)} publish devices, but have no DeviceClass"
+        if drivers == [missing]:
+            hint = f'{lacking}; create one with the selector device.driver == "{missing}"'
+        elif not near:
+            hint = f"{lacking}; existing classes: {known}"
+    elif not near and any(pool.id[0] == missing for pool in trials.places.devices.pools()):
+        hint = f"that is the name of a driver; existing classes: {known}"
     facts = {"class": missing} | ({"similar": near[0]} if near else {})
     name = f"{request.name}/{exact.name}" if exact.name else request.name
     change = RequestTrials(claim, name, exact, trials).other_class(near)
     text = f"request {request.name} of claim {claim.metadata.name}: DeviceClass {missing}"
     return Finding(Code.CLASS_MISSING, f"{text} does not exist; {hint}", facts, change)
+
+
+def _drivers_without_class(missing: str, places: Places) -> list[str]:
+    """Returns the drivers of which no class selects a device; just ``missing`` if it is one."""
+    devices: dict[str, list[PublishedDevice]] = {}
+    for pool in places.devices.pools():
+        if pool.devices:
+            devices.setdefault(pool.id[0], []).extend(pool.devices)
+    classes = [item.spec.selectors for item in places.classes.values()]
+    drivers = []
+    for driver, published in sorted(devices.items()):
+        if not any(may_select(selectors, device) for device in published for selectors in classes):
+            drivers.append(driver)
+    return [missing] if missing in drivers else drivers
 
 
 def _explain_option(option: Option, trials: Trials) -> Finding:
@@ -189,7 +214,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
     if result.node:
         return Finding(Code.FITS, text, facts)
     if result.short:
-        return Finding(Code.NODE_RESOURCES, f"{text}, but {result.short}", facts)
+        return Finding(Code.NODE_RESOURCES, f"{text}; {result.short}", facts)
     most = 0 if unpublished else supply.most_ever(option, fitting, groups, places)
     # If no node has enough devices, it does not matter who uses them.
     shown = [
@@ -312,7 +337,8 @@ def _holders(
         return tuple(left_over[:3])
     if trial.most_on_one_node(in_use.devices) < option.request.device_count:
         return ()
-    return (Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device"),)
+    text = "wait, or delete a pod or claim that uses such a device"
+    return (Finding(Code.ADVICE, text, is_sacrifice=True),)
 
 
 def _too_few(

@@ -88,6 +88,19 @@ def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> 
     return IdleNodes(_findings(suspect), _findings(others), suspect)
 
 
+def requested_among(
+    devices: Sequence[PublishedDevice], claims: Sequence[Claim], places: Places
+) -> list[PublishedDevice]:
+    """Returns those of the devices that a request or an extended resource of the pod selects."""
+    if not devices:
+        return []
+    try:
+        wanted = [_selectors(option) for wish in _wishes(claims, places) for option in wish.options]
+    except (Unschedulable, InvalidValue):
+        return []
+    return [item for item in devices if any(may_select(selectors, item) for selectors in wanted)]
+
+
 def _wishes(claims: Sequence[Claim], places: Places) -> Iterator[_Wish]:
     extended = next(filter(None, map(places.extended_on, places.nodes.values())), None)
     for claim in [*claims, extended.claim] if extended else claims:
@@ -106,7 +119,7 @@ def _wish(alternatives: Sequence[Option], places: Places, *, is_extended: bool) 
         for device in pool.devices:
             name = device.node_selection[0]
             is_known = name in found if name else device.node_selection in reaches
-            if is_known or not any(_selects(_selectors(o), device) for o in alternatives):
+            if is_known or not any(may_select(_selectors(o), device) for o in alternatives):
                 continue
             drivers.add(device.id.driver)
             if name:
@@ -130,7 +143,7 @@ def _first_missing(wishes: Sequence[_Wish], node: JSON, places: Places) -> _Wish
 
 def _has_class(wish: _Wish, node: JSON, places: Places) -> bool:
     return any(
-        _selects(option.device_class.spec.selectors, device)
+        may_select(option.device_class.spec.selectors, device)
         for pool in places.devices.pools_for(node)
         for device in pool.devices
         for option in wish.options
@@ -146,7 +159,7 @@ def _selectors(option: Option) -> Iterable[DeviceSelector]:
     return (*option.device_class.spec.selectors, *option.request.selectors)
 
 
-def _selects(selectors: Iterable[DeviceSelector], device: PublishedDevice) -> bool:
+def may_select(selectors: Iterable[DeviceSelector], device: PublishedDevice) -> bool:
     """If a selector fails, that is the cause, and no device is called missing."""
     try:
         return all(device.is_selected_by(item.expression or "") for item in selectors)

@@ -102,7 +102,11 @@ def _less(pod: JSON, resource: str, excess: int) -> Iterator[Edit]:
 
 def at_most(resource: str, count: int) -> Edit:
     amount = Quantity.whole(count)
-    return Edit(f"with {resource}: {count}", spec=lambda spec: _limited(spec, resource, amount))
+    return Edit(
+        f"with {resource}: {count}",
+        spec=lambda spec: _limited(spec, resource, amount),
+        is_sacrifice=True,
+    )
 
 
 def _limited(spec: JSON, resource: str, most: Quantity, only: str = "") -> JSON:

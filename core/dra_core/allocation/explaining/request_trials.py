@@ -73,7 +73,7 @@ class RequestTrials:
             exact = replace(self._exact, count=count)
             claim = with_devices(self._claim, DeviceClaim((DeviceRequest(self._name, exact),)))
             facts = {"claim": CLAIM_NAME, "devices": wire.write(claim)["spec"]["devices"]}
-            return (Finding(Code.CHANGE, found.text, facts | {"spec": found.facts["spec"]}),)
+            return (replace(found, code=Code.CHANGE, facts=facts | {"spec": found.facts["spec"]}),)
         return (found,)
 
     def change(
@@ -153,7 +153,7 @@ def count_edit(claim: Claim, name: str, exact: ExactRequest, count: int) -> Edit
             r, count=count, allocation_mode="ExactCount" if mode else r.allocation_mode
         ),
     )
-    return replace(edit, sets_count=True)
+    return replace(edit, sets_count=True, is_sacrifice=True)
 
 
 def similar_classes(name: str, known: Iterable[str]) -> list[str]:

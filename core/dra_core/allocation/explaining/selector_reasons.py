@@ -29,6 +29,8 @@ from dra_core.model.devices import AttributeValue, Version
 from dra_core.quantity import Quantity
 
 _SUMMARY: Final = "not selected by the request"
+#: An error about a misspelt version or quantity. It has its own advice.
+_INVALID_LITERAL: Final = re.compile(r"\b(version|quantity) .* is not valid: ")
 #: A field of the device, or a literal.
 _TOKEN: Final = re.compile(
     r"""device\.\w+\[(["']).*?\1\]\.\??\w+
@@ -141,7 +143,8 @@ def failure(
             facts |= {"similar": str(similar)} if similar else {}
         elif version := next(versions, None):
             facts["version"] = version
-            hint = _about_version(failed, version)
+            if not _INVALID_LITERAL.search(str(error)):
+                hint = _about_version(failed, version)
     problem = with_hints(error) if isinstance(error, CompileError) else str(error)
     failing = f"the selector of the {where} fails, so the claim gets no device at all"
     return Reason(Code.SELECTOR_ERROR, "selector fails", f"{failing}: {problem}{hint}", facts=facts)

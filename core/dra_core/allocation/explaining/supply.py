@@ -34,8 +34,8 @@ _STATES: Final = {
     Code.COUNTERS_LEFT: "blocked by other partitions in use",
     Code.COMPATIBILITY_GROUPS: "blocked by other partitions in use",
     Code.CAPACITY_TOTAL: "too small",
-    Code.CAPACITY_POLICY: "limited to smaller amounts",
-    Code.CAPACITY_MISSING: "without a requested capacity",
+    Code.CAPACITY_POLICY: "restricted by its driver to less than the requested amount",
+    Code.CAPACITY_MISSING: "missing a requested capacity",
     Code.FEATURE_GATE: "behind a feature gate that is off",
     Code.TAINT: "tainted",
     Code.NODE: "on a node where the pod cannot run",
@@ -66,8 +66,28 @@ def none_fits(option: Option, groups: Sequence[Group], places: Places) -> str:
     codes = {group.reasons[0].code for group in selected}
     if Code.COUNTERS_LEFT in codes and codes <= {Code.COUNTERS_LEFT, Code.IN_USE}:
         return _none_free(option, selected, places)
+    capacities = {group.reasons[0].facts.get("capacity", "") for group in selected}
+    if len(capacities) == 1 and codes == {Code.CAPACITY_MISSING}:
+        return _capacity_missing(option, capacities.pop(), groups)
+    if len(capacities) == 1 and codes == {Code.CAPACITY_POLICY}:
+        return _above_policy(option, selected)
     states = dict.fromkeys(_STATES[group.reasons[0].code] for group in selected)
     return f"each device for request {option.name} is {' or '.join(states)}"
+
+
+def _capacity_missing(option: Option, name: str, groups: Sequence[Group]) -> str:
+    if any(name in item.device.capacity for group in groups for item in group.devices):
+        return f'no device that request {option.name} selects has the capacity "{name}"'
+    return f'no device has the capacity "{name}" that request {option.name} asks for'
+
+
+def _above_policy(option: Option, groups: Sequence[Group]) -> str:
+    nearest = min((group.reasons[0] for group in groups), key=lambda reason: reason.distance)
+    amount = nearest.facts["requested"]
+    name = nearest.facts["capacity"].rpartition("/")[2]
+    asked = f"{amount} {name}" if amount.isdigit() else f"{amount} of {name}"
+    limit = nearest.facts["available"]
+    return f"request {option.name} asks for {asked}, but the driver allows at most {limit}"
 
 
 def _none_selected(option: Option, groups: Sequence[Group]) -> str:

@@ -38,6 +38,8 @@ class Edit:
     sets_count: bool = False
     #: Follows ``text`` unless ``where`` does.
     otherwise: str = ""
+    #: Whether the pod then gets fewer devices.
+    is_sacrifice: bool = False
 
 
 def request_edit(
@@ -157,10 +159,15 @@ class Trials:
             if new is not old
         }
         spec = _difference(self.places.pod, places.pod)
+        is_sacrifice = any(edit.is_sacrifice for edit in edits)
         if len(written) == 1 and not spec:
             ((name, devices),) = written.items()
-            return Finding(Code.CHANGE, text, {"claim": name, "devices": devices})
-        return Finding(Code.POD_CHANGE, text, {"claims": written, "spec": spec})
+            return Finding(
+                Code.CHANGE, text, {"claim": name, "devices": devices}, is_sacrifice=is_sacrifice
+            )
+        return Finding(
+            Code.POD_CHANGE, text, {"claims": written, "spec": spec}, is_sacrifice=is_sacrifice
+        )
 
 
 def _difference(old: JSON | None, new: JSON | None) -> JSON:

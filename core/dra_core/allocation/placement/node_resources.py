@@ -189,10 +189,11 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON])
         if parts[resource] > own[resource]:
             like = stored_quantity(allocatable_of(node).get(resource))
             need = of_nanos(parts[resource] - own[resource], like)
-            return (
-                f"node {node['metadata']['name']} has {of_nanos(left, like)} of {like} {resource} "
-                f"left; the devices need {need}, the containers {of_nanos(own[resource], like)}"
-            )
+            subject = "the claims need" if len(claims_in_statuses(whole)) > 1 else "the claim needs"
+            text = f"{subject} {need} of the node's {resource}"
+            if own[resource]:
+                text += f" and the containers need {of_nanos(own[resource], like)}"
+            return f"{text}, but only {of_nanos(left, like)} is free on {node['metadata']['name']}"
     return ""
 
 

@@ -327,7 +327,7 @@ def test_simulate_and_explain(tmp_path, version, name):
         ("monitor-beyond-the-capacity", "memory 16Gi, requested 17Gi"),
         ("device-that-is-no-longer-shared", "in use by"),
         ("share-with-the-drivers-domain", "memory: 8Gi of 16Gi left, requested 12Gi"),
-        ("storage-that-is-lacking", "ephemeral-storage left; the devices need 6Gi"),
+        ("storage-that-is-lacking", "6Gi of the node's ephemeral-storage"),
         ("kubelet-of-137", "does not declare the feature DRAExtraNodeAllocatableResources"),
         ("quota-for-requests", "the namespace uses 500m, and the pod needs 1 more for its devices"),
     ],

@@ -239,7 +239,7 @@ def test_a_shared_device_tells_how_much_of_its_capacity_is_left() -> None:
     user = resource_claim("user", device="a", **consumed | {"consumedCapacity": {"memory": "40Gi"}})
     every = resource_claim("c", wanted(allocationMode="All"))
     (request,) = explain(every, resource_slice(SHARED, {"name": "b"}), user).details
-    assert request.text.endswith("all devices are requested, but only 1 of 2 fit")
+    assert "all devices are requested, but only 1 of 2 fit;" in request.text
 
 
 def test_a_partition_tells_which_shared_counter_is_consumed() -> None:
@@ -278,13 +278,14 @@ def test_counts_that_no_node_can_satisfy() -> None:
         (
             "request r0 of claim c (2 devices of class gpu): 2 of 2 devices fit, at most 1 on one "
             "node: 2 are free, but no node has 2"
+            "; if you expect more devices, run dra doctor"
         ),
         "would fit with count: 1 (tried)",
     ]
     every = resource_claim("c", wanted(allocationMode="All"))
     both = resource_slice({"name": "a"}, {"name": "b"})
     (request,) = explain(every, both, resource_claim("user", device="a")).details
-    assert request.text.endswith("all devices are requested, but only 1 of 2 fit")
+    assert "all devices are requested, but only 1 of 2 fit;" in request.text
     assert list(texts(request))[1:] == [
         "would fit with allocationMode: ExactCount and count: 1 (tried)",
         "1 of 2: in use by claim default/user (no pods)",
@@ -346,7 +347,7 @@ def test_different_values_are_counted() -> None:
     different = {"constraints": [{"distinctAttribute": f"{DRIVER}/port"}]}
     claim = resource_claim("c", wanted(count=9), devices=different)
     _, together, slow = explain(claim, resource_slice(*devices)).details
-    assert together.details[0].text.endswith("have at most 8 values, 9 are needed")
+    assert "have at most 8 values, 9 are needed;" in together.details[0].text
     assert together.details[0].details[0].text == "would fit with count: 8 (tried)"
     assert slow.code is Code.SLOW_SEARCH
 
@@ -414,6 +415,7 @@ def test_a_constraint_that_excludes_the_combination() -> None:
         (
             f"matchAttribute {DRIVER}/numa needs equal values; devices for r0 have 0, 1; "
             "devices for r1 have 0, 1; no two free devices of a node share a value"
+            "; if you expect more devices, run dra doctor"
         ),
         "would fit without request r1 (tried)",
         "would fit without this constraint (tried)",
@@ -463,7 +465,12 @@ def test_classes_that_do_not_exist_or_select_nothing() -> None:
 def test_if_the_selected_devices_are_in_use_the_advice_is_to_wait() -> None:
     user = resource_claim("user", wanted(), device="a")
     (request,) = explain(resource_claim("c", wanted()), user, resource_slice({"name": "a"})).details
-    assert list(texts(request))[2:] == ["wait, or delete a pod or claim that uses such a device"]
+    assert list(texts(request))[2:] == [
+        (
+            "first run dra doctor to check for lost devices and stopped drivers; if there are "
+            "none, wait, or delete a pod or claim that uses such a device"
+        )
+    ]
     two = resource_claim("c", wanted(count=2))
     (request,) = explain(two, user, resource_slice({"name": "a"})).details
     assert not list(texts(request))[2:]
@@ -721,7 +728,7 @@ def test_partitions_that_fit_alone_but_not_together() -> None:
     counters["spec"]["sharedCounters"] = sets
     devices = resource_slice(*parts, resourceSliceCount=2)
     (request,) = explain(resource_claim("c", wanted(count=2)), counters, devices).details
-    assert request.text.endswith("2 of 2 devices fit alone, but not 2 together")
+    assert "2 of 2 devices fit alone, but not 2 together;" in request.text
     assert request.details[0].text == "would fit with count: 1 (tried)"
 
 
@@ -758,7 +765,8 @@ def test_devices_that_need_more_cpu_than_their_node_has_left(spec_of: str) -> No
     assert short.code is Code.NODE_RESOURCES
     need = "2300m" if spec_of == "1.37" else "2"
     assert short.text.endswith(
-        f"node node-1 has 2500m of 4 cpu left; the devices need {need}, the containers 1"
+        f"the claim needs {need} of the node's cpu and the containers need 1, but only 2500m is "
+        "free on node-1"
     )
 
 
@@ -820,7 +828,7 @@ def test_a_claim_waits_for_binding_conditions_or_tells_their_failure() -> None:
     cluster.add([*FREE, device_class(), claim])
     (found,) = explain_pod(pod(MINE), cluster).details
     assert found.code is Code.BINDING
-    assert found.text.endswith("gpu.example.com has to set the condition Attached")
+    assert "gpu.example.com has to set the condition Attached; nobody has set" in found.text
     broken = {"type": "Broken", "status": "True", "reason": "Cable", "message": "no link"}
     entry = {"driver": DRIVER, "pool": "node-1", "device": "a", "conditions": [broken]}
     claim["status"]["devices"] = [entry]

@@ -1,0 +1,118 @@
+"""Names lost devices and stopped drivers ahead of advice that would cost somebody a device.
+
+A cluster with a broken node looks like a full one, but deleting a pod is the wrong remedy for it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from dra_core.allocation.explaining import idle_nodes
+from dra_core.allocation.placement.places import Places
+from dra_core.allocation.reasons import Code, Finding, cause_of
+from dra_core.cluster import rejections
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.errors import listed
+from dra_core.model.claims import Claim
+from dra_core.model.taints import UNREGISTERED_KEY
+from dra_core.pending import circumstances
+from dra_core.workloads.claim_references import NETWORK
+
+_FAULTS: Final = (Code.DRIVER_MISSING, Code.DEVICES_REJECTED)
+_DOCTOR: Final = "run dra doctor to check for lost devices and stopped drivers"
+
+
+def before_advice(
+    findings: Sequence[Finding], claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot
+) -> list[Finding]:
+    """Puts the visible faults before advice to give up devices, or else suggests ``dra doctor``."""
+    if not any(map(_has_sacrifice, findings)):
+        return list(findings)
+    faults = [item for item in findings if item.code in _FAULTS]
+    reported = {node for item in faults for node in item.facts["nodes"]}
+    stopped = [
+        *circumstances.stopped_drivers(findings, places, cluster, with_devices=True),
+        *_vanished_pools(findings, places, cluster),
+    ]
+    faults += (fault for fault in stopped if not reported.issuperset(fault.facts["nodes"]))
+    faults += _removed_devices(claims, places)
+    others = [item for item in findings if item.code not in _FAULTS]
+    if not faults:
+        return _suggesting_doctor(others)
+    if others[0].code is Code.NODE_WITHOUT_DEVICES:  # it already names the node as the cause
+        return [others[0], *faults, *others[1:]]
+    summary = f"{cause_of(others)}; note that {faults[0].text}"
+    return [replace(faults[0], summary=summary), *faults[1:], *others]
+
+
+def _has_sacrifice(finding: Finding) -> bool:
+    return finding.is_sacrifice or any(map(_has_sacrifice, finding.details))
+
+
+def _suggesting_doctor(findings: Sequence[Finding]) -> list[Finding]:
+    """Adds the suggestion to the first such advice, or to the line above a tried change."""
+    changed = list(findings)
+    index = next(index for index, item in enumerate(findings) if _has_sacrifice(item))
+    finding = findings[index]
+    if finding.code is Code.ADVICE:
+        text = f"first {_DOCTOR}; if there are none, {finding.text}"
+        changed[index] = replace(finding, text=text)
+    elif finding.is_sacrifice:  # a change to several requests follows these
+        index = max(n for n, item in enumerate(findings[:index]) if item.code is not Code.FITS)
+        changed[index] = _with_suggestion(findings[index])
+    elif any(item.is_sacrifice and item.code is not Code.ADVICE for item in finding.details):
+        changed[index] = _with_suggestion(finding)
+    else:
+        changed[index] = replace(finding, details=tuple(_suggesting_doctor(finding.details)))
+    return changed
+
+
+def _with_suggestion(finding: Finding) -> Finding:
+    return replace(finding, text=f"{finding.text}; if you expect more devices, run dra doctor")
+
+
+def _vanished_pools(
+    findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
+) -> Iterator[Finding]:
+    """Finds nodes with devices in use and no slices, which the kubelet deletes after a driver."""
+    nodes_by_driver: dict[str, list[str]] = defaultdict(list)
+    for driver, pool in sorted({device.pool_id for device in places.devices.allocated()}):
+        # A network interface leaves its node while a pod has it.
+        if pool not in places.nodes or NETWORK.search(driver):
+            continue
+        if all(other.id[0] != driver for other in places.devices.pools_for(places.nodes[pool])):
+            nodes_by_driver[driver].append(pool)
+    for driver, nodes in nodes_by_driver.items():
+        if circumstances.may_select(findings, driver, cluster):
+            text = (
+                f"driver {driver} has devices in use on {listed(nodes)}, but no ResourceSlice "
+                "there, so it may have stopped; run dra doctor"
+            )
+            yield Finding(Code.DRIVER_MISSING, text, {"driver": driver, "nodes": nodes})
+
+
+def _removed_devices(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
+    """Finds requested devices that are only published because a claim still has them."""
+    removed = [
+        device
+        for pool in places.devices.pools()
+        for device in pool.devices
+        if rejections.is_removed(device.device, device.id.driver) and any(places.of(device))
+    ]
+    groups = defaultdict(list)
+    for device in idle_nodes.requested_among(removed, claims, places):
+        is_unregistered = any(taint.key == UNREGISTERED_KEY for taint in device.device.taints)
+        groups[device.id.driver, is_unregistered].append(device)
+    for (driver, is_unregistered), devices in groups.items():
+        nodes = sorted({device.node_selection[0] or "" for device in devices} - {""})
+        facts = {"driver": driver, "nodes": nodes}
+        if is_unregistered:
+            text = f"driver {driver} is not registered with the kubelet of {listed(nodes)}"
+            yield Finding(Code.DRIVER_MISSING, f"{text}; run dra doctor", facts)
+        else:
+            names = listed(f"{device.id.pool}/{device.id.device}" for device in devices)
+            text = f"driver {driver} no longer offers {names} (removed); run dra doctor"
+            yield Finding(Code.DEVICES_REJECTED, text, facts)

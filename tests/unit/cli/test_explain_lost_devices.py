@@ -1,0 +1,81 @@
+"""``dra explain`` names a broken node before it advises giving up devices."""
+
+import pytest
+
+from dra_testing.command_line import dra, write
+from dra_testing.pods import request
+from dra_testing.small_clusters import GPU, node, pod, pod_spec, running, template
+
+DELETE = "delete a pod"
+FULL = [*node("n1", 1), *running("a", "n1/gpu-0"), template()]
+USER = running("b", "n2/gpu-0")
+CRASH = [{"name": "main", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]
+DRIVER = pod("driver", pod_spec(nodeName="n2", resourceClaims=[]), containerStatuses=CRASH)
+DRIVER["draDrivers"] = [GPU]
+
+
+def tainted(key):
+    return {"taints": [{"key": key, "effect": "NoSchedule"}]}
+
+
+@pytest.fixture
+def explain(tmp_path):
+    def run(*objects):
+        return dra("explain", "ml/p", "-f", write(tmp_path / "c", pod("p"), *objects)).out
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("broken", "expected"),
+    [
+        (node("n2", tainted(f"{GPU}/removed")), "no longer offers n2/gpu-0"),
+        (
+            node("n2", {"attributes": {"dragoman.internal/removed": {"bool": True}}}),
+            "no longer offers n2/gpu-0",
+        ),
+        (node("n2", tainted("dragoman.internal/unregistered")), "with the kubelet of n2"),
+        (node("n2")[:1], "in use on n2, but no ResourceSlice"),
+        ([*node("n2", 1), DRIVER], "does not run on n2: pod ml/driver: CrashLoopBackOff"),
+        ([*node("n2"), DRIVER], "does not run on n2, and publishes no devices"),
+    ],
+)
+def test_a_visible_fault_is_in_the_first_line(explain, broken, expected):
+    text = explain(*FULL, *broken, *USER)
+    assert expected in text.splitlines()[0]
+    assert DELETE in text
+
+
+def test_a_removed_device_comes_before_a_lower_count(explain):
+    text = explain(
+        *node("n2", tainted(f"{GPU}/removed"), 7), *USER, template(request("gpu", count=8))
+    )
+    assert text.index("no longer offers n2/gpu-0") < text.index("count: 7")
+
+
+def test_a_removed_device_of_another_class_is_not_blamed(explain):
+    other = node("n2", tainted("fpga.example.com/removed"), driver="fpga.example.com")
+    text = explain(*FULL, *other)
+    assert "no longer offers" not in text
+    assert text.index("dra doctor") < text.index(DELETE)
+
+
+@pytest.mark.parametrize("counts", [[8], [4, 4], [8, 1]])
+def test_doctor_is_suggested_once_before_a_lower_count(explain, counts):
+    requests = [request(f"r{number}", count=count) for number, count in enumerate(counts)]
+    text = explain(*node("n1", 7), template(*requests))
+    assert text.count("dra doctor") == 1
+    assert text.index("dra doctor") < text.index("with count:")
+
+
+def test_doctor_is_suggested_before_a_change_to_several_requests(explain):
+    nics = node("n1", 1, driver="nic.example.com")
+    both = template(request("gpu", count=2), request("nic", "nic.example.com", count=2))
+    text = explain(*node("n1", 1), *nics, both)
+    assert text.index("dra doctor") < text.index("with count:")
+
+
+def test_doctor_is_not_suggested_for_a_typo(explain):
+    text = explain(*node("n1", 1), template(request("gpu", "gpu.exmaple.com")))
+    assert "(tried)" in text
+    assert "dra doctor" not in text
