@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -26,6 +28,17 @@ from dra_service.kube import snapshots
 #: Seconds after which the cluster is read again. Only findings that persist are reported.
 _PAUSE: Final = 3.0
 _FOLDER: Final = click.Path(path_type=Path)
+
+
+def _parse_age(_context: click.Context, _option: click.Parameter, text: str) -> int:
+    """Converts a number of seconds, or a duration such as ``5m``, to seconds."""
+    with contextlib.suppress(ValueError):
+        if int(text) >= 0:
+            return int(text)
+    try:
+        return math.ceil(times.duration(text))
+    except ValueError as error:
+        raise click.BadParameter(f"{error}, or a number of seconds") from error
 
 
 @click.command(cls=help_pages.Command)
@@ -60,12 +73,12 @@ _FOLDER: Final = click.Path(path_type=Path)
 )
 @click.option(
     "--min-age",
-    type=click.IntRange(min=0),
-    default=300,
+    callback=_parse_age,
+    default="5m",
     show_default=True,
-    metavar="SECONDS",
+    metavar="DURATION",
     help="Report a problem that can be transient, such as an incomplete pool, only after it has "
-    "lasted this long.",
+    "lasted this long. A number without a unit means seconds.",
 )
 @click.option(
     "-n",

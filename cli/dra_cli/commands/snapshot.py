@@ -16,7 +16,7 @@ from dra_cli import terminal
 from dra_cli.inputs import api_facts, cluster, pod_templates, reapplying
 from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, times, wire
-from dra_core.cluster import driver_pods
+from dra_core.cluster import driver_pods, kueue_index
 from dra_core.cluster.snapshot import FORMAT, HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, counted
 from dra_core.wire import JSON
@@ -24,7 +24,7 @@ from dra_core.wire.pods import phase_of
 from dra_core.workloads import namespaces, revisions, volumes, workloads
 from dra_core.workloads.workloads import only, reduced_metadata
 from dra_service import help_pages
-from dra_service.kube import snapshots
+from dra_service.kube import installed_programs, snapshots
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -36,9 +36,10 @@ _KINDS: Final = (
 )  # fmt: skip
 _EVENT: Final = (
     "involvedObject", "reason", "message", "type", "lastTimestamp", "eventTime", "source",
-    "reportingComponent",
-    "reportingInstance",
+    "reportingComponent", "reportingInstance", "firstTimestamp", "count", "series",
 )  # fmt: skip
+#: Events with these reasons are kept, whichever object they are about.
+_KEPT_REASONS: Final = (*snapshots.DRIVER_EVENTS, kueue_index.NO_WORKLOAD_EVENT)
 #: The fields of kinds that have no ``spec``.
 _FIELDS: Final = {
     "Event": _EVENT,
@@ -50,7 +51,7 @@ _FIELDS: Final = {
 #: The fields of ``spec`` and of ``status``, for kinds of which little is read.
 _PARTS: Final = {
     "Workload": ((), ("conditions",)),
-    "Lease": (("renewTime", "leaseDurationSeconds"), ()),
+    "Lease": (("holderIdentity", "renewTime", "leaseDurationSeconds"), ()),
     "DeviceMaintenance": ((), ("observedGeneration", "phase")),
     "DeviceRepair": (("policy",), ("progress",)),
     "DeviceRepairPolicy": (
@@ -141,8 +142,11 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         for key, pod in pods.items()
         if phase_of(pod) == "Pending" and workloads.uses_devices(pod)
     }
+    for scope in ("", namespace):  # the user may be limited to one namespace
+        cluster.read_kueue_workloads(client, found, scope, notice)
     cluster.read_about(client, found, [*pending.values(), *owners], notice)
     snapshots.read_reports(client, found, notice)
+    snapshots.read_operator_leases(client, found, every, notice)
     snapshots.read_for_new_pods(client, found, [""])
     failures = [event for item in owners for event in workloads.creation_failures(item, found)]
     spec = {
@@ -170,7 +174,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
             continue
         for item in items.values():
             about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
-            is_needed = about in pending or item.get("reason") in snapshots.DRIVER_EVENTS
+            is_needed = about in pending or item.get("reason") in _KEPT_REASONS
             if kind == "Pod":
                 yield workloads.reduced_pod(item) | _driver_mark(item, drivers)
             elif kind != "Event" or is_needed or item in failures:
@@ -205,6 +209,8 @@ def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
         reduced[revisions.CURRENT] = revisions.stated_revision(item, found)
         reduced[pod_templates.SUMMARY] = pod_templates.summary(item, found)
         reduced[reapplying.SUMMARY] = reapplying.summary(item)
+    if found.knows("Lease") and (lease := installed_programs.operator_lease(item)):
+        reduced[installed_programs.LEASE_MARK] = list(lease)
     return reduced
 
 

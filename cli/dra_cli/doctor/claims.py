@@ -14,16 +14,30 @@ from dra_core.cluster import driver_pods, failed_recoveries, health, repair_phas
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
-from dra_core.model.devices import REMOVED_ATTRIBUTE
+from dra_core.model.devices import REMOVED_ATTRIBUTE, DeviceId
 from dra_core.model.taints import HELD_RULE_PREFIX, UNREGISTERED_KEY, Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, has_condition, has_ended, node_of, phase_of
+from dra_core.wire.pods import (
+    condition_of,
+    container_failure,
+    extended_claim_status,
+    has_condition,
+    has_ended,
+    node_of,
+    phase_of,
+)
 from dra_core.wire.tables import ALLOCATION
 
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
 _NETWORK = re.compile(r"^dra\.net$|^sriovnetwork\.")
+#: How a container runtime says that no CDI file has a device.
+_UNRESOLVABLE = "unresolvable CDI devices"
+_CDI_ADVICE = (
+    "make the driver write its CDI files where the container runtime reads them: compare "
+    "driver.cdiDir in dragoman's chart with the runtime's cdi_spec_dirs"
+)
 
 
 def unused(view: View) -> Iterator[Finding]:
@@ -106,6 +120,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
 
 def removed(view: View) -> Iterator[Finding]:
     marked = {d.id for d in view.devices() if d.device.attributes.get(REMOVED_ATTRIBUTE) is True}
+    marked -= _pod_interfaces(view)
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view) if marked else ():
         if result.device_id in marked:
@@ -113,6 +128,41 @@ def removed(view: View) -> Iterator[Finding]:
     for (driver, pool), devices in found.items():
         text = f"devices in use were removed, and no taint can evict their pods: {listed(devices)}"
         yield Finding(Code.DEVICE_REMOVED, f"pool {pool} of driver {driver}", text)
+
+
+def no_longer_offered(view: View) -> Iterator[Finding]:
+    """Reports devices in use that have their driver's ``removed`` taint, even if tolerated."""
+    taints = {
+        published.id: f"{taint.key}:{taint.effect}"
+        for published in view.devices()
+        for taint in published.device.taints
+        if taint.key == f"{published.id.driver}/removed"
+    }
+    if not taints:
+        return
+    interfaces = _pod_interfaces(view)
+    lost: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for result, claim in _allocated(view):
+        if result.device_id in taints and result.device_id not in interfaces:
+            subject = f"pool {result.pool} of driver {result.driver}"
+            lost[subject, taints[result.device_id]].append(f"{result.device} of claim {claim}")
+    advice = (
+        "see the driver's log and options, and the node's kernel log; if the hardware is gone, "
+        "move the pods to other devices"
+    )
+    for (subject, taint_name), devices in lost.items():
+        text = f"the driver no longer offers devices in use (taint {taint_name}): {listed(devices)}"
+        yield Finding(Code.TAINTED_IN_USE, subject, text, advice)
+
+
+def _pod_interfaces(view: View) -> set[DeviceId]:
+    """Returns the unshared devices that may have moved into a pod's network namespace."""
+    interfaces = set()
+    for claim in view.cluster.objects.get("ResourceClaim", {}).values():
+        for entry in (claim.get("status") or {}).get("devices") or ():
+            if entry.get("networkData") is not None and not entry.get("shareID"):
+                interfaces.add(DeviceId(entry["driver"], entry["pool"], entry["device"]))
+    return interfaces
 
 
 def tainted(view: View) -> Iterator[Finding]:
@@ -123,6 +173,8 @@ def tainted(view: View) -> Iterator[Finding]:
         for taint, rule in taints.get(result.device_id, ()):
             if rule.startswith(HELD_RULE_PREFIX):
                 continue  # the device is tainted because it is in use
+            if taint.key == f"{result.driver}/removed" and not rule:
+                continue  # see no_longer_offered
             tolerated = any(tolerates(toleration, taint) for toleration in result.tolerations)
             needs_reboot = taint.key == reboots.LOST_TAINT  # that has a finding of its own
             if taint.known_effect is not Effect.NONE and not tolerated and not needs_reboot:
@@ -169,7 +221,21 @@ def preparation(view: View) -> Iterator[Finding]:
         if pod and _waits(pod) and _is_about(event, pod) and view.lasts([_scheduled(pod)]):
             where = f"its devices are not prepared on {pod['spec'].get('nodeName')}"
             text = f"{where}: {event.get('message')}"
-            yield Finding(Code.PREPARE_FAILED, f"Pod {namespace}/{name}", text)
+            advice = _CDI_ADVICE if _UNRESOLVABLE in text else ""
+            yield Finding(Code.PREPARE_FAILED, f"Pod {namespace}/{name}", text, advice)
+
+
+def unresolved_cdi_devices(view: View) -> Iterator[Finding]:
+    """Reports pods with claims whose container runtime does not find the prepared devices."""
+    for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
+        _, failure = container_failure(pod)
+        message = failure.get("message") or ""
+        if _UNRESOLVABLE not in message or has_ended(pod):
+            continue
+        has_claims = pod["spec"].get("resourceClaims") or extended_claim_status(pod)
+        if has_claims and view.lasts([_scheduled(pod)]):
+            text = f"the container runtime on {node_of(pod)} does not find its devices: {message}"
+            yield Finding(Code.CDI_IGNORED, f"Pod {namespace}/{name}", text, _CDI_ADVICE)
 
 
 def recovery(view: View) -> Iterator[Finding]:

@@ -7,8 +7,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_cli.doctor import (
+    attachments,
+    autoscaler,
     bare_nodes,
     claims,
+    leaders,
     missing_cards,
     missing_features,
     programs,
@@ -57,6 +60,8 @@ CHECKS: Final = (
     Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",), since=2),
     Check(missing_features.of_drivers, "drivers whose fields are dropped", since=2),
     Check(programs.operator, "maintenances without an operator", since=2),
+    Check(leaders.missing, "an operator without a leader"),
+    Check(autoscaler.beside_host_profile, "the host profile beside Cluster Autoscaler"),
     Check(programs.orphaned_rules, "rules without their maintenance", since=2),
     Check(programs.policies, "repair policies that are not ready", since=2),
     Check(repairs.stopped, "repairs that wait for a person", since=2),
@@ -67,9 +72,12 @@ CHECKS: Final = (
     Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
     Check(claims.twice, "devices in two claims"),
     Check(claims.removed, "removed devices in use"),
+    Check(claims.no_longer_offered, "devices in use that their driver no longer offers"),
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.unhealthy, "unhealthy devices", ("Pod",)),
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
+    Check(claims.unresolved_cdi_devices, "containers whose CDI devices are not found", ("Pod",)),
+    Check(attachments.stuck, "pods whose devices are not attached", ("Pod",)),
     Check(claims.recovery, "claims that cannot be prepared again"),
     Check(claims.former_plugins, "pods that a removed device plugin blocks", ("Pod",)),
     Check(updates.hanging, "updates that hang", ("Pod",)),

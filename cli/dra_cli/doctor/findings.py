@@ -76,7 +76,11 @@ class Code(enum.StrEnum):
     FIELDS_DROPPED = "fields-dropped"
     #: The pod of a driver runs on a node for which the driver has no ResourceSlice.
     DRIVER_SILENT = "driver-silent"
-    #: A DeviceMaintenance or a DeviceRepairPolicy waits for an operator that does not run.
+    #: The `host` profile publishes ResourceSlices in a cluster with Cluster Autoscaler, which then
+    #: ignores the CPU and memory in use on those nodes.
+    HOST_WITH_AUTOSCALER = "host-with-autoscaler"
+    #: The installed operator has no leader, or a DeviceMaintenance or a DeviceRepairPolicy waits
+    #: for an operator that does not run.
     OPERATOR_MISSING = "operator-missing"
     #: The operator rejects a DeviceRepairPolicy, or cannot read its alerts.
     POLICY_NOT_READY = "policy-not-ready"
@@ -113,8 +117,11 @@ class Code(enum.StrEnum):
     DEVICE_REMOVED = "device-removed"
     #: The kubelet reports a device as Unhealthy in the status of a pod.
     DEVICE_UNHEALTHY = "device-unhealthy"
-    #: A claim has a device with a taint that it does not tolerate.
+    #: A claim has a device with a taint that it does not tolerate, or one that its driver no
+    #: longer offers.
     TAINTED_IN_USE = "tainted-in-use"
+    #: A pod waits for a node, because the binding conditions of its devices are not met.
+    ATTACHMENT_STUCK = "attachment-stuck"
     #: A pod waits on its node, because the driver cannot prepare its devices.
     PREPARE_FAILED = "prepare-failed"
     #: A driver could not prepare a claim in use again, for example after its restart. The finding
@@ -140,7 +147,8 @@ class Code(enum.StrEnum):
     NOT_REGISTERED = "not-registered"
     #: Drivers cannot write CDI files.
     CDI_FOLDER = "cdi-folder"
-    #: containerd has CDI disabled, or reads other directories.
+    #: containerd has CDI disabled, or reads other directories. In a cluster: a container cannot
+    #: start, because the runtime does not find its CDI devices.
     CDI_IGNORED = "cdi-ignored"
     #: Container runtimes ignore a damaged CDI file.
     CDI_INVALID = "cdi-invalid"
@@ -186,8 +194,15 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
         _ERROR,
         "correct the driver or roll it back; see its log",
     ),
-    Code.FIELDS_DROPPED: (_INFO, "turn the gate on if pods need the feature, or miss devices"),
+    Code.FIELDS_DROPPED: (
+        _INFO,
+        "enable the gate if pods need this feature or devices are missing",
+    ),
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
+    Code.HOST_WITH_AUTOSCALER: (
+        _WARNING,
+        "if the nodes are autoscaled, set the chart's driver.nodeSelector or driver.enabled=false",
+    ),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),
     Code.POLICY_BRAKING: (
@@ -213,6 +228,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
     Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
+    Code.ATTACHMENT_STUCK: (
+        _ERROR,
+        "check that the controller that attaches these devices is running, and see its log",
+    ),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
     Code.RECOVERY_FAILED: (_WARNING, "see in the driver's log whether its retries still fail"),
     Code.POD_OVERDUE: (_ERROR, "start the driver and the kubelet of that node, or see their logs"),

@@ -13,6 +13,12 @@ from dra_core.cluster import rejections
 from dra_core.errors import listed
 
 _GATE: Final = re.compile(r"feature gate (\w+) .*: the API server dropped")
+_LISTS: Final = "DRAListTypeAttributes"
+_WITHOUT_LISTS: Final = (
+    f"its devices are published without their list attributes, because {_LISTS} is disabled"
+)
+#: In a rejection, the API server repeats its error for each further device.
+_FURTHER_ERRORS: Final = re.compile(r", spec\.devices\[.*", re.DOTALL)
 
 
 def of_drivers(view: View) -> Iterator[Finding]:
@@ -24,7 +30,18 @@ def of_drivers(view: View) -> Iterator[Finding]:
         gate = _GATE.match(note)
         is_on_by_now = gate and view.gates.get(gate[1])
         if not is_on_by_now:
-            notes[str(event.get("reportingComponent"))].add(note)
+            notes[str(event.get("reportingComponent"))].add(_shortened(note, view))
     for driver, texts in notes.items():
-        text = f"cannot publish its devices as they are: {listed(sorted(texts))}"
-        yield Finding(Code.FIELDS_DROPPED, f"driver {driver}", text)
+        parts = []
+        if others := texts - {_WITHOUT_LISTS}:
+            parts.append(f"cannot publish its devices as they are: {listed(sorted(others))}")
+        if _WITHOUT_LISTS in texts:
+            parts.append(_WITHOUT_LISTS)
+        yield Finding(Code.FIELDS_DROPPED, f"driver {driver}", "; ".join(parts))
+
+
+def _shortened(note: str, view: View) -> str:
+    """Returns the message of a driver's Event without the API server's error for each device."""
+    if note.startswith(f"feature gate {_LISTS} ") and not view.gates.get(_LISTS):
+        return _WITHOUT_LISTS
+    return _FURTHER_ERRORS.sub(", …]", note)

@@ -23,7 +23,7 @@ from dra_core.model.devices import Device, DeviceId
 from dra_core.names import original_name
 from dra_core.pools import hardware
 
-_HOST_DRIVER: Final = "host.dragoman.internal"
+HOST_DRIVER: Final = "host.dragoman.internal"
 
 
 class Traits(NamedTuple):
@@ -78,7 +78,7 @@ def naming(driver: str, device: Device) -> tuple[str, str]:
     """Returns the names of the attributes with the UUID and the address of the card, or ""."""
     uuid_names, address_names = _naming_attributes(tuple(device.attributes))
     uuid = _first_with_text(device, uuid_names)
-    return uuid, "" if _is_of_host(driver, device) else _first_with_text(device, address_names)
+    return uuid, "" if is_of_host(driver, device) else _first_with_text(device, address_names)
 
 
 @lru_cache(maxsize=256)
@@ -102,11 +102,12 @@ def _first_with_text(device: Device, names: Iterable[str]) -> str:
 
 def shared_name(driver: str, device: Device) -> str:
     """Only profile ``host`` makes copies. A vendor's ``nfs-share-1`` is a device of its own."""
-    return original_name(device.name) if _is_of_host(driver, device) else device.name
+    return original_name(device.name) if is_of_host(driver, device) else device.name
 
 
-def _is_of_host(driver: str, device: Device) -> bool:
-    return driver == _HOST_DRIVER or ("set" in device.attributes and "port" in device.attributes)
+def is_of_host(driver: str, device: Device) -> bool:
+    """Returns whether the ``host`` profile publishes the device, under any driver name."""
+    return driver == HOST_DRIVER or ("set" in device.attributes and "port" in device.attributes)
 
 
 def spelling(text: str) -> str:

@@ -25,6 +25,7 @@ from dra_core.wire.reduced import needs_devices
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_core.workloads import revisions, volumes, workloads
 from dra_core.workloads.workloads import reduced_pod
+from dra_service.kube import installed_programs
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -58,6 +59,8 @@ DRIVER_EVENTS: Final = (
     *refused_writes.REASONS,
     failed_recoveries.REASON,
 )
+#: The scheduler's Event on a pod, each time that it begins to wait for binding conditions.
+BINDING_EVENT: Final = "BindingConditionsPending"
 #: The path and query of each of dragoman's own kinds.
 _OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "DeviceMaintenance": (maintenance.PATH, {}),
@@ -106,7 +109,7 @@ def _read_nodes(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> 
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Load what ``dra doctor`` checks. Of pods, those of drivers and pauses, and with claims.
+    """Load what ``dra doctor`` checks. It keeps only the pods and workloads that matter.
 
     If RBAC forbids listing a kind, it is added to ``cluster.unlisted``. Pods are read before
     claims, so that no pod is missed that uses one of the claims. Raises ApiError.
@@ -121,7 +124,15 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
             needs_devices(pod) or blocked_resource(pod) or is_driver(pod) or pause_role(pod)
         )
 
-    read_kind("Pod", query=_RUNNING, wanted=is_wanted)
+    def is_wanted_pod(pod: JSON) -> bool:
+        return is_wanted(pod) or installed_programs.is_cluster_autoscaler(pod)
+
+    def is_wanted_workload(workload: JSON) -> bool:
+        if installed_programs.operator_lease(workload):
+            return True
+        return is_wanted(workloads.new_pod(workload))
+
+    read_kind("Pod", query=_RUNNING, wanted=is_wanted_pod)
     read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
     read_devices(client, cluster, namespace, notice)
     _read_nodes(client, cluster, lambda _: None)
@@ -129,7 +140,10 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
     with contextlib.suppress(ApiForbidden, ApiNotFound):
         for kind in revisions.UPDATED:
             found = list_objects(client, f"{_APPS}/{kind.lower()}s", kind)
-            cluster.add(item for item in found if is_wanted(workloads.new_pod(item)))
+            cluster.add(filter(is_wanted_workload, found))
+    read_operator_leases(client, cluster, cluster.objects.get("Deployment", {}).values(), notice)
+    if not all(map(node_of, cluster.objects.get("Pod", {}).values())):
+        read_driver_events(client, cluster, [BINDING_EVENT])
     updating = [
         *workloads.in_update(cluster.objects.get("Pod", {}).values(), cluster),
         *((item["kind"], *key_of(item)) for item in workloads.without_new_pods(cluster)),
@@ -257,9 +271,26 @@ def _read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) 
             notice(f"not allowed to list {path.rpartition('/')[2]}: the operator is not checked")
             break
     if cluster.objects.keys() & {"DeviceMaintenance", "DeviceRepairPolicy"}:
-        path, missing = "/apis/coordination.k8s.io/v1/leases", "a stopped operator is not noticed"
-        query = {"fieldSelector": f"metadata.name={maintenance.OPERATOR_LEASE}"}
-        read_if_allowed(client, cluster, path, "Lease", notice, missing=missing, query=query)
+        _read_leases(client, cluster, maintenance.OPERATOR_LEASE, notice)
+
+
+def read_operator_leases(
+    client: ApiClient, cluster: ClusterSnapshot, candidates: Iterable[JSON], notice: Notice
+) -> None:
+    """Load the Leases of those workloads that are dragoman's operator. Raises ApiError."""
+    leases = filter(None, map(installed_programs.operator_lease, candidates))
+    for name in sorted({name for _, name in leases}):
+        _read_leases(client, cluster, name, notice)
+
+
+def _read_leases(client: ApiClient, cluster: ClusterSnapshot, name: str, notice: Notice) -> None:
+    """Load the Leases with this name from all namespaces."""
+    if "Lease" in cluster.unlisted:
+        return
+    path = "/apis/coordination.k8s.io/v1/leases"
+    missing = "a stopped operator is not noticed"
+    query = {"fieldSelector": f"metadata.name={name}"}
+    read_if_allowed(client, cluster, path, "Lease", notice, missing=missing, query=query)
 
 
 def read_beside_blocked(client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON]) -> None:

@@ -1,0 +1,92 @@
+"""Recognizes dragoman's operator and Cluster Autoscaler among the workloads of a cluster."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from dra_core.control.maintenance import OPERATOR_LEASE
+from dra_core.wire import JSON
+
+#: ``dra snapshot`` omits commands and variables. Here it keeps the result of `operator_lease`.
+LEASE_MARK: Final = "draOperatorLease"
+
+_OPERATOR_PROGRAMS: Final = ("dra-operator", "dra_operator")
+_VARIABLE_PREFIX: Final = "DRA_OPERATOR_"
+_LEASE_DEFAULTS: Final = {
+    "leader-election": "true",
+    "lease-namespace": "dragoman-system",
+    "lease-name": OPERATOR_LEASE,
+}
+_TRUE: Final = ("1", "true", "t", "yes", "y", "on")
+_NAME_LABELS: Final = ("app", "k8s-app", "app.kubernetes.io/name")
+
+
+def is_cluster_autoscaler(pod: JSON) -> bool:
+    """Returns whether a pod's labels, container names or images are those of Cluster Autoscaler."""
+    labels = pod["metadata"].get("labels") or {}
+    names = [str(labels.get(key)) for key in _NAME_LABELS]
+    for container in pod["spec"].get("containers") or ():
+        names.append(str(container.get("name")))
+        image = str(container.get("image")).rpartition("/")[2]
+        names.append(re.split("[:@]", image)[0])
+    # Its Helm chart puts the cloud provider first, as in "aws-cluster-autoscaler".
+    return any(name.endswith("cluster-autoscaler") for name in names)
+
+
+def operator_lease(workload: JSON) -> tuple[str, str] | None:
+    """Returns the namespace and name of the Lease with which a Deployment's operator is elected.
+
+    Returns None for other programs, for an operator without leader election, and if the answer
+    depends on a file, a ConfigMap or a Secret.
+    """
+    if workload["kind"] != "Deployment":
+        return None
+    for container in workload["spec"]["template"]["spec"].get("containers") or ():
+        words = [*(container.get("command") or ()), *(container.get("args") or ())]
+        if not _runs_operator(words):
+            continue
+        settings = _variables(container, workload["metadata"]["namespace"]) | _flags(words)
+        if "config" not in settings and not container.get("envFrom"):
+            settings = _LEASE_DEFAULTS | settings
+        if settings.get("leader-election", "").lower() not in _TRUE:
+            continue
+        namespace = settings.get("lease-namespace")
+        name = settings.get("lease-name")
+        if namespace and name and re.fullmatch("[a-z0-9.-]+", namespace + name):
+            return namespace, name
+    return None
+
+
+def _runs_operator(words: list[str]) -> bool:
+    if words[1:2] == ["-m"]:
+        words = words[2:]
+    return bool(words) and words[0].rpartition("/")[2] in _OPERATOR_PROGRAMS
+
+
+def _variables(container: JSON, namespace: str) -> dict[str, str]:
+    """Returns the operator's variables by the names of their flags. An unknown value is empty."""
+    settings = {}
+    for variable in container.get("env") or ():
+        if not variable["name"].startswith(_VARIABLE_PREFIX):
+            continue
+        flag = variable["name"].removeprefix(_VARIABLE_PREFIX).lower().replace("_", "-")
+        field = (variable.get("valueFrom") or {}).get("fieldRef") or {}
+        if field.get("fieldPath") == "metadata.namespace":
+            settings[flag] = namespace
+        else:
+            settings[flag] = variable.get("value") or ""
+    return settings
+
+
+def _flags(words: list[str]) -> dict[str, str]:
+    settings = {}
+    for word, next_word in zip(words, [*words[1:], ""], strict=True):
+        if word == "--leader-election":
+            settings["leader-election"] = "true"
+        elif word == "--no-leader-election":
+            settings["leader-election"] = "false"
+        elif word.startswith("--"):
+            flag, equals_sign, value = word.removeprefix("--").partition("=")
+            settings[flag] = value if equals_sign else next_word
+    return settings
