@@ -9,16 +9,29 @@ spec:
     - name: dragoman
       rules:
         - alert: DeviceClaimsPending
-          expr: sum by (namespace, class) (dra_operator_claims_pending) > 0
-          for: 15m
+          # The extra minute ignores the moment between two allocations of a claim with binding conditions.
+          expr: |-
+            sum by (namespace, class) (dra_operator_claims_pending) > 0
+            and on (namespace, class) dra_operator_pending_wait_seconds >= 900
+          for: 1m
           labels: {severity: warning}
           annotations:
             summary: Pods in namespace {{ $labels.namespace }} are waiting for devices of class {{ $labels.class }}.
             description: >-
-              ResourceClaims have been unallocated for 15 minutes (currently {{ $value }}), so their pods stay Pending.
-              Run `kubectl dra explain pod NAME -n {{ $labels.namespace }}` to see why. `kubectl dra devices
-              --class={{ $labels.class }}` shows which pods use the devices.
+              Run `kubectl dra doctor` first, to find nodes that have lost devices or their driver. A pod has waited for
+              more than 15 minutes, and ResourceClaims are unallocated (currently {{ $value }}). `kubectl dra explain
+              pod NAME -n {{ $labels.namespace }}` shows why no device fits.
             runbook: docs/operate/runbooks.md#deviceclaimspending
+        - alert: DevicesNotAttached
+          expr: max by (driver) (dra_operator_binding_wait_seconds) >= 900
+          labels: {severity: warning}
+          annotations:
+            summary: Pods are waiting for devices of driver {{ $labels.driver }} to be attached.
+            description: >-
+              Run `kubectl dra doctor` to list the pods, their devices and the last errors. A pod has waited for more
+              than 15 minutes because the binding conditions of its devices are not met. Check that the controller
+              which attaches the devices is running, and that it can reach the hardware.
+            runbook: docs/operate/runbooks.md#devicesnotattached
         - alert: DevicesTainted
           expr: sum by (driver) (dra_operator_devices{state="tainted"}) > 0
           for: 1h
@@ -26,9 +39,9 @@ spec:
           annotations:
             summary: Devices of driver {{ $labels.driver }} are tainted and unused.
             description: >-
-              Taints have kept new pods off devices for an hour (currently {{ $value }}). Run `kubectl dra devices
-              --driver={{ $labels.driver }}` to list the taints. Repair the devices, or delete the DeviceTaintRule if it
-              is no longer needed.
+              Run `kubectl dra devices --driver={{ $labels.driver }}` to list the devices and their taints. Taints have
+              kept new pods off devices for an hour (currently {{ $value }}). Repair the devices, or delete the
+              DeviceTaintRule if it is no longer needed.
             runbook: docs/operate/runbooks.md#devicestainted
         - alert: DevicesUnhealthy
           expr: max by (driver) (dra_operator_devices_unhealthy) > 0
@@ -37,8 +50,8 @@ spec:
           annotations:
             summary: Pods are using unhealthy devices of driver {{ $labels.driver }}.
             description: >-
-              The kubelet reports devices as Unhealthy (currently {{ $value }}). Run `kubectl dra doctor` to list the
-              devices, their pods and the faults. `kubectl dra drain POOL/DEVICE` evicts the pods from a device.
+              Run `kubectl dra doctor` to list the devices, their pods and the faults. The kubelet reports the devices
+              as Unhealthy (currently {{ $value }}). `kubectl dra drain POOL/DEVICE` evicts the pods from a device.
             runbook: docs/operate/runbooks.md#devicesunhealthy
         - alert: DeviceRepairsBraking
           expr: max by (policy) (dra_operator_repairs_waiting) > 0
@@ -143,9 +156,9 @@ spec:
           annotations:
             summary: Pods cannot start because the driver of their devices is missing.
             description: >-
-              Pods have been allocated devices that are no longer in any ResourceSlice (currently {{ $value }}). Their
-              DeviceDriverMissing Events name the driver. Check that the driver's pod is running on their node, and run
-              `dra doctor --node` on that node.
+              Run `kubectl dra doctor` to find the driver, the pool and the claims. Pods have been allocated devices
+              that are no longer in any ResourceSlice (currently {{ $value }}). A pool is usually named after its node,
+              so check that the driver's pod is running there.
             runbook: docs/operate/runbooks.md#devicedrivermissing
         - alert: DeviceEvictionsOverdue
           expr: max(dra_operator_eviction_overdue_seconds) > 300
@@ -154,7 +167,7 @@ spec:
           annotations:
             summary: Pods are not being evicted from devices with a NoExecute taint.
             description: >-
-              An eviction is more than 5 minutes overdue. Run `kubectl dra devices` to see the taints and their pods. A
+              Run `kubectl dra devices` to see the taints and their pods. An eviction is more than 5 minutes overdue. A
               pod's DeviceTaintEvictionBlocked Event names the PodDisruptionBudget or webhook that blocks it. Otherwise,
               the DeviceTaintRule may be waiting for confirmation, or eviction may be turned off.
             runbook: docs/operate/runbooks.md#deviceevictionsoverdue
@@ -165,8 +178,8 @@ spec:
           annotations:
             summary: Pods that were evicted from tainted devices are not terminating.
             description: >-
-              Evicted pods still hold their devices (currently {{ $value }}). Run `kubectl dra doctor` to find the
-              claims that stay allocated. The DeviceTaintEvictionStuck Event of each pod gives the reason, such as a
+              Run `kubectl dra doctor` to find the claims that stay allocated. Evicted pods still hold their devices
+              (currently {{ $value }}). The DeviceTaintEvictionStuck Event of each pod gives the reason, such as a
               finalizer, an unresponsive kubelet or a long grace period.
             runbook: docs/operate/runbooks.md#evictedpodsstuck
         - alert: DeviceOperatorBlind
@@ -190,9 +203,9 @@ spec:
           annotations:
             summary: The dragoman operator has no leader, or Prometheus cannot scrape it.
             description: >-
-              Without a leader, drains, repairs and the operator's evictions stop, and most device alerts cannot fire.
-              `kubectl dra devices` and `kubectl dra doctor` still work. Run `kubectl get pods -n dragoman-operator`,
-              and read the logs of the operator's pods.
+              Run `kubectl dra doctor` to see whether the operator has a leader, and `kubectl get deployments,pods -n
+              dragoman-operator` to see whether it is scaled to 0 or its pods fail. Without a leader, drains, repairs
+              and the operator's evictions stop, and most device alerts cannot fire.
             runbook: docs/operate/runbooks.md#deviceoperatordown
         - alert: DeviceDrainStuck
           # The second half bridges a restart of all replicas, which would otherwise start the hour again.
@@ -289,3 +302,46 @@ spec:
               Devices or whole pools are invalid, or the API server rejects them, so new pods may not get them. Run
               `kubectl dra doctor`, and read the driver's DevicesRejected and InvalidPool Events for the reason.
             runbook: docs/operate/runbooks.md#devicesrejected
+        - alert: DevicesVanishedInUse
+          # The range bridges a restart of the driver.
+          expr: max by (driver, node) (max_over_time(dra_driver_devices{state="vanished"}[2m])) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: >-
+              Driver {{ $labels.driver }}{{ with $labels.node }} on node {{ . }}{{ end }} no longer finds devices that
+              pods are using.
+            description: >-
+              Run `kubectl dra doctor` to list the devices and their claims. The devices have vanished (currently
+              {{ $value }}), so the work of their pods has probably failed. Check the node's kernel log.
+            runbook: docs/operate/runbooks.md#devicesvanishedinuse
+        - alert: DevicesLost
+          # The three parts: the driver has withdrawn its devices; it finds fewer than before; or it has stopped, on a
+          # node that still exists and is neither being scaled down nor turned off after a drain.
+          # Devices that vanished in use are left to DevicesVanishedInUse until their pods end.
+          expr: |-
+            max by (driver, node) (dra_driver_devices{state="withdrawn"}) > 0
+            or (
+              max by (driver, node) (max_over_time(dra_driver_devices{state="present",node!=""}[6h]))
+              - max by (driver, node) (sum without (state) (dra_driver_devices))
+            ) > 0
+            or (
+              max by (driver, node) (max_over_time(dra_driver_devices{state="present",node!=""}[6h])) > 0
+              unless on (driver, node) dra_driver_info
+              and on (node) kube_node_info
+              unless on (node) kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted"}
+              unless on (node) (
+                kube_node_spec_taint{key="node.kubernetes.io/unschedulable"}
+                and on (node) kube_node_spec_taint{key="node.kubernetes.io/unreachable"}
+              )
+            )
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: Node {{ $labels.node }} has lost devices of driver {{ $labels.driver }}.
+            description: >-
+              Run `kubectl dra doctor`, and look for the driver's pod with `kubectl get pods -A --field-selector
+              spec.nodeName={{ $labels.node }}`. For 15 minutes, devices have been missing (currently {{ $value }}):
+              the driver does not run, does not find them, or has withdrawn them. The alert can end after 6 hours even
+              if the devices do not return.
+            runbook: docs/operate/runbooks.md#deviceslost

@@ -1,4 +1,4 @@
-"""The alerts of drivers and drains with their shipped waits, on histories of 80 minutes."""
+"""The alerts of drivers, waiting pods and drains, with their shipped waits."""
 
 import json
 import subprocess
@@ -63,12 +63,61 @@ def draining(pod, first, last):
     }
 
 
+def devices(first=0, last=80, pod=POD, names=NAMES, **states):
+    """The series of a driver's pod. Each state maps minutes to the count from that minute on."""
+    series = {info(pod, names): during(first, last)}
+    for state in ("present", "withdrawn", "vanished"):
+        changes = {0: 0} | states.get(state, {})
+        samples = ["_"] * 2 * first
+        for time in range(first * 60, last * 60, 30):
+            latest = max(minute for minute in changes if minute * 60 <= time)
+            samples.append(str(changes[latest]))
+        name = f'dra_driver_devices{{{pod},{names},state="{state}"}}'
+        series[name] = " ".join([*samples, "stale"])
+    return series
+
+
+def node(*taints, until=80):
+    """What kube-state-metrics exports about the node."""
+    names = [f'kube_node_spec_taint{{node="n1",key="{key}"}}' for key in taints]
+    return dict.fromkeys(['kube_node_info{node="n1"}', *names], during(0, until))
+
+
+def waits(first, last, since=0, longest=80):
+    """Samples of a wait that began in minute ``since``, and starts again after ``longest``."""
+    seconds = [(time - since * 60) % (longest * 60) for time in TIMES[2 * first : 2 * last]]
+    return " ".join(["_"] * 2 * first + [*map(str, seconds), "stale"])
+
+
+def queueing(leader, first, last, **options):
+    labels = f'pod="{leader}",namespace="ml",class="gpu"'
+    return {
+        f"dra_operator_claims_pending{{{labels}}}": during(first, last),
+        f"dra_operator_pending_wait_seconds{{{labels}}}": waits(first, last, **options),
+    }
+
+
+def attaching(leader, first, last, **options):
+    labels = f'pod="{leader}",driver="gpu"'
+    return {
+        f"dra_operator_claims_awaiting_binding{{{labels}}}": during(first, last),
+        f"dra_operator_binding_wait_seconds{{{labels}}}": waits(first, last, **options),
+    }
+
+
 ALWAYS = during(0, 80)
 AGE = f'dra_driver_oldest_call_seconds{{{POD},method="health"}}'
 HUNG = f'alertname="DeviceDriverCallHung",method="health",{NAMES}'
 FAILING = f'alertname="DeviceClaimsFailing",operation="prepare",{NAMES}'
 REJECTED = f'alertname="DevicesRejected",{NAMES}'
 STUCK = 'alertname="DeviceDrainStuck",maintenance="fan"'
+LOST = f'alertname="DevicesLost",{NAMES}'
+VANISHED = f'alertname="DevicesVanishedInUse",{NAMES}'
+PENDING = 'alertname="DeviceClaimsPending",namespace="ml",class="gpu"'
+NOT_ATTACHED = 'alertname="DevicesNotAttached",driver="gpu"'
+EIGHT = {0: 8}
+STOPPED = devices(last=10, present=EIGHT)
+CORDONED = "node.kubernetes.io/unschedulable"
 NEVER = dict.fromkeys(range(80))
 #: The series of each case, and the labels of the one alert that fires in a minute, if any.
 CASES = {
@@ -127,6 +176,69 @@ CASES = {
         draining("a", 0, 59) | {'dra_operator_maintenances{pod="a"}': ALWAYS},
         NEVER,
     ),
+    "idle device lost": (devices(present={0: 8, 10: 7, 40: 8}), {24: None, 26: LOST, 41: None}),
+    "device lost for good": (devices(last=400, present={0: 8, 10: 7}), {365: LOST, 372: None}),
+    "used device lost": (
+        devices(present={0: 8, 10: 7}, vanished={10: 1, 40: 0}),
+        {14: None, 16: VANISHED, 39: VANISHED, 43: None, 56: LOST},
+    ),
+    "used device lost, and driver restarts": (
+        devices(last=20, vanished={0: 1}) | devices(21, pod=NEXT_POD, vanished={0: 1}),
+        dict.fromkeys(range(6, 80), VANISHED),
+    ),
+    "used device replaced": (devices(present=EIGHT, vanished={10: 1, 20: 0}), {50: None}),
+    "driver stops": (STOPPED | node(), {24: None, 26: LOST}),
+    "driver stops on a cordoned node": (STOPPED | node(CORDONED), {26: LOST}),
+    "driver without devices stops": (devices(last=10) | node(), NEVER),
+    "new driver finds nothing": (STOPPED | devices(11, pod=NEXT_POD), {25: None, 27: LOST}),
+    "never registered": (devices(withdrawn=EIGHT), {14: None, 16: LOST}),
+    "full disk": (
+        devices(present={0: 8, 10: 0, 40: 8}, withdrawn={10: 8, 40: 0}),
+        {26: LOST, 41: None},
+    ),
+    "unhealthy device": (
+        devices(present=EIGHT)
+        | {f'dra_driver_device_health{{{POD},state="Healthy"}}': "8x20 7x140"},
+        NEVER,
+    ),
+    "scale-down": (STOPPED | node(until=15), NEVER),
+    "slow scale-down": (STOPPED | node("ToBeDeletedByClusterAutoscaler"), NEVER),
+    "pools without a node shrink": (devices(names='driver="gpu"', present={0: 8, 9: 4}), NEVER),
+    "drained node is turned off": (
+        STOPPED | node(CORDONED, "node.kubernetes.io/unreachable"),
+        NEVER,
+    ),
+    "drained devices": (devices(present=EIGHT) | node(CORDONED) | draining("a", 0, 30), NEVER),
+    "slow upgrade": (STOPPED | devices(18, pod=NEXT_POD, present={19: 8}) | node(), NEVER),
+    "upgrade with surge": (
+        devices(last=40, present=EIGHT) | devices(10, pod=NEXT_POD, present={39: 8}) | node(),
+        NEVER,
+    ),
+    "rollback to a driver without the metric": (
+        STOPPED | {info(NEXT_POD): during(11, 80)} | node(),
+        NEVER,
+    ),
+    "invalid parameters": (
+        {prepares("invalid_parameters"): counting(90), prepares("failed"): "0x160"},
+        NEVER,
+    ),
+    "one pod waits": (queueing("a", 0, 30), {14: None, 16: PENDING, 31: None}),
+    "queue moves": (queueing("a", 0, 80, longest=14), NEVER),
+    "gate is lifted late": (queueing("a", 60, 70, since=60), NEVER),
+    "leader changes while a pod waits": (
+        queueing("a", 0, 10) | queueing("b", 11, 80),
+        {14: None, 16: PENDING},
+    ),
+    "leaders overlap while a queue moves": (
+        queueing("a", 0, 40, longest=14) | queueing("b", 35, 80, longest=14),
+        NEVER,
+    ),
+    "conditions are not met": (attaching("a", 0, 30), {14: None, 15: NOT_ATTACHED, 31: None}),
+    "attachments succeed": (attaching("a", 0, 80, longest=9), NEVER),
+    "leader changes during an attachment": (
+        attaching("a", 0, 10) | attaching("b", 11, 80),
+        {14: None, 15: NOT_ATTACHED},
+    ),
 }
 
 
@@ -138,7 +250,7 @@ def promtool(tmp_path_factory):
 @pytest.mark.parametrize("case", CASES)
 def test_alerts_fire_only_for_a_lasting_problem(promtool, tmp_path, case):
     series, by_minute = CASES[case]
-    series = {"dra_operator_leading": ALWAYS, info(): ALWAYS} | series
+    series = {"dra_operator_leading": "1x800", info(): ALWAYS} | series
     checks = []
     for minute, labels in by_minute.items():
         sample = {"labels": f'{{{labels},severity="warning"}}', "value": 1}

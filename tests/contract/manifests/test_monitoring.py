@@ -25,7 +25,7 @@ RULES = yaml.safe_load((FOLDER / "alerts.yaml").read_text())["spec"]
 ALERTS = {rule["alert"]: rule for group in RULES["groups"] for rule in group["rules"]}
 #: For each alert a metric, its labels, and its value in a healthy cluster and in an ill one.
 CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
-    "DeviceClaimsPending": ("claims_pending", {"namespace": "ml", "class": "gpu"}, 0, 3),
+    "DevicesNotAttached": ("binding_wait_seconds", {"driver": "gpu.example.com"}, 800, 1000),
     "DevicesTainted": ("devices", {"driver": "gpu.example.com", "state": "tainted"}, 0, 3),
     "DevicesUnhealthy": ("devices_unhealthy", {"driver": "gpu.example.com"}, 0, 3),
     "DeviceRepairsBraking": ("repairs_waiting", {"policy": "gpus"}, 0, 3),
@@ -49,6 +49,9 @@ WITH_HISTORIES = {
     "DeviceClaimsFailing",
     "DevicesRejected",
     "DeviceDrainStuck",
+    "DeviceClaimsPending",
+    "DevicesLost",
+    "DevicesVanishedInUse",
 }
 FAILING_WATCH = {"DeviceOperatorBlind": ("watch_up", {"resource": "resourceclaims"}, 1, 0)}
 
@@ -64,18 +67,17 @@ def test_every_metric_is_exported() -> None:
     assert set(used) <= DriverMetrics().declared.keys()
 
 
-def test_every_alert_has_a_runbook_and_is_listed() -> None:
+def test_every_alert_has_a_runbook_with_its_severity() -> None:
     path = "docs/operate/runbooks.md"
     page = FOLDER.parents[2] / path
     runbooks = dict(re.findall(r"^### (\w+)\n\n((?:.+\n)+)", page.read_text(), re.MULTILINE))
-    overview = page.with_name("monitoring.md").read_text()
     assert runbooks.keys() == ALERTS.keys()
     for name, alert in ALERTS.items():
         assert alert["annotations"]["runbook"] == f"{path}#{name.lower()}"
         parts = re.findall(r"\*\*(\w+):\*\*", runbooks[name])
-        assert parts == ["Meaning", "Impact", "Diagnosis", "Mitigation"]
+        assert parts == ["Severity", "Meaning", "Impact", "Diagnosis", "Mitigation"]
         assert "`kubectl " in runbooks[name]
-        assert f"#{name.lower()}) | {alert['labels']['severity']} |" in overview
+        assert f"**Severity:** {alert['labels']['severity']}\n" in runbooks[name]
 
 
 @pytest.mark.parametrize(
@@ -102,6 +104,13 @@ def test_an_overlay_can_keep_a_monitor_that_is_named_after_its_driver() -> None:
 def test_every_alert_names_a_command_that_tells_more() -> None:
     for name, alert in ALERTS.items():
         assert re.search(r"`(kubectl )?dra \w+", alert["annotations"]["description"]), name
+
+
+def test_every_alert_names_a_place_or_starts_with_a_command() -> None:
+    for name, alert in ALERTS.items():
+        texts = alert["annotations"]
+        has_place = re.search(r"\$labels\.(node|policy|maintenance|resource)", texts["summary"])
+        assert has_place or texts["description"].startswith("Run `kubectl "), name
 
 
 def test_grafana_reads_every_field_of_the_dashboard() -> None:
