@@ -16,7 +16,7 @@ from dra_cli import terminal
 from dra_cli.inputs import api_facts, cluster, pod_templates, reapplying
 from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, times, wire
-from dra_core.cluster import driver_pods, kueue_index
+from dra_core.cluster import driver_pods, installed_programs, kueue_index
 from dra_core.cluster.snapshot import FORMAT, HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, counted
 from dra_core.wire import JSON
@@ -24,7 +24,7 @@ from dra_core.wire.pods import phase_of
 from dra_core.workloads import namespaces, revisions, volumes, workloads
 from dra_core.workloads.workloads import only, reduced_metadata
 from dra_service import help_pages
-from dra_service.kube import installed_programs, snapshots
+from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient

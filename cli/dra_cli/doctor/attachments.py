@@ -1,20 +1,13 @@
-"""The check of ``dra doctor`` for pods whose devices do not meet their binding conditions.
-
-The scheduler gives up after a failure or a timeout, and allocates the claim again. So an allocation
-can be new although its pod is stuck, and only the scheduler's Events show the earlier attempts.
-"""
+"""The check of ``dra doctor`` for pods whose devices do not meet their binding conditions."""
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from datetime import datetime, timedelta
-from typing import Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core import times
+from dra_core.cluster.binding_attempts import Attempts, attempts_by_pod, attempts_until
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of
 from dra_core.control.binding import binding_state
 from dra_core.errors import listed
@@ -29,24 +22,11 @@ from dra_core.wire.pods import (
     node_of,
     status_of,
 )
-from dra_service.kube.snapshots import BINDING_EVENT
-
-#: Attempts that begin further apart are separate waits. By default, one lasts up to 10 minutes.
-_ATTEMPT_GAP: Final = timedelta(minutes=15)
-
-
-@dataclass(frozen=True, slots=True)
-class _Attempts:
-    """One or more attempts of the scheduler to bind a pod, and when the first and last began."""
-
-    first: datetime
-    last: datetime
-    count: int
 
 
 def stuck(view: View) -> Iterator[Finding]:
     """Reports pods that have waited long for binding conditions, in one attempt or in several."""
-    attempts = _attempts_by_pod(view.cluster)
+    attempts = attempts_by_pod(view.cluster)
     for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
         if node_of(pod) or is_deleting(pod) or not is_pending(pod):
             continue
@@ -61,7 +41,7 @@ def stuck(view: View) -> Iterator[Finding]:
             continue
         if any(result.binding_conditions for claim in claims for result in claim.results or ()):
             continue  # the conditions are met by now, or the wait is still short
-        wait = _wait_until(view.cluster.now, own_attempts)
+        wait = attempts_until(view.cluster.now, own_attempts)
         if wait.count > 1 and view.lasts([wait.first]):
             text = (
                 f"its devices were allocated {wait.count} times since {times.text(wait.first)}, "
@@ -69,33 +49,6 @@ def stuck(view: View) -> Iterator[Finding]:
             )
             advice = f"see why the attempts failed: kubectl -n {namespace} describe pod {name}"
             yield Finding(Code.ATTACHMENT_STUCK, subject, text, advice)
-
-
-def _attempts_by_pod(cluster: ClusterSnapshot) -> dict[str, list[_Attempts]]:
-    """Reads the scheduler's Events, by pod UID. Both forms of a repeated Event occur."""
-    attempts = defaultdict(list)
-    for event in cluster.objects.get("Event", {}).values():
-        uid = (event.get("involvedObject") or {}).get("uid")
-        first = event.get("firstTimestamp") or event.get("eventTime")
-        if event.get("reason") != BINDING_EVENT or not uid or not first:
-            continue
-        series = event.get("series") or {}
-        last = series.get("lastObservedTime") or event.get("lastTimestamp") or first
-        count = series.get("count") or event.get("count") or 1
-        attempts[uid].append(_Attempts(times.parse(first), times.parse(last), count))
-    return attempts
-
-
-def _wait_until(end: datetime, attempts: Sequence[_Attempts]) -> _Attempts:
-    """Combines the attempts that lead up to ``end`` without a long gap."""
-    start = end
-    count = 0
-    for attempt in sorted(attempts, key=lambda attempt: attempt.last, reverse=True):
-        if start - attempt.last > _ATTEMPT_GAP:
-            break
-        start = min(start, attempt.first)
-        count += attempt.count
-    return _Attempts(start, end, count)
 
 
 def _allocated_claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim]:
@@ -107,11 +60,11 @@ def _allocated_claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim]:
 
 
 def _lasting_problems(
-    claims: Sequence[Claim], attempts: Sequence[_Attempts], view: View
+    claims: Sequence[Claim], attempts: Sequence[Attempts], view: View
 ) -> Iterator[str]:
     for claim in claims:
         allocated_at = claim.allocation.allocation_timestamp if claim.allocation else None
-        if allocated_at and not view.lasts([_wait_until(allocated_at, attempts).first]):
+        if allocated_at and not view.lasts([attempts_until(allocated_at, attempts).first]):
             continue
         for result in claim.results or ():
             if problem := _unmet_condition(claim, result):

@@ -7,11 +7,11 @@ from typing import Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
+from dra_core.cluster import installed_programs
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.pools import cards
 from dra_core.wire.pods import has_ended
-from dra_service.kube import installed_programs
 
 _TAINTS: Final = ("ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler")
 

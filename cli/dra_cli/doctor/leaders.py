@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core import times
+from dra_core.cluster import installed_programs
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, is_deleting
-from dra_service.kube import installed_programs
 
 
 def missing(view: View) -> Iterator[Finding]:

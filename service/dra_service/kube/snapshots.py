@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
-from dra_core.cluster import failed_recoveries, refused_writes, rejections
+from dra_core.cluster import (
+    binding_attempts,
+    failed_recoveries,
+    installed_programs,
+    refused_writes,
+    rejections,
+)
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.inventory import is_noted
@@ -25,7 +31,6 @@ from dra_core.wire.reduced import needs_devices
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_core.workloads import revisions, volumes, workloads
 from dra_core.workloads.workloads import reduced_pod
-from dra_service.kube import installed_programs
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -59,8 +64,6 @@ DRIVER_EVENTS: Final = (
     *refused_writes.REASONS,
     failed_recoveries.REASON,
 )
-#: The scheduler's Event on a pod, each time that it begins to wait for binding conditions.
-BINDING_EVENT: Final = "BindingConditionsPending"
 #: The path and query of each of dragoman's own kinds.
 _OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "DeviceMaintenance": (maintenance.PATH, {}),
@@ -143,7 +146,7 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
             cluster.add(filter(is_wanted_workload, found))
     read_operator_leases(client, cluster, cluster.objects.get("Deployment", {}).values(), notice)
     if not all(map(node_of, cluster.objects.get("Pod", {}).values())):
-        read_driver_events(client, cluster, [BINDING_EVENT])
+        read_driver_events(client, cluster, [binding_attempts.REASON])
     updating = [
         *workloads.in_update(cluster.objects.get("Pod", {}).values(), cluster),
         *((item["kind"], *key_of(item)) for item in workloads.without_new_pods(cluster)),
