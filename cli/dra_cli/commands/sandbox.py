@@ -20,8 +20,15 @@ from dra_service import help_pages
 if TYPE_CHECKING:
     from dra_sandbox.sandbox import Sandbox
 
+_LEASE_VARIABLE = "DRA_OPERATOR_LEASE_NAMESPACE"
 #: What `up` sets in a shell.
-_VARIABLES = ("KUBECONFIG", "DRA_DRIVER_NODE_NAME", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR")
+_VARIABLES = (
+    "KUBECONFIG",
+    "DRA_DRIVER_NODE_NAME",
+    "DRA_DRIVER_KUBELET_ROOT",
+    "DRA_DRIVER_CDI_DIR",
+    _LEASE_VARIABLE,
+)
 _NAME = click.option(
     "--name", default="main", show_default=True, help="Use the sandbox with this name."
 )
@@ -50,7 +57,7 @@ def sandbox() -> None:
       kubectl apply -k manifests/examples/two-pods
 
       # Run the operator, which "dra drain" needs
-      dra-operator --no-leader-election &
+      dra-operator &
 
       # Stop the driver, the operator and the sandbox
       kill %dra-driver %dra-operator
@@ -91,12 +98,12 @@ def up(
 ) -> None:
     """Start a sandbox.
 
-    The command prints the environment variables that point kubectl, dra and dra-driver at the
-    sandbox. Use eval to set them in the current shell.
+    The command prints the environment variables that point kubectl, dra, dra-driver and
+    dra-operator at the sandbox. Use eval to set them in the current shell.
 
     If the sandbox is already running, the command still prints all the variables. If the sandbox
-    fails to start, it prints only KUBECONFIG, so that your next commands cannot reach another
-    cluster by accident.
+    fails to start, it prints only KUBECONFIG, so that your next commands do not use your usual
+    kubeconfig by accident.
 
     Examples:
       # Start a sandbox with two nodes, and point this shell at it
@@ -199,7 +206,9 @@ def _print_settings(found: Sandbox) -> None:
     terminal.line(
         f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}"
     )
-    values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi)
+    # A sandbox lacks dragoman-system, because scripts expect to create that namespace themselves.
+    lease_namespace = os.environ.get(_LEASE_VARIABLE) or "default"
+    values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi, lease_namespace)
     for name, value in zip(_VARIABLES, values, strict=True):
         _print_export(name, value)
 

@@ -300,16 +300,33 @@ def _admission_policy(name: str, profile: Profile, driver: DriverName) -> str:
 
 def _check_combination(*, no_node: bool) -> None:
     context = click.get_current_context()
+    has_flag = context.get_parameter_source("no_node") is ParameterSource.COMMANDLINE
     for name in _ON_NODE if no_node else _WITHOUT_NODE:
         source = context.get_parameter_source(name)
         if source in (None, ParameterSource.DEFAULT):
             continue
+        if no_node and source is ParameterSource.ENVIRONMENT:
+            if has_flag:
+                continue  # a flag takes precedence, for example over the variables of a sandbox
+            raise InvalidValue(
+                f"the setting no-node cannot be used with {', '.join(_node_variables(context))}; "
+                "unset each variable, or pass --no-node as a flag, which overrides them"
+            )
         flag = f"--{name.replace('_', '-')}{_SOURCES.get(source, '')}"
         if no_node:
             raise InvalidValue(f"{flag} cannot be used with --no-node; remove one of the two")
         raise InvalidValue(
             f"{flag} can only be used with --no-node; add --no-node, or remove the setting"
         )
+
+
+def _node_variables(context: click.Context) -> list[str]:
+    """Returns the environment variables that are set for a driver on a node."""
+    return [
+        f"DRA_DRIVER_{name.upper()}"
+        for name in _ON_NODE
+        if context.get_parameter_source(name) is ParameterSource.ENVIRONMENT
+    ]
 
 
 def _node(

@@ -147,7 +147,7 @@ def _without_node() -> list[click.Parameter]:
             is_flag=True,
             help="Only publish the devices that belong to no node, once for the whole cluster. "
             "This flag cannot be combined with --node-name, --kubelet-root, --cdi-dir, or the "
-            "flags for claims and health.",
+            "flags for claims and health, but it overrides their environment variables.",
         ),
         flag(
             "--leader-election/--no-leader-election",

@@ -7,7 +7,6 @@ import re
 import shlex
 import signal
 import subprocess
-import sys
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
@@ -20,13 +19,6 @@ from dra_sandbox.demo.story import CPU_OPTIONS, FABRIC, GPU
 from dra_sandbox.sandbox import Sandbox
 
 _QUICK_HEALTH: Final = {"health-interval": 0.5, "health-recovery": 1}
-#: A shell that has used `dra sandbox up` has these variables, and --no-node refuses them.
-_WITHOUT_NODE: Final = (
-    "env",
-    *("-u", "DRA_DRIVER_NODE_NAME"),
-    *("-u", "DRA_DRIVER_KUBELET_ROOT"),
-    *("-u", "DRA_DRIVER_CDI_DIR"),
-)
 
 
 class SandboxEnvironment:
@@ -91,16 +83,13 @@ class SandboxEnvironment:
         for node in self._sandbox.nodes:
             self._run_driver(node, "fabric", {"url": url})
         publisher = [
-            *_WITHOUT_NODE,
-            *(sys.executable, "-m", "dra_driver"),
             "--profile=fabric",
             "--no-node",
             "--no-leader-election",
             "--lease-namespace=default",
             f"--option=url={url}",
         ]
-        name = "fabric-publisher"
-        self._programs[name] = self._sandbox.run_program(name, publisher)
+        self._run("fabric-publisher", "dra_driver", *publisher)
         return url
 
     def apply(self, manifest: str) -> str:

@@ -114,8 +114,12 @@ WRONG: dict[str, Wrong] = {
     "no node name": Wrong(without=["--node-name"]),
     "node settings without a node": Wrong(["--no-node"]),
     "node settings without a node, from the environment": Wrong(
-        ["--no-node", "--lease-namespace=n"],
-        environment={"DRA_DRIVER_CDI_DIR": "/cdi"},
+        ["--lease-namespace=n"],
+        environment={
+            "DRA_DRIVER_NO_NODE": "true",
+            "DRA_DRIVER_NODE_NAME": "n1",
+            "DRA_DRIVER_CDI_DIR": "/cdi",
+        },
         without=["--node-name", "--kubelet-root", "--cdi-dir"],
     ),
     "node settings without a node, from the file": Wrong(
