@@ -75,10 +75,11 @@ class Cluster:
         with contextlib.suppress(ApiNotFound):
             uid = self._api.request("GET", path)["metadata"]["uid"]
             self._api.request("DELETE", path)
-            self.wait(
+            self._wait(
                 f"{kind} {namespace}/{name} is gone",
                 lambda: self._api.request("GET", path)["metadata"]["uid"] != uid,
                 timeout,
+                f"{kind} {namespace}/{name} still existed after {timeout:g} s",
             )
 
     def events(self, name: str, namespace: str = "default") -> list[str]:
@@ -109,12 +110,17 @@ class Cluster:
         Raises SandboxFailed after ``timeout`` seconds, or immediately if a driver has exited. The
         timeout is extended while the sandbox's programs are busy, up to ten times its length.
         """
+        return self._wait(
+            what, check, timeout, f"timed out after {timeout:g} s waiting until {what}"
+        )
+
+    def _wait(self, what: str, check: Callable[[], T | None], timeout: float, failure: str) -> T:
         limit = IdleTimeout(timeout, self._pids)
         while not (found := check()):
             if problem := self._problem():
                 raise SandboxFailed(f"waited until {what}, but {problem}")
             if limit.has_expired():
-                raise SandboxFailed(f"waited {timeout:g} s in vain until {what}")
+                raise SandboxFailed(failure)
             time.sleep(_POLL)
         return found
 
@@ -133,8 +139,9 @@ class Cluster:
             met = any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
             return pod if met or pod["status"].get("phase") == "Succeeded" else None
 
+        failure = f"pod {namespace}/{name} was not ready after {timeout:g} s"
         try:
-            return self.wait(f"pod {namespace}/{name} is ready", ready, timeout)
+            return self._wait(f"pod {namespace}/{name} is ready", ready, timeout, failure)
         except SandboxFailed as error:
             raise SandboxFailed("\n".join([str(error), *self.events(name, namespace)])) from None
 

@@ -160,7 +160,7 @@ class Story:
         message = self._output.wait(
             "the scheduler's decision", lambda: self._cluster.why_unschedulable("picky")
         )
-        self._output.write(f"Status of pod picky: {message}")
+        self._output.write(f"The scheduler reports for pod picky: {message}")
         if self._dra("explain", "pod/picky", f"--namespace={self._cluster.namespace}"):
             raise StepFailed("dra explain failed for pod 'picky'")
 
@@ -204,14 +204,17 @@ class Story:
         if claimed != _CLAIMED_CPU:
             raise StepFailed(f"the claim of pod 'compute' counts as {claimed}, not {_CLAIMED_CPU}")
         allocatable = self._cluster.node(node)["status"]["allocatable"]["cpu"]
-        self._output.write(f"Allocatable cpu of node {node}: {allocatable}")
-        self._output.write(f"Status of pod compute: its 3 simulated CPUs take {claimed} of that")
+        unit = "CPU" if allocatable == "1" else "CPUs"
+        self._output.write(
+            f"Each simulated CPU counts as {CPU_OPTIONS['multiplier']}, so the pod takes {claimed} "
+            f"of the node's {allocatable} {unit}"
+        )
 
     def _hang(self) -> None:
         node, _, name = self._gpu.partition("/")
         self._environment.break_gpu(node, name, "no answer for 10 s")
         health = self._output.wait("the pod's status", lambda: self._cluster.health(self._pod))
-        self._output.write(f"Status of pod {self._pod}: {health}")
+        self._output.write(f"The status of pod {self._pod} reports the GPU as {health}")
         taints = self._output.wait("a taint", lambda: self._cluster.taints(self._driver, self._gpu))
         self._output.write(f"Taint in the ResourceSlice: {taints}")
 
@@ -259,7 +262,7 @@ class Story:
                 printed.add(status)
                 self._output.write(f"Condition in the ResourceClaim: {condition['type']}={status}")
                 if status != "True":
-                    self._output.write(f"Pod remote has no node yet: {condition['message']}")
+                    self._output.write("Pod remote is waiting for its device to be attached")
             return status == "True"
 
         self._output.wait("the binding condition", is_attached)

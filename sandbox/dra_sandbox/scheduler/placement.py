@@ -20,6 +20,8 @@ from dra_sandbox.client import JSON
 from dra_sandbox.scheduler.cluster import Cluster
 
 _REASONS_MAX = 3
+#: The allocator's state of a device that is in the class, but fails a selector of the request.
+_NOT_SELECTED = "not selected by the request"
 #: The search for one node ends after so many steps, so that it does not stall the sandbox.
 _CHECKS_MAX = 100_000
 
@@ -93,15 +95,24 @@ def _message(reasons: Sequence[Unschedulable]) -> str:
     parts = []
     for text, count in nodes.most_common(_REASONS_MAX):
         devices = [reason.devices for reason in reasons if str(reason) == text]
-        parts.append(f"{count} node(s): {text}{_device_counts(devices)}")
+        # `dra explain` looks for "device(s) of class" in the request, so those words must stay.
+        request, separator, pools = text.partition("; ")
+        parts.append(f"{count} node(s): {request}{_shortage(devices)}{separator}{pools}")
     if len(nodes) > _REASONS_MAX:
         parts.append("other reasons on the remaining nodes")
     details = f": {'. '.join(parts)}." if parts else "."
     return f"0/{len(reasons)} nodes are available{details}"
 
 
-def _device_counts(devices: Sequence[Counter[str] | None]) -> str:
+def _shortage(devices: Sequence[Counter[str] | None]) -> str:
+    """Completes "the request needs a device", from the states of the devices on each node."""
     known = [item for item in devices if item is not None]
+    if not known:
+        return ""
     total = sum(known, Counter[str]())
-    found = ", ".join(f"{count} {why}" for why, count in total.most_common())
-    return f", found: {found or 'none'}" if known else ""
+    if not total:
+        return ", but none is available"
+    if total.keys() == {_NOT_SELECTED}:
+        return ", but none matches its selector"
+    states = ", ".join(f"{count} {state}" for state, count in total.most_common())
+    return f", but no node has enough ({states})"

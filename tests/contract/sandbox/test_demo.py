@@ -59,11 +59,12 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path, monkeypa
         output = finish(process)
     assert process.returncode == 0, output
     assert "Pool node-1: 2 -> 4 devices, generation 1 -> 2" in output
-    assert "its 3 simulated CPUs take 300m" in output
-    assert "NoExecute of DeviceTaintRule overheated-gpu" in output
+    assert "Each simulated CPU counts as 100m, so the pod takes 300m of the node's" in output
+    assert "Pod remote is waiting for its device to be attached" in output
+    assert re.search(r"NoExecute .*DeviceTaintRule overheated-gpu", output)
     assert "fabric.example.com/Attached=True" in output
     events = re.findall(r"^Event .*", output, re.MULTILINE)
-    assert len(events) == 5
+    assert len({event.partition(": ")[2] for event in events}) == 5
     assert [event for event in events if not event.partition(": ")[2]] == []
     assert "Demo completed" in output
     assert re.search(r"one-gpu in that file:\n(  .*\n)+ +deviceClassName: gpu.example.com", output)

@@ -110,7 +110,7 @@ class SchedulingTests:
         harness.node("empty")
         harness.wait_unschedulable("user", f"DeviceClass '{harness.name}-late' does not exist")
         harness.create(pods.device_class(f"{harness.name}-late", harness.driver))
-        harness.wait_unschedulable("user", "request gpu needs 1 device(s)", "found: none")
+        harness.wait_unschedulable("user", "request gpu needs 1 device(s)", "but none is available")
         harness.slice(node, "gpu-0")
         harness.wait_unschedulable(
             "user", "untolerated taint node.kubernetes.io/unschedulable:NoSchedule"
