@@ -149,6 +149,9 @@ operator:
   # Whether to install the operator. One operator serves all DRA drivers in a cluster, so disable it in every other
   # release.
   enabled: true
+  # A separate image for the operator, such as registry.example.com/my-attacher:1, which adds your attacher to
+  # dragoman's image (docs/build/binding.md). Defaults to the top-level image.
+  image: ""
   # The number of replicas. One is the leader, and another takes over within 20 seconds if the leader fails.
   replicas: 2
   # How the operator handles pods on devices with a NoExecute taint: evict evicts them, and observe only logs them.
@@ -197,7 +200,7 @@ operator:
       # The path of Prometheus' CA certificate in the operator's pod. Defaults to the system's authorities.
       caFile: ""
   # The attachers to run, by driver name (docs/build/binding.md). This allows the operator to write the status of
-  # these drivers' claims.
+  # these drivers' claims. Each name is that of an installed attacher, or MODULE:CLASS.
   attachers: {}
   #   fabric.example.com:
   #     name: fabric

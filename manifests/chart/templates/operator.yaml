@@ -60,7 +60,7 @@ spec:
         {{- include "dragoman.nonRoot" . | nindent 8 }}
       containers:
         - name: operator
-          image: {{ include "dragoman.image" . | quote }}
+          image: {{ $values.image | default (include "dragoman.image" .) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [dra-operator]
           args:

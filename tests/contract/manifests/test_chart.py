@@ -437,16 +437,25 @@ def test_releases_live_side_by_side_and_leave_nothing(cluster):
     wait_for("the server has removed the CRDs, too", is_as_before, 90.0)
 
 
-def test_the_notes_show_a_claim_where_limits_do_not_work(tmp_path):
+def rendered_notes(folder, *flags):
     """`helm template` prints no notes, so a copy of the chart has them as a template."""
-    chart = shutil.copytree(helm.CHART, tmp_path / "chart")
+    chart = shutil.copytree(helm.CHART, folder / "chart")
     (chart / "templates" / "NOTES.txt").rename(chart / "notes")
     (chart / "templates" / "notes.yaml").write_text(
         'text: {{ tpl (.Files.Get "notes") . | quote }}'
     )
+    return helm.run(None, "template", str(chart), "--show-only=templates/notes.yaml", *flags)
+
+
+@pytest.mark.parametrize("has_driver", [True, False])
+def test_the_notes_warn_of_cluster_autoscaler_only_with_the_driver(tmp_path, has_driver):
+    notes = rendered_notes(tmp_path, f"--set=driver.enabled={str(has_driver).lower()}")
+    assert ("autoscalers-and-batch.md#cluster-autoscaler" in notes) == has_driver
+
+
+def test_the_notes_show_a_claim_where_limits_do_not_work(tmp_path):
     for version, limits in (("1.34.3-gke.100", False), ("1.36.1+k3s1", True)):
-        flags = (f"--kube-version={version}", "--show-only=templates/notes.yaml")
-        notes = helm.run(None, "template", str(chart), *flags)
+        notes = rendered_notes(tmp_path / version, f"--kube-version={version}")
         assert ("limits: {devic.es/fuse: 1}" in notes) == limits
         assert ("deviceClassName: host-fuse" in notes) != limits
 
