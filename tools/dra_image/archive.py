@@ -152,6 +152,18 @@ def _build(archive: Path) -> None:
     say(f"image: {IMAGE} is in {archive} ({size:.0f} MB)")
 
 
+def build_on(base: Path, argument: str, context: Path, name: str, archive: Path) -> None:
+    """Build the Dockerfile in ``context`` into the OCI archive ``archive``, as the image ``name``.
+
+    The Dockerfile's build argument ``argument`` refers to the image in the OCI archive ``base``.
+    """
+    with tempfile.TemporaryDirectory(dir=archive.parent, prefix=".build-") as temporary:
+        buildah = _Buildah(Path(temporary))
+        flags = [f"--tag={name}", f"--build-arg={argument}=oci-archive:{base}"]
+        buildah("build", *flags, str(context), what=f"building {name}")
+        buildah.push(name, archive)
+
+
 def _base(work: Path) -> Path:
     """The OCI archive of the base image; the caller holds the lock."""
     archive = cache() / "images" / f"base-{SUITE}-{_base_key()}.tar"
