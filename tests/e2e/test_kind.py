@@ -162,6 +162,8 @@ def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
     assert "GPU_DEVICE_0=gpu-0" in printed.splitlines(), printed
     assert re.search(r"-worker +\d+ +gpu-0,gpu-1,", printed), printed
     assert re.search(r"Pod/my-pod .*example.com/broken", printed), printed
+    assert "pod/waiting condition met" in printed
+    assert re.search(r"DeviceAttached +ResourceClaim/attached", printed), printed
 
 
 def test_the_commands_of_the_example_ports_can_be_pasted_together(cluster: Kind) -> None:
@@ -251,11 +253,11 @@ def test_the_demo_shows_all_steps_and_removes_only_its_objects(
     assert work_of_the_user(cluster) == before
     for node in cluster.nodes:
         assert f"Pool {node}: 8 -> 10 devices, generation" in printed
-    assert "its 3 simulated CPUs take 300m" in printed
+    assert "so the pod takes 300m" in printed
     assert re.search(r"dra explain pod/picky.*\n(.+\n)*.*80Gi", printed)
     assert "Event RepairSucceeded" in printed
     assert re.search("Event from dragoman-operator .* DeviceTaintRule overheated-gpu", printed)
-    assert "Pod remote has no node yet" in printed
+    assert "Pod remote is waiting for its device" in printed
     assert "Demo completed" in printed
     assert "dragoman-demo" not in cluster.kubectl("get", "namespaces")
     kinds = "podtemplates,devicetaintrules,devicemaintenances,devicerepairs,devicerepairpolicies"

@@ -5,7 +5,6 @@ import re
 import pytest
 
 from dra_docs import ROOT, sessions
-from dra_driver import api
 from dra_testing import pods
 from testcluster import build
 from testcluster.errors import Unavailable
@@ -29,6 +28,7 @@ PAGES = [
     "docs/build/node-resources.md",
 ]
 REQUESTS = "docs/use/request-devices.md"
+BINDING = "docs/build/binding.md"
 KOPF = "docs/build/kopf.md"
 #: The other pages are variations: they start sandboxes for features that have tests of their own.
 MARKS = {"docs/use/lint.md": (), "docs/use/cel.md": ()}
@@ -38,6 +38,7 @@ NOT_RUN = {
     "Install it with Helm",
     "Remove it",
     "Run it in kind",
+    "Run an attacher in a cluster",
 }
 #: Other pages extend the driver of the README.
 SAVE_MY_DRIVER = next(
@@ -70,7 +71,8 @@ def steps_without_kubectl(page):
     [
         pytest.param(page, marks=MARKS.get(page, pytest.mark.variation))
         for page in PAGES
-        if steps_without_kubectl(page) and page != REQUESTS  # all but its cleanup needs kubectl
+        # The other sections of these two pages depend on those with kubectl.
+        if steps_without_kubectl(page) and page not in (REQUESTS, BINDING)
     ],
 )
 def test_the_sections_that_need_python_alone(page, short_path):
@@ -112,15 +114,25 @@ def readme_section(title):
     return [step for step in sessions.steps(ROOT / "README.md") if step.section == title]
 
 
-@pytest.mark.variation
-def test_the_driver_of_the_readme_publishes_its_device(short_path):
-    assert "my.example.com" in follow(readme_section("Write a driver"), short_path)
-
-
 @pytest.mark.go
-def test_the_handler_of_the_readme_sees_the_claim(short_path, kubectl):
-    printed = follow(readme_section("Add a kopf handler"), short_path, {"kubectl": kubectl})
-    assert "new claim two-late-gpus" in printed
+def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(short_path, kubectl):
+    steps = [step for step in sessions.steps(ROOT / "README.md") if step.section]
+    assert sum("sandbox up" in step.command for step in steps) == 1
+    counted = sessions.Step("", "kubectl get pod my-pod -o jsonpath={.status}", '…"500m"…')
+    steps.insert(-2, counted)
+    printed = follow(steps, short_path, {"kubectl": kubectl})
+    assert re.search(r"my-device +allocated,reserved .* team=default", printed)
+    assert "env MY_DEVICE=dev-0" in printed
+    (resource_slice,) = blocks("README.md", "yaml")
+    for line in resource_slice.splitlines():
+        assert f"    {line}" in printed.splitlines()
+    assert "new claim my-device" in (short_path / "kopf.log").read_text()
+
+
+@pytest.mark.variation
+def test_the_attacher_of_the_page_passes_its_test(short_path):
+    save_manifest = next(sessions.steps(ROOT / BINDING))
+    assert "1 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
 
 
 def test_the_readme_has_the_handler_that_helm_installs():
@@ -153,11 +165,32 @@ def test_the_status_of_a_stopped_sandbox_can_be_evaluated(short_path):
         assert shell.run('eval "$(dra sandbox status)"') == (0, "")
 
 
-def test_the_mapping_of_the_readme_is_half_a_cpu():
-    (code,) = (block for block in blocks("README.md", "python") if "node_allocatable" in block)
-    names = {"api": api}
-    exec(code, names)  # noqa: S102 - our own page
-    assert str(names["device"].node_allocatable["cpu"].mapping.device_multiplier) == "500m"
+SHARED_DRIVER = """
+class Shared(MyDriver):
+    def pools(self):
+        return [api.Pool(self.node, (device,))]
+
+    def prepare(self, claim, results):
+        return [api.ContainerEdits(env={"MEMORY": str(results[0].consumed_capacity["memory"])})]
+
+api.main(profiles={"shared": Shared})
+"""
+
+
+@pytest.mark.variation
+def test_the_request_policy_of_the_page_gives_the_amounts_that_it_names(dra_sandbox, tmp_path):
+    my_driver = blocks("README.md", "python")[0].partition("if __name__")[0]
+    (policy,) = (code for code in blocks("docs/build/publishing.md", "python") if "Policy" in code)
+    (tmp_path / "shared.py").write_text(my_driver + policy + SHARED_DRIVER)
+    dra_sandbox.run_driver("node-1", tmp_path / "shared.py")
+    dra_sandbox.apply(pods.device_class("mine", "my.example.com"))
+    amounts = {"default": {}, "rounded": {"memory": "3Gi"}, "large": {"memory": "9Gi"}}
+    for name, requests in amounts.items():
+        claim = pods.claim(name, pods.request("r", "mine", capacity={"requests": requests}))
+        dra_sandbox.apply(claim, pods.pod(name, {"c": {"resourceClaimName": name}}, {"a": ["c"]}))
+    assert dra_sandbox.container("default").env == {"MEMORY": "2Gi"}
+    assert dra_sandbox.container("rounded").env == {"MEMORY": "4Gi"}
+    dra_sandbox.wait("9Gi is refused", lambda: "capacity" in "".join(dra_sandbox.events("large")))
 
 
 def test_the_claims_of_the_page_on_requests_are_those_of_the_examples_that_it_runs():
