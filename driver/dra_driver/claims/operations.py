@@ -30,7 +30,7 @@ import structlog
 from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject, counted
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
-from dra_driver.claims.repeated_failures import RepeatedFailures
+from dra_driver.claims.repeated_failures import RepeatedFailures, result_label
 from dra_driver.claims.workers import Workers
 from dra_driver.process.metrics import Metrics
 
@@ -204,7 +204,7 @@ class ClaimOperations:
             finally:
                 self._running.discard(future)
             seconds = time.monotonic() - operation.began
-            outcome = "failed" if future.exception() else "done"
+            outcome = result_label(name, future.exception())
             self._metrics.claim_operation_seconds.labels(name, outcome).observe(seconds)
 
         def start(operation: _Operation[T]) -> None:
@@ -235,9 +235,20 @@ class ClaimOperations:
             return ClaimResult(error=str(error))
         except DraError as error:
             reason = str(error)
-        except BaseException as error:  # noqa: BLE001 - other claims of the call may have succeeded
+        except BaseException as error:  # other claims of the call may have succeeded
+            if _is_call_cancelled():
+                raise
             reason = f"the driver failed unexpectedly ({type(error).__name__}), see its log"
         return ClaimResult(error=f"{operation.name} {claim}: {reason}")
+
+
+def _is_call_cancelled() -> bool:
+    """Returns whether gRPC has cancelled the current handler, because the kubelet hung up.
+
+    The type of an exception does not tell: a vendor's code can raise asyncio's CancelledError too.
+    """
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
 
 
 def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:

@@ -54,9 +54,9 @@ class Kubelet:
         return self._call("NodePrepareResources", claims, **options)
 
     @contextlib.contextmanager
-    def preparing(self, claim: tuple[str, str, str]) -> Iterator[Any]:
+    def preparing(self, *claims: tuple[str, str, str]) -> Iterator[Any]:
         """The future of a call. At the end of the block the kubelet hangs up."""
-        listed = [dra_v1_pb2.Claim(namespace=claim[0], name=claim[1], uid=claim[2])]
+        listed = [dra_v1_pb2.Claim(namespace=c[0], name=c[1], uid=c[2]) for c in claims]
         request = dra_v1_pb2.NodePrepareResourcesRequest(claims=listed)
         with channel(self.service) as opened:
             call = dra_v1_pb2_grpc.DRAPluginStub(opened).NodePrepareResources

@@ -282,3 +282,46 @@ def test_many_claims_follow_an_ended_one_at_the_first_attempt(node):
             answers = node.harness.kubelet().prepare(*(node.claim(*own) for own in claims))
             assert [answer.error for answer in answers.values()] == [""] * len(claims)
             node.claims.delete_all()
+
+
+@pytest.mark.variation
+def test_a_cancelled_call_skips_all_of_its_queued_claims(node):
+    driver = serialized(node)
+    gate = node.harness.gate("a")
+    slow = node.claim("slow-a")
+    queued = [node.claim(f"plain-{number}") for number in range(3)]
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        running = pool.submit(node.prepare, slow)
+        wait_for("the vendor is called", node.harness.calls)
+        with node.harness.kubelet().preparing(*queued):
+            wait_for("all wait", lambda: all(node.harness.record(c[2]).exists() for c in queued))
+        node.harness.kubelet().unprepare()  # by now the driver has seen the end of the call
+        open_gate(gate)
+        assert running.result() == ""
+    driver.wait_for("claim operation failed", count=3)
+    assert node.harness.calls() == [f"prepare {slow[2]}"]
+
+
+CANCELLING_VENDOR = """
+import asyncio
+from dra_driver import api
+from dra_testing.vendor_driver import VendorDriver
+
+class Driver(VendorDriver):
+    def prepare(self, claim, results):
+        if results[0].device == "plain-0":
+            raise asyncio.CancelledError
+        return super().prepare(claim, results)
+
+raise SystemExit(api.main(profiles={"vendor": Driver}))
+"""
+
+
+@pytest.mark.variation
+def test_a_cancellation_in_the_vendors_code_fails_only_its_claim(node):
+    node.launch(program=(sys.executable, "-c", CANCELLING_VENDOR)).wait_for("serving")
+    cancelled = node.claim("plain-0")
+    other = node.claim("plain-1")
+    results = node.harness.kubelet().prepare(cancelled, other)
+    assert "CancelledError" in results[cancelled[2]].error
+    assert results[other[2]].error == ""
