@@ -20,6 +20,8 @@ from dra_operator.embedding.kopf_internals import wrapped
 _TURNS: Final = 5
 #: The most objects that are remembered between two pauses.
 _OBJECTS_MAX: Final = 1000
+#: Bytes from which an event can cause a pause. Claims and most pods are smaller.
+_LARGE_EVENT: Final = 32 * 2**10
 
 
 class _Download:
@@ -27,6 +29,7 @@ class _Download:
 
     kopf reads changes faster than it handles those of one object, and queues them without limit.
     It handles different objects at the same time, so only a repeated object needs a pause.
+    Small events get none: kopf repeats a handler if the watch delays its own patch by five seconds.
     """
 
     def __init__(self, content: aiohttp.StreamReader) -> None:
@@ -34,6 +37,8 @@ class _Download:
         self._counted = 0
         self._changed: set[str | None] = set()
         self._must_pause = False
+        #: The bytes that kopf has read of the current event.
+        self._event_size = 0
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._content, name)
@@ -44,6 +49,8 @@ class _Download:
         return new
 
     def note_change(self, uid: str | None) -> None:
+        if self._event_size < _LARGE_EVENT:
+            return
         if uid in self._changed or len(self._changed) >= _OBJECTS_MAX:
             self._changed.clear()
             self._must_pause = True
@@ -57,7 +64,10 @@ class _Download:
         """
         async for chunk in self._content.iter_chunked(size):
             for line in io.BytesIO(chunk):
+                self._event_size += len(line)
                 yield line
+                if line.endswith(b"\n"):
+                    self._event_size = 0
                 if self._must_pause:
                     self._must_pause = False
                     for _ in range(_TURNS):

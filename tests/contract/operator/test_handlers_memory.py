@@ -46,6 +46,17 @@ async def block(labels, **_):
     if labels["change"] == "5":
         time.sleep(4)
 """
+CREATING = """
+import time
+
+@kopf.on.create("configmaps", labels={"new": "yes"})
+def created(name, **_):
+    structlog.get_logger().info("created", map=name)
+
+@kopf.on.event("configmaps")
+async def block(**_):
+    time.sleep(0.1)
+"""
 OWN_LOGIN = """
 @kopf.on.login()
 def log_in(**_):
@@ -106,7 +117,7 @@ def test_a_burst_of_changes_is_read_at_the_pace_of_kopf(embedded_api, tmp_path, 
 
 
 def test_a_watch_that_times_out_during_a_burst_continues_in_order(embedded_api, tmp_path):
-    with running_operator(embedded_api, tmp_path, FILTERED + BLOCKING, 1, 10) as operator:
+    with running_operator(embedded_api, tmp_path, FILTERED + BLOCKING, 1, 40_000) as operator:
         operator.wait_for(change(embedded_api, [1], 1), timeout=60)
         os.kill(operator.pid, signal.SIGSTOP)
         try:
@@ -117,3 +128,19 @@ def test_a_watch_that_times_out_during_a_burst_continues_in_order(embedded_api, 
         change(embedded_api, [20], 1)
         operator.wait_for("handled", 21, timeout=60)
         assert [item["change"] for item in operator.events("handled")] == list(range(21))
+
+
+def test_a_burst_of_small_changes_does_not_repeat_on_create(embedded_api, tmp_path):
+    with running_operator(embedded_api, tmp_path, FILTERED + CREATING, 1, 10) as operator:
+        operator.wait_for(change(embedded_api, [1], 1), timeout=60)
+        os.kill(operator.pid, signal.SIGSTOP)
+        try:
+            metadata = {"name": "new", "labels": {"new": "yes"}}
+            embedded_api.ok("POST", CONFIG_MAPS, {"metadata": metadata})
+            for value in "ab":
+                embedded_api.ok("PATCH", f"{CONFIG_MAPS}/new", {"data": {"a": value}})
+            last = change(embedded_api, range(2, 120), 1)
+        finally:
+            os.kill(operator.pid, signal.SIGCONT)
+        operator.wait_for(last, timeout=120)
+        assert [item["map"] for item in operator.events("created")] == ["new"]
