@@ -41,7 +41,7 @@ from dra_operator.eviction.rule_pods import RulePods, evicting_rules
 from dra_operator.eviction.stuck_objects import StuckObjects
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.interfaces import Dependencies, Mode
-from dra_operator.process.resources import RULES
+from dra_operator.process.resources import RULES, SLICES
 from dra_operator.process.running_requests import RunningRequests
 from dra_service.process.backoff import Backoff, RateLimiter
 from dra_service.process.retries import Again
@@ -104,7 +104,9 @@ class EvictionController:
         if isinstance(change.item, DeviceTaintRule):
             self._held_rules.update(change.item, listed=change.listed)
         if _is_deletion_undone(change) and (plan := self._queue.plans.get(change.uid)):
-            self._drop(plan)
+            self._drop(plan, still_runs=True)
+        if change.plural in (RULES, SLICES):
+            self._shares.taints_changed(change.pods)
         self._schedule_all(change.pods)
         if change.item is None and change.plural == RULES:
             self._terminated.pop(change.uid, None)
@@ -146,14 +148,15 @@ class EvictionController:
             _log.info("pod not evicted", pod=str(decision.pod), uid=uid, reason=decision.reason)
 
     def _complete(self, plan: PlannedEviction) -> None:
-        self._drop(plan)
+        self._drop(plan, still_runs=False)
         self._terminated.update(plan.rules)
         self._dependencies.metrics.pods_terminated_total.inc()
         _log.info("pod terminated", pod=str(plan.pod), uid=plan.uid)
         self._stuck.expect_deallocation(plan.pod)
 
     def _cancel(self, plan: PlannedEviction, decision: EvictionDecision | None) -> None:
-        self._drop(plan)
+        still_runs = decision is not None and not (decision.pod.deleting or decision.pod.finished)
+        self._drop(plan, still_runs=still_runs)
         if decision is None or decision.pod.deleting or plan.state is EvictionState.OBSERVED:
             return
         _log.info("eviction cancelled", pod=str(plan.pod), uid=plan.uid, reason=decision.reason)
@@ -191,9 +194,13 @@ class EvictionController:
         delete_at = plan.delete_at if plan is not None and is_due else None
         self._queue.add(PlannedEviction(pod, due, cause, rules, delete_at=delete_at))
 
-    def _drop(self, plan: PlannedEviction) -> None:
+    def _drop(self, plan: PlannedEviction, *, still_runs: bool) -> None:
+        """Forget an eviction. A pod that still runs must count again if it is evicted later."""
         self._queue.remove(plan)
-        self._shares.remove_pod(plan.group, plan.uid)
+        if still_runs:
+            self._shares.remove(plan.group, plan.uid)
+        else:
+            self._shares.remove_pod(plan.group, plan.uid)
 
     # -- for the conditions of rules
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
 from typing import Final
 
-from dra_core.names import PodUID
 from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, discard
 from dra_operator.cache.pools import Pool
 
@@ -23,7 +22,7 @@ class _PoolCount:
     pods: int
     #: UIDs of terminating pods, by UID of the rule or slice that evicted them; also pods that
     #: another instance evicted.
-    terminating: Mapping[str, set[PodUID]]
+    terminating: Mapping[str, set[str]]
     #: UIDs of pods that no longer count: they have terminated since, or should have terminated.
     ignored: set[str]
 
@@ -39,6 +38,8 @@ class PoolShares:
         self._cluster = cluster
         self._share = share
         self._attempted: dict[EvictionGroup, set[str]] = {}
+        #: The UIDs in ``_attempted``, of all groups.
+        self._attempted_pods: set[str] = set()
         self._counts: dict[Pool, _PoolCount] = {}
 
     def has_room(self, group: EvictionGroup, now: float) -> bool:
@@ -51,21 +52,39 @@ class PoolShares:
 
     def _count(self, pool: Pool, now: float) -> _PoolCount:
         pods = self._cluster.pods_using(pool)
-        terminating: dict[str, set[PodUID]] = {}
+        terminating: dict[str, set[str]] = {}
         for pod in pods:
-            for source, of_pool in self._cluster.eviction_groups(pod):
+            if not self._is_evicted(pod.uid):
+                continue
+            for source, of_pool in self._cluster.eviction_groups(replace(pod, evicted=True)):
                 if of_pool == pool:
                     terminating.setdefault(source, set()).add(pod.uid)
         overdue: set[str] = {pod.uid for pod in self._cluster.overdue_terminations()}
         return _PoolCount(now, len(pods), terminating, overdue)
 
+    def _is_evicted(self, uid: str) -> bool:
+        """Returns whether the pod's eviction has begun, even if the watch does not show it yet."""
+        return uid in self._attempted_pods or self._cluster.pods[uid].evicted
+
+    def taints_changed(self, uids: Iterable[str]) -> None:
+        """Discard the cached counts if one of these pods, whose taints have changed, is evicted.
+
+        The pod then also counts for a rule or slice that has replaced the one that evicted it.
+        """
+        if self._counts and any(map(self._is_evicted, uids)):
+            self._counts.clear()
+
     def add(self, group: EvictionGroup, uid: str) -> None:
         """Count a pod as being evicted. Must be called before each attempt to evict a pod."""
         self._attempted.setdefault(group, set()).add(uid)
+        self._attempted_pods.add(uid)
 
     def remove(self, group: EvictionGroup, uid: str) -> None:
         """Stop counting a pod as being evicted. Call this after each failed eviction attempt."""
         discard(self._attempted, group, uid)
+        self._attempted_pods.discard(uid)
+        if count := self._counts.get(group[1]):
+            count.terminating.get(group[0], set()).discard(uid)
 
     def remove_pod(self, group: EvictionGroup, uid: str) -> None:
         """Stop counting a pod as being evicted and as a user of the device pool."""
