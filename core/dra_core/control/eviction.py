@@ -59,10 +59,13 @@ class Cause:
 
     def when_due(self) -> str:
         """Describes the cause once the time of the eviction has come."""
-        if not self.tolerated_seconds or math.isinf(self.tolerated_seconds):
+        if math.isinf(self.tolerated_seconds):
             return str(self)
+        tainted = f"device {self.device} has the taint {self.taint.taint} ({self.taint.source})"
+        if not self.tolerated_seconds:
+            return f"{tainted}, which claim {self.claim} does not tolerate"
         return (
-            f"the toleration for {self.taint} on {self.device} (claim {self.claim}) has expired "
+            f"{tainted}, and the toleration of claim {self.claim} has expired "
             f"after {self.tolerated_seconds:.0f} s"
         )
 
@@ -201,6 +204,16 @@ def held_by_group(claims: Iterable[ClaimInUse]) -> str:
                 "even without pods; delete the PodGroup and its pods"
             )
     return ""
+
+
+def ignored_taint_advice(pod: Pod) -> str:
+    """Returns what to do about a pod whose scheduler gave it a tainted device."""
+    if not pod.other_scheduler:
+        return TAINT_IGNORED
+    return (
+        f"got the device in spite of the taint, which scheduler {pod.other_scheduler} may "
+        f"ignore; run kubectl cordon {pod.node}, then delete the pod"
+    )
 
 
 def termination_seconds(pod: Pod) -> int:

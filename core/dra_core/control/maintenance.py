@@ -16,8 +16,8 @@ from dra_core.control.crd_fields import MAINTENANCE
 from dra_core.control.eviction import (
     JOINED_CLAIM,
     SCHEDULER_DELAY,
-    TAINT_IGNORED,
     held_by_group,
+    ignored_taint_advice,
     outlasts,
 )
 from dra_core.errors import InvalidField, counted
@@ -368,7 +368,7 @@ def _reason_returned(group: Group, since: datetime) -> str:
     if advice := held_by_group(group.claims):
         return advice
     joined = len(group.pods) > 1 or any(outlasts(claim, late[0]) for claim in group.claims)
-    return JOINED_CLAIM if joined else TAINT_IGNORED
+    return JOINED_CLAIM if joined else ignored_taint_advice(late[0])
 
 
 def how_to_enable_rules(minor: int) -> str:

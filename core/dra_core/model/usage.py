@@ -65,6 +65,8 @@ class Pod:
     #: Until then, the claim that the scheduler has made for these. It is also in ``claims``.
     extended_claim: str = ""
     controller_name: str = ""
+    #: ``spec.schedulerName``, unless that is a known name of kube-scheduler.
+    other_scheduler: str = ""
 
     @property
     def waits_for_scheduler(self) -> bool:

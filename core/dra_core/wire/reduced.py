@@ -48,6 +48,8 @@ _COUNTER_SETS: Final = Shared(ListOf(tables.COUNTER_SET))
 _PARTITION: Final = Shared(tables.DEVICE)
 _TAINTS: Final = ListOf(tables.TAINT)
 _STRINGS: Final = ListOf(STRING)
+#: The names of the cluster's own scheduler. GKE sets the second for an autoscaling profile.
+_KUBE_SCHEDULERS: Final = ("default-scheduler", "gke.io/optimize-utilization-scheduler")
 
 
 def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
@@ -72,7 +74,7 @@ def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
         uid=ClaimUID(metadata.uid),
         results=allocated.devices.results,
         reserved_for=read.reserved_for,
-        controller=_controller(v1),
+        controller=controller_of(v1),
         node=single_node(allocated.node_selector),
         allocated_at=allocated.allocation_timestamp,
         devices=read.devices,
@@ -185,7 +187,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
     whole = _object(data.get("metadata"), "metadata")
     deleting = whole.get("deletionTimestamp") is not None
     grace = whole.get("deletionGracePeriodSeconds") or 0
-    controller, awaited = _controller(data), awaited_resources(data)
+    controller, awaited = controller_of(data), awaited_resources(data)
     return usage.Pod(
         namespace=metadata.namespace,
         name=metadata.name,
@@ -207,7 +209,13 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         gated=bool(spec.get("schedulingGates")),
         extended_resources=awaited,
         extended_claim=_text(extended_claim_status(data), "resourceClaimName") if awaited else "",
+        other_scheduler=_other_scheduler(spec),
     )
+
+
+def _other_scheduler(spec: JSON) -> str:
+    name = _text(spec, "schedulerName")
+    return "" if name in _KUBE_SCHEDULERS else sys.intern(name)
 
 
 def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
@@ -287,7 +295,7 @@ def _pod_claims(spec: JSON, status: JSON) -> tuple[usage.PodClaim, ...]:
     return tuple(found)
 
 
-def _controller(data: Mapping[str, Any]) -> usage.Controller | None:
+def controller_of(data: Mapping[str, Any]) -> usage.Controller | None:
     metadata = _object(data.get("metadata"), "metadata")
     for owner in _list(metadata.get("ownerReferences"), "metadata.ownerReferences"):
         if owner.get("controller"):

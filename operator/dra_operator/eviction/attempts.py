@@ -6,6 +6,7 @@ time ``--delete-after``, the pod is deleted instead.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -36,6 +37,8 @@ EVICTED, BLOCKED = "evicted", "blocked"
 RESULTS: Final = (EVICTED, BLOCKED, "failed", "not found", "no taint", "not leading")
 EVICTION: Final = "DeviceTaintEviction"
 EVICTION_BLOCKED: Final = "DeviceTaintEvictionBlocked"
+#: The part of the API server's error that has the name and the state of a PodDisruptionBudget.
+_BUDGET: Final = re.compile(r"The disruption budget (?P<name>\S+) (?P<state>.+?)\.?$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +92,7 @@ class EvictionAttempts:
             delay_seconds=round(delay, 3),
         )
         dependencies.events.record(
-            plan.pod, "Normal", EVICTION, f"evicted because {plan.cause.when_due()}"
+            plan.pod, "Normal", EVICTION, f"Evicted: {plan.cause.when_due()}"
         )
         return AttemptResult(EVICTED)
 
@@ -141,5 +144,17 @@ class EvictionAttempts:
     def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
         plan.errors[type(error)] += 1
         if plan.errors[type(error)] % _REPEAT == failures:
-            note = f"{plan.cause.when_due()}, but the eviction failed: {error}"
+            note = _failure_note(plan, error)
             self._dependencies.events.record(plan.pod, "Warning", EVICTION_BLOCKED, note)
+
+
+def _failure_note(plan: PlannedEviction, error: DraError) -> str:
+    """Returns the text of the Event for a failed eviction."""
+    cause = plan.cause.when_due()
+    budget = _BUDGET.search(str(error))
+    if budget is None:
+        return f"{cause}, but the eviction failed: {error}"
+    return (
+        f"PodDisruptionBudget {budget['name']} blocks the eviction: it {budget['state']}. "
+        f"The pod must leave because {cause}"
+    )

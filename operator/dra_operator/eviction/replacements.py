@@ -76,7 +76,7 @@ class Replacements:
         if replaces and cause.tolerated_seconds:
             return _TOLERATED
         noticed = created >= times.add_seconds(due, eviction.SCHEDULER_DELAY)
-        return eviction.TAINT_IGNORED if replaces and noticed else ""
+        return eviction.ignored_taint_advice(pod) if replaces and noticed else ""
 
     def _is_newer(self, pod: Pod, cause: Cause) -> bool:
         """Returns whether the pod is surely newer than the taint, which a new leader can tell too.

@@ -425,7 +425,9 @@ class Drain:
     def _progress(self, seen: Observed, evicting: set[str]) -> Report:
         devices = counted(len(seen.devices), "device")
         details = [
-            f"{group}: {reason}" for group in seen.groups if (reason := self._why_left(group, seen))
+            _detail(group, reason)
+            for group in seen.groups
+            if (reason := self._why_left(group, seen))
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
         if self._maintenance.deadline:
@@ -464,7 +466,7 @@ def _at_rest(seen: Observed) -> Report:
         return Report(Phase.PENDING, f"{devices} drained; selection incomplete", evicting=())
     if not seen.groups:
         return Report(Phase.DONE, f"{devices} drained", evicting=())
-    details = [f"{group}: may finish" for group in seen.groups]
+    details = [_detail(group, "may finish") for group in seen.groups]
     text = f"waiting for {counted(len(seen.pods), 'pod')} on {devices} to finish"
     if not seen.is_paused:
         return Report(Phase.CORDONED, text, details, evicting=())
@@ -494,6 +496,17 @@ def describe_unwatched(unwatched: Mapping[str, str]) -> str:
             advice = f"; {_ENABLE_RULES}" if plural == RULES else ""
             return f"no pod is evicted: {reason}{advice}"
     return ""
+
+
+def _detail(group: Group, text: str) -> str:
+    """Returns the group's item of ``status.details``, which names any other scheduler of its pods.
+
+    Such a scheduler can also give the device to a queued pod that is older than the taint.
+    """
+    for name in sorted({pod.other_scheduler for pod in group.pods}):
+        if name and f"scheduler {name}" not in text:
+            text += f" (scheduler {name})"
+    return f"{group}: {text}"
 
 
 def _describe_lost(group: Group) -> str:

@@ -53,6 +53,7 @@ from dra_testing.metric_values import values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
+TAINTED = "device a.example.com/p/d has the taint k:NoExecute (DeviceTaintRule r1)"
 UNLIMITED: dict[str, Any] = {"pods_per_second": 1000.0, "pool_share": 1.0, "hold_share": 1.0}
 
 
@@ -486,6 +487,33 @@ def test_pods_that_an_earlier_leader_evicted_count_toward_the_share() -> None:
     assert len(harness.evicted) == 8, "a quarter of the 32 that are left"
 
 
+def a_tainted_slice(uid):
+    taints = {"d": (DeviceTaint("k", "NoExecute", "", T0),)}
+    return SliceTaints(uid, uid, DRIVER, POOL, int(uid[1:]), 1, frozenset({"d"}), taints)
+
+
+@pytest.mark.parametrize("watch_lags", [False, True])
+@pytest.mark.parametrize("overlaps", [False, True])
+@pytest.mark.parametrize(("plural", "source"), [(RULES, a_rule), (SLICES, a_tainted_slice)])
+def test_the_share_holds_when_the_source_of_a_taint_is_replaced(
+    plural, source, overlaps, watch_lags
+):
+    harness = Harness(pool_share=0.25)
+    shared(harness, *(f"u{n}" for n in range(8)))
+    harness.update(source("s1"))
+    harness.run(0.5)
+    if not watch_lags:
+        harness.update(*map(shutting_down, harness.evicted))
+    harness.run(2.1)
+    if overlaps:
+        harness.update(source("s2"))
+    harness.store.remove(plural, ["s1"])
+    harness.update(source("s2"))
+    harness.run(5)
+    assert len(harness.evicted) == 2
+    assert len(evicted_within(harness, 20, ())) == 8
+
+
 def evicted_within(
     harness: Harness, seconds: int, hanging: Collection[str], **pod: Any
 ) -> list[str]:
@@ -566,6 +594,21 @@ def test_a_blocked_eviction_is_retried_with_growing_pauses_and_reported_once() -
     assert harness.times("delete") == []
 
 
+def test_the_event_of_a_blocked_eviction_starts_with_the_budget():
+    harness = tainted("u1")
+    harness.errors["evict"] = lambda: EvictionRefused(
+        "POST /api/v1/namespaces/ns/pods/pod-u1/eviction: 429: Cannot evict pod as it would "
+        "violate the pod's disruption budget. The disruption budget web needs 2 healthy pods and "
+        "has 2 currently"
+    )
+    harness.run(1)
+    (note,) = harness.notes
+    assert note == (
+        "Warning PodDisruptionBudget web blocks the eviction: it needs 2 healthy pods and has 2 "
+        f"currently. The pod must leave because {TAINTED}, which claim c does not tolerate"
+    )
+
+
 def test_retry_after_is_honored() -> None:
     harness = tainted("u1")
     harness.errors["evict"] = blocked(10.0)
@@ -600,11 +643,11 @@ def test_a_pod_that_cannot_be_evicted_in_time_is_deleted() -> None:
         (35.0, "delete"),
     ]
     assert harness.times("delete") == [35.0]
-    cause = "k:NoExecute of DeviceTaintRule r1 on a.example.com/p/d (claim c) is not tolerated"
+    cause = f"{TAINTED}, which claim c does not tolerate"
     assert harness.notes == [
         f"Warning {cause}, but the eviction failed: {blocked()()}",
         f"deleted because {cause}",
-        f"Normal evicted because {cause}",
+        f"Normal Evicted: {cause}",
     ]
 
 
@@ -613,12 +656,11 @@ def test_the_events_of_an_eviction_say_that_the_toleration_has_expired() -> None
     harness.errors["evict"] = blocked(7.0)
     harness.update(a_pod(), a_claim("u1", toleration=for_seconds(20)), a_rule())
     harness.run(200)
-    taint = "k:NoExecute of DeviceTaintRule r1 on a.example.com/p/d (claim c)"
-    cause = f"the toleration for {taint} has expired after 20 s"
+    cause = f"{TAINTED}, and the toleration of claim c has expired after 20 s"
     assert harness.notes == [
         f"Warning {cause}, but the eviction failed: {blocked()()}",
         f"deleted because {cause}",
-        f"Normal evicted because {cause}",
+        f"Normal Evicted: {cause}",
     ]
 
 
@@ -780,7 +822,7 @@ def test_a_pod_of_a_held_rule_is_evicted_because_of_another_taint() -> None:
     assert harness.evicted == [], "still tolerated"
     harness.run(20)
     assert (harness.evicted, harness.times()) == (["u1"], [30.0])
-    assert "because the toleration for k:NoExecute of DeviceTaintRule r2" in harness.notes[-1]
+    assert "(DeviceTaintRule r2), and the toleration of claim x has expired" in harness.notes[-1]
     assert harness.controller.progress("r1").held
 
 
