@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
+from dra_cli.commands import drain_warnings
 from dra_cli.commands.drain_forecast import forecast
 from dra_cli.commands.drain_names import Parts, assign
 from dra_cli.commands.drain_progress import follow, question
@@ -240,10 +241,14 @@ def _begin(
 def _select(
     client: ApiClient, names: Sequence[str], node: str, driver: str
 ) -> tuple[list[Maintenance], list[Selector], set[DeviceId]]:
-    """Returns the existing maintenances, and the selectors and devices of the new one."""
+    """Returns the existing maintenances, and the selectors and devices of the new one.
+
+    Warns if a scheduler may ignore the taints of these devices.
+    """
     require_rules(client)
     existing = read_maintenances(client)  # fails if the operator is not installed
-    known = NamedDevices(read_devices(client), node, driver)
+    snapshot = read_devices(client)
+    known = NamedDevices(snapshot, node, driver)
     # A card that is drained already may be in another slot now, or not be published.
     stored = [s for m in existing if not m.policy for s in m.selectors if driver in ("", s.driver)]
     by_uuid = [name for name in names for s in stored if is_card_of(Selector(uuid=s.uuid), name)]
@@ -254,7 +259,10 @@ def _select(
     )
     if not (known.all or held):
         raise known.unknown_flags()
-    return existing, selectors, known.selected(selectors)
+    selected = known.selected(selectors)
+    for warning in drain_warnings.about_schedulers(client, snapshot, selected):
+        _warn(warning)
+    return existing, selectors, selected
 
 
 def _spec(selectors: Sequence[Selector]) -> JSON:

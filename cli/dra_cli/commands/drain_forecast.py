@@ -1,10 +1,11 @@
-"""The part of ``dra drain --dry-run`` that tells which evicted pods would find no device."""
+"""The part of ``dra drain --dry-run`` that tells what would become of the evicted pods."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from dra_cli.commands import drain_warnings
 from dra_cli.inputs import cluster
 from dra_cli.outputs import explanations
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -14,12 +15,15 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.simulation.simulation import Simulation, is_recreated
 from dra_core.wire import API_VERSION
+from dra_core.wire.pods import is_deleting
 from dra_core.workloads import workloads
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
+
+_TAINT: Final = DeviceTaint(TAINT_KEY, "NoSchedule")
 
 
 def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -> list[str]:
@@ -29,7 +33,10 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
         cluster.from_server(client, snapshot, "", notice)
         if snapshot.has_all_pods:
             snapshots.read_volumes(client, snapshot)
-            return list(lines(snapshot, devices))
+            evicted_pods = Simulation(snapshot).pods_using(devices, _TAINT)
+            running_pods = [pod for pod in evicted_pods if not is_deleting(pod)]
+            job_warnings = list(drain_warnings.about_jobs(client, running_pods))
+            return [*lines(snapshot, devices), *job_warnings]
         notice("cannot tell whether evicted pods would find other devices")
     except DraError as error:
         notice(f"cannot tell whether evicted pods would find other devices: {error}")
@@ -38,7 +45,7 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
 
 def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[str]:
     simulation = Simulation(snapshot)
-    evicted = simulation.evict(simulation.pods_using(devices, DeviceTaint(TAINT_KEY, "NoSchedule")))
+    evicted = simulation.evict(simulation.pods_using(devices, _TAINT))
     for device in devices:
         selector = dict(zip(DeviceId._fields, device, strict=True))
         spec = {"deviceSelector": selector, "taint": {"key": TAINT_KEY, "effect": "NoSchedule"}}

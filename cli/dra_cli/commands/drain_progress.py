@@ -55,8 +55,20 @@ def follow(
             terminal.notice(f"interrupted; the drain goes on, and {stays}")
         raise
     if not phases and stays:
-        terminal.notice(f"timed out; the drain {stays}")
+        if _is_untouched(client, parts):
+            terminal.notice(
+                "timed out: no operator responded. The devices are still in service, and will be "
+                f"taken out when one starts. To cancel that, run: {commands}"
+            )
+        else:
+            terminal.notice(f"timed out; the drain {stays}")
     return int(not phases or Phase.REFUSED in phases)
+
+
+def _is_untouched(client: ApiClient, parts: Parts) -> bool:
+    """Returns whether no operator has written a status to any of the maintenances."""
+    maintenances = _read_parts(client, parts)
+    return bool(maintenances) and not any(item.status for item in maintenances)
 
 
 def _print_progress(

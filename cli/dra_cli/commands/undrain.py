@@ -61,8 +61,8 @@ def undrain(
     Without DEVICE, --node and --driver undo only the drains and cordons that selected devices with
     the same flags. Any other DeviceMaintenance that covers one of the devices is kept and reported.
 
-    Exit status: 0 if the devices are in service, 1 if one is still under maintenance, 2 for invalid
-    options.
+    Exit status: 0 if none of the devices is under maintenance any more, 1 if one still is, 2 for
+    invalid options. Other taints are reported, but do not affect the status.
 
     Examples:
       # Return gpu-0 on node-1 to service
@@ -84,6 +84,8 @@ def undrain(
             return _end_by_name(client, name, holdings, dry_run=bool(dry_run))
         selectors, in_service = holdings.named(devices, node, driver)
         terminal.lines(f"{text} is not under maintenance" for text in in_service)
+        if in_service:
+            _report_other_taints(holdings.with_names(in_service, node, driver), holdings)
         if not selectors:
             return 0
         return _return(client, selectors, holdings, dry_run=bool(dry_run))
@@ -159,6 +161,7 @@ def _return(
         leaving[item.name] = holdings.released(item.name, selectors)
     if not leaving:
         terminal.line("none of the devices is under maintenance")
+        _report_other_taints(wanted, holdings)
         return 0
     wanted.update(*leaving.values())
     return _finish(client, wanted, selectors, leaving, holdings, dry_run=dry_run)
@@ -189,12 +192,20 @@ def _finish(
         terminal.line(f"would return {_listed(freed) or 'no device'}")
     elif freed and not all(item.device or item.is_card for item in selectors):
         terminal.line(f"returned {_listed(freed)}")  # the user has not named them
+    _report_other_taints(wanted, holdings)
     others = _holders(wanted, selectors, holdings) & holdings.maintenances.keys()
     for name in sorted(others):
         holder = holdings.maintenances[name]
         advice = _advice_for_items(holder, wanted, selectors, holdings)
         terminal.notice(advice or _advice(holder, wanted, others, holdings))
     return int(bool(others))
+
+
+def _report_other_taints(devices: set[DeviceId], holdings: Holdings) -> None:
+    """Name the taints that keep devices out of service even without a maintenance."""
+    for source, tainted in sorted(holdings.other_taints(devices).items()):
+        verb = "is" if len(tainted) == 1 else "are"
+        terminal.notice(f"{_listed(tainted)} {verb} still tainted by {source}")
 
 
 def _holders(devices: set[DeviceId], selectors: set[Selector], holdings: Holdings) -> set[str]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Collection, Sequence
+from typing import Final
 
 from dra_cli.inputs.deploy_tools import owner_of
-from dra_cli.inputs.named_devices import NamedDevices, stored_cards
+from dra_cli.inputs.named_devices import NamedDevices, is_named, stored_cards
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import (
     TAINT_KEY,
@@ -19,8 +20,11 @@ from dra_core.control.maintenance import (
 )
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import DeviceId
+from dra_core.model.taints import Effect
 from dra_core.pools.taints import single_device
 from dra_core.wire import JSON
+
+_BLOCKING_EFFECTS: Final = (Effect.NO_SCHEDULE, Effect.NO_EXECUTE)
 
 
 class Holdings:
@@ -70,6 +74,30 @@ class Holdings:
             if selector.node and selector == Selector(selector.driver, node=selector.node):
                 found.update(filter(selector.has_names_of, self._held_on(selector.node)))
         return found
+
+    def other_taints(self, devices: Collection[DeviceId]) -> dict[str, set[DeviceId]]:
+        """Returns the devices that a taint other than a maintenance's keeps out, by its source."""
+        devices_by_source = defaultdict(set)
+        published = (device for pool in self._snapshot.devices.pools() for device in pool.devices)
+        for device in published:
+            if device.id not in devices:
+                continue
+            for taint, rule in self._snapshot.devices.taints_of(device):
+                if taint.key == TAINT_KEY or taint.known_effect not in _BLOCKING_EFFECTS:
+                    continue
+                source = f"DeviceTaintRule {rule}" if rule else "the driver"
+                devices_by_source[f"{source} ({taint})"].add(device.id)
+        return devices_by_source
+
+    def with_names(self, names: Sequence[str], node: str, driver: str) -> set[DeviceId]:
+        """Returns all published devices that have one of the names, even an ambiguous one."""
+        candidates = NamedDevices(self._snapshot, node, driver).all
+        published = (device for pool in self._snapshot.devices.pools() for device in pool.devices)
+        return {
+            device.id
+            for device in published
+            if device.id in candidates and any(is_named(device, name) for name in names)
+        }
 
     def _held_on(self, node: str) -> set[DeviceId]:
         found: set[DeviceId] = set()

@@ -434,3 +434,100 @@ def test_devices_and_nodes_are_completed(cluster):
     assert completed("undrain --node ") == completed("devices --node n") == ["node-1", "node-2"]
     assert completed("drain --driver n") == [NIC]
     assert completed("drain --context=none ") == []
+
+
+def add_pod(cluster, name, device=None, *, driver=GPU, job=None, **spec):
+    """Creates a pod that has this device of node-1, or waits for a device of the driver."""
+    api = cluster.api
+    selectors = [{"cel": {"expression": f"device.driver == '{driver}'"}}]
+    device_class = {"metadata": {"name": name}, "spec": {"selectors": selectors}}
+    api.ok("POST", f"{RESOURCES}/deviceclasses", device_class)
+    claims = f"{RESOURCES}/namespaces/default/resourceclaims"
+    devices = {"requests": [{"name": "r", "exactly": {"deviceClassName": name}}]}
+    api.ok("POST", claims, {"metadata": {"name": name}, "spec": {"devices": devices}})
+    metadata = {"name": name}
+    if job:
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "controller": True}
+        metadata["ownerReferences"] = [owner | {"name": job["name"], "uid": job["uid"]}]
+    spec["containers"] = [{"name": "app", "image": "app"}]
+    spec["resourceClaims"] = [{"name": "r", "resourceClaimName": name}]
+    if device:
+        spec["nodeName"] = "node-1"
+    pod = api.ok("POST", "/api/v1/namespaces/default/pods", {"metadata": metadata, "spec": spec})
+    if device:
+        results = [{"request": "r", **named("node-1", device, driver)}]
+        consumer = {"resource": "pods", "name": name, "uid": pod["metadata"]["uid"]}
+        status = {"allocation": {"devices": {"results": results}}, "reservedFor": [consumer]}
+        api.ok("PATCH", f"{claims}/{name}/status", {"status": status})
+
+
+@pytest.mark.parametrize(
+    ("scheduler", "driver", "device", "warns"),
+    [
+        ("volcano", GPU, "gpu-1", True),
+        ("volcano", GPU, None, True),
+        ("volcano", NIC, "gpu-1", False),
+        ("volcano", NIC, None, False),
+        ("default-scheduler", GPU, "gpu-1", False),
+        ("gke.io/optimize-utilization-scheduler", GPU, "gpu-1", False),
+    ],
+)
+def test_another_scheduler_of_the_drivers_pods_is_named(cluster, scheduler, driver, device, warns):
+    add_pod(cluster, "a", device, driver=driver, schedulerName=scheduler)
+    for command in ("drain", "cordon"):
+        done = cluster.dra(f"{command} gpu-2 --dry-run=client")
+        assert done.status == 0
+        assert (f"scheduler {scheduler}, which may ignore the taint" in done.err) == warns
+        assert ("kubectl cordon node-2\n" in done.err) == warns
+
+
+def add_job(cluster, retries):
+    pod_spec = {"restartPolicy": "Never", "containers": [{"name": "app", "image": "app"}]}
+    spec = {"backoffLimit": retries, "template": {"spec": pod_spec}}
+    body = {"metadata": {"name": "train"}, "spec": spec}
+    return cluster.api.ok("POST", "/apis/batch/v1/namespaces/default/jobs", body)["metadata"]
+
+
+def test_the_preview_counts_the_evictions_of_a_job(cluster):
+    job = add_job(cluster, retries=1)
+    add_pod(cluster, "a", "gpu-0", job=job)
+    add_pod(cluster, "b", "gpu-1", job=job)
+    done = cluster.dra("drain --node=node-1 --dry-run=client")
+    assert done.status == 0
+    assert "Job default/train would fail for good: 2 evictions would exceed its" in done.out
+    assert "fail" not in cluster.dra("drain node-1/gpu-0 --dry-run=client").out
+    assert "fail" not in cluster.dra("drain --node=node-1 --no-evict --dry-run=client").out
+
+
+@pytest.mark.parametrize("resource", ["/pods", "/jobs"])
+def test_the_warnings_need_no_permission(cluster, tmp_path, resource):
+    add_pod(cluster, "a", "gpu-0", job=add_job(cluster, retries=0), schedulerName="volcano")
+    with contextlib.closing(FaultProxy(cluster.kubeconfig, tmp_path)) as proxy:
+        proxy.add(lambda call: resource in call.path, status=403)
+        cluster.kubeconfig = proxy.kubeconfig
+        done = cluster.dra("drain node-1/gpu-0 --dry-run=client")
+    assert done.status == 0
+    assert "fail" not in done.out
+    assert ("volcano" in done.err) == (resource == "/jobs")
+
+
+@pytest.mark.variation
+def test_a_drain_without_an_operator_says_that_the_devices_are_in_service(cluster):
+    done = cluster.dra("drain gpu-2 --name=m --timeout=1s")
+    assert done.status == 1
+    assert "no operator responded. The devices are still in service" in done.err
+    assert done.err.endswith("run: dra undrain --name m\n")
+
+
+@pytest.mark.parametrize("effect", ["NoSchedule", "None"])
+def test_undrain_names_the_rule_that_still_taints_a_device(cluster, effect):
+    spec = {"deviceSelector": ZERO, "taint": {"key": "ecc", "effect": effect}}
+    rule = {"metadata": {"name": "broken"}, "spec": spec}
+    cluster.api.ok("POST", f"{RESOURCES}/devicetaintrules", rule)
+    cluster.maintain("fans", ZERO)
+    for selection in ("gpu-0", "gpu-0", "--node=node-2"):
+        done = cluster.dra(f"undrain {selection}")
+        assert done.status == 0
+        is_named = "node-2/gpu-0 is still tainted by DeviceTaintRule broken" in done.err
+        assert is_named == (effect == "NoSchedule")
+    assert "tainted" not in cluster.dra("undrain node-1/gpu-0").err

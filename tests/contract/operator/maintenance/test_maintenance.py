@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -430,7 +431,7 @@ def test_a_terminal_is_asked_before_most_pods_are_evicted(admin: Admin) -> None:
         (["--driver=gpu.example.com", "--name=yes", "--yes"], "n"),
     ):
         printed = admin.dra("drain", *arguments, "--timeout=1s", typed=typed, status=1)
-        assert "the drain stays in effect" in printed
+        assert "run: dra undrain --name" in printed
         assert ("[y/N]" in printed) == (typed == "y")
 
 
@@ -920,3 +921,54 @@ def test_an_interrupted_drain_says_that_it_goes_on(admin: Admin) -> None:
     assert process.returncode == 130
     assert "the drain goes on, and stays in effect until you run: dra undrain --name slow" in errors
     assert len(admin.tainted()) == GPUS
+
+
+def test_a_job_without_retries_gets_a_warning_and_the_job_of_the_manual_survives(admin):
+    page = (Path(__file__).parents[4] / "docs/operate/autoscalers-and-batch.md").read_text()
+    manifest = re.search(r"```yaml\n(apiVersion: batch/v1.*?)```", page, re.DOTALL)[1]
+    jobs = f"/apis/batch/v1/namespaces/{admin.name}/jobs"
+    admin.template("single-gpu", admin.request())
+    admin.api("PATCH", "/api/v1/nodes/node-2", {"spec": {"unschedulable": True}})
+    job = yaml.safe_load(manifest)
+    try:
+        admin.api("POST", jobs, job)
+        del job["spec"]["podFailurePolicy"]
+        admin.api("POST", jobs, job | {"metadata": {"name": "once"}})
+        admin.wait_running(2)
+        admin.api("PATCH", "/api/v1/nodes/node-2", {"spec": {"unschedulable": False}})
+
+        preview = admin.dra("drain", "--node=node-1", "--dry-run")
+        assert re.findall(r"Job \S+/(\S+) would fail", preview) == ["once"]
+
+        admin.dra("drain", "--node=node-1")
+        wait_for("one fails", lambda: "BackoffLimit" in str(admin.api("GET", f"{jobs}/once")), LONG)
+        (replacement,) = wait_for("the other moves", lambda: admin.running_on("node-2"), LONG)
+        assert replacement.startswith("train-")
+        assert not admin.api("GET", f"{jobs}/train")["status"].get("failed")
+    finally:
+        admin.api("DELETE", f"{jobs}?propagationPolicy=Background")
+
+
+@pytest.mark.variation
+@pytest.mark.sandbox
+def test_the_status_names_the_scheduler_that_ignored_the_taint(admin):
+    assert "Done" in admin.dra("cordon", "node-1/gpu-0", "--name=m")
+    claims = f"{RESOURCES}/namespaces/{admin.name}/resourceclaims"
+    spec = {"devices": {"requests": [admin.request()]}}
+    admin.api("POST", claims, {"metadata": {"name": "c"}, "spec": spec})
+    admin.pod("late", {"name": "gpu", "resourceClaimName": "c"}, schedulerName="kai-scheduler")
+    uid = admin.api("GET", f"{admin.pods_path}/late")["metadata"]["uid"]
+    result = {"request": "gpu", "driver": "gpu.example.com", "pool": "node-1", "device": "gpu-0"}
+    status = {
+        "allocation": {"devices": {"results": [result]}},
+        "reservedFor": [{"resource": "pods", "name": "late", "uid": uid}],
+    }
+    admin.api("PATCH", f"{claims}/c/status", {"status": status})
+    binding = {"metadata": {"name": "late"}, "target": {"kind": "Node", "name": "node-1"}}
+    admin.api("POST", f"{admin.pods_path}/late/binding", binding)
+    admin.wait_status("m", "may finish (scheduler kai-scheduler)", phase="Cordoned")
+
+    printed = admin.dra("drain", "node-1/gpu-0", "--name=m", "--timeout=1s", status=1)
+    assert "use the scheduler kai-scheduler" in printed
+    admin.wait_status("m", "which scheduler kai-scheduler may ignore; run kubectl cordon node-1")
+    admin.api("DELETE", f"{claims}/c")

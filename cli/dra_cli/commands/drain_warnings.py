@@ -1,0 +1,133 @@
+"""Warns about what a drain cannot guarantee: that schedulers respect it, and that Jobs survive.
+
+A warning never stops a drain, so objects that cannot be read are skipped.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
+
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.cel import CelError
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.job_retries import failure_after_eviction
+from dra_core.errors import DraError, listed
+from dra_core.model.devices import DeviceId
+from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.wire import JSON, reduced
+from dra_service.kube.snapshots import CORE, list_objects
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: In most clusters this selects no pod, which keeps the request cheap.
+_OF_OTHER_SCHEDULERS: Final = {"fieldSelector": "spec.schedulerName!=default-scheduler"}
+#: How many nodes the suggested command names at most.
+_NODES_MAX: Final = 5
+
+
+def about_schedulers(
+    client: ApiClient, snapshot: ClusterSnapshot, devices: Collection[DeviceId]
+) -> Iterator[str]:
+    """Yields a warning if pods of another scheduler use, or wait for, devices like these."""
+    pods = _pods_of_other_schedulers(client)
+    if not pods:
+        return
+    published = [
+        device
+        for pool in snapshot.devices.pools()
+        for device in pool.devices
+        if device.id in devices
+    ]
+    drivers = {device.driver for device in devices}
+    classes = _classes_selecting(published, snapshot)
+    schedulers = set()
+    for pod in pods:
+        for claim in _claims_of(pod, snapshot):
+            if _competes(claim, drivers, classes):
+                schedulers.add(pod.other_scheduler)
+    if not schedulers:
+        return
+    noun = "scheduler" if len(schedulers) == 1 else "schedulers"
+    yield (
+        f"warning: pods with such devices use the {noun} {listed(sorted(schedulers))}, which may "
+        "ignore the taint and allocate the devices again; to keep new pods away, also run: "
+        f"kubectl cordon {_nodes_to_cordon(published)}"
+    )
+
+
+def _pods_of_other_schedulers(client: ApiClient) -> list[Pod]:
+    pods = []
+    with contextlib.suppress(DraError):
+        for item in list_objects(client, f"{CORE}/pods", "Pod", _OF_OTHER_SCHEDULERS):
+            with contextlib.suppress(DraError):
+                pods.append(reduced.pod(item))
+    return [pod for pod in pods if pod.other_scheduler and pod.claims and not pod.finished]
+
+
+def _classes_selecting(devices: Sequence[PublishedDevice], snapshot: ClusterSnapshot) -> set[str]:
+    names = set()
+    for name, device_class in snapshot.classes.items():
+        expressions = [item.expression for item in device_class.spec.selectors if item.expression]
+        with contextlib.suppress(CelError):
+            if any(all(map(device.is_selected_by, expressions)) for device in devices):
+                names.add(name)
+    return names
+
+
+def _claims_of(pod: Pod, snapshot: ClusterSnapshot) -> Iterator[ClaimInUse]:
+    for reference in pod.claims:
+        if claim := snapshot.find("ResourceClaim", pod.namespace, reference.name):
+            with contextlib.suppress(DraError):
+                yield reduced.claim(claim)
+
+
+def _competes(claim: ClaimInUse, drivers: Collection[str], classes: Collection[str]) -> bool:
+    """Returns whether the claim has a device of these drivers, or waits for one of the classes."""
+    if claim.results:
+        return any(result.driver in drivers for result in claim.results)
+    return any(device_class in classes for _, device_class in claim.classes)
+
+
+def _nodes_to_cordon(devices: Sequence[PublishedDevice]) -> str:
+    """Returns the devices' nodes, or a placeholder if they are unknown or too many."""
+    nodes = {device.node_selection[0] or "" for device in devices}
+    if not nodes or "" in nodes or len(nodes) > _NODES_MAX:
+        return "NODE"
+    return " ".join(sorted(nodes))
+
+
+def about_jobs(client: ApiClient, evicted_pods: Sequence[JSON]) -> Iterator[str]:
+    """Yields a warning for each Job that these evictions would fail, and then the remedy."""
+    has_warned = False
+    for (namespace, name, uid), pods in sorted(_by_job(evicted_pods).items()):
+        path = f"/apis/batch/v1/namespaces/{namespace}/jobs/{quote(name, safe='')}"
+        try:
+            job = client.request("GET", path)
+        except DraError:
+            continue
+        if job["metadata"].get("uid") != uid:
+            continue
+        if failure := failure_after_eviction(job, pods):
+            has_warned = True
+            verb = "would" if failure.is_certain else "may"
+            yield f"Warning: Job {namespace}/{name} {verb} fail for good: {failure.reason}."
+    if has_warned:
+        yield (
+            "To let the pods finish, use --no-evict. A new Job survives evictions if the first "
+            "rule of its podFailurePolicy ignores the condition DisruptionTarget."
+        )
+
+
+def _by_job(pods: Sequence[JSON]) -> dict[tuple[str, str, str], list[JSON]]:
+    """Groups the pods of Jobs by the namespace, name and UID of their Job."""
+    pods_by_job = defaultdict(list)
+    for pod in pods:
+        owner = reduced.controller_of(pod)
+        if owner and owner.api_group == "batch" and owner.kind == "Job":
+            pods_by_job[pod["metadata"]["namespace"], owner.name, owner.uid].append(pod)
+    return pods_by_job
