@@ -28,7 +28,7 @@ import served_clusters  # noqa: E402
 from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS, Size  # noqa: E402
 from served_clusters import LARGE_KINDS, Parsing, Served  # noqa: E402
 
-from dra_testing import earlier_release  # noqa: E402
+from dra_testing import earlier_release, waiting_workloads  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 
@@ -47,6 +47,14 @@ RULES: dict[str, Any] = {
     "anti-affinity": {
         "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [OWN]}}
     },
+}
+#: The kind of the waiting workloads, and whether each has a running replica.
+WAITING = {
+    "Jobs": ("Job", False),
+    "Deployments": ("Deployment", False),
+    "StatefulSets": ("StatefulSet", False),
+    "JobSets": ("JobSet", False),
+    "Deployments with a running replica": ("Deployment", True),
 }
 #: A small process starts the command, whose peak would otherwise include the memory of this one.
 METER = """
@@ -155,6 +163,25 @@ def report_start(folder: Path, earlier: Sequence[str]) -> None:
         runs["kubectl --help"] = measure(["kubectl", "--help"], folder, 5)
     title = f"{os.cpu_count()} CPUs, Python {platform.python_version()}"
     table(title, ["", "processor time, memory"], [[name, str(run)] for name, run in runs.items()])
+
+
+def report_waiting(folder: Path, earlier: Sequence[str], progress: Progress) -> None:
+    """Compares ``dra explain -A`` for several kinds of workloads with that for Jobs."""
+    arguments = ["explain", "-A", "-f", "waiting.json"]
+    runs: dict[str, Run] = {}
+    for name, (kind, running) in WAITING.items():
+        progress.say(f"dra explain -A for {name} …")
+        items = waiting_workloads.full_cluster(kind, nodes=1000, workloads=100, running=running)
+        (folder / "waiting.json").write_text(json.dumps({"kind": "List", "items": items}))
+        runs[name] = measure([*DRA, *arguments], folder, 1 if running else 3)
+        if "100 pods wait for devices" not in runs[name].output:
+            raise SystemExit(f"dra explain -A is wrong for {name}: {runs[name].output[:1000]}")
+        if earlier:
+            runs[f"earlier: {name}"] = measure([*earlier, *arguments], folder, 1)
+    reference = runs["Jobs"].seconds
+    lines = [[name, str(run), f"{run.seconds / reference:.1f}"] for name, run in runs.items()]
+    head = ["", "processor time, memory", "time / Jobs"]
+    table("dra explain -A: 100 waiting workloads on 1,000 nodes", head, lines)
 
 
 def parse_all(served: Served) -> Iterator[tuple[str, Parsing]]:
@@ -273,6 +300,7 @@ def main() -> int:
         if earlier_release.COMMIT:
             earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
         report_start(folder, earlier)
+        report_waiting(folder, earlier, progress)
         with served_clusters.serve("1", progress) as one_node:
             for cluster in clusters:
                 with served_clusters.serve(cluster, progress) as served:

@@ -40,6 +40,8 @@ def is_driver(pod: JSON) -> bool:
     """A driver mounts the kubelet's folder for registration, and mostly one for CDI or NRI."""
     if MARK in pod:
         return True
+    if not (pod.get("spec") or {}).get("volumes"):
+        return False  # this is asked of every pod
     paths = host_paths(pod)
     if not any(path.endswith("/plugins_registry") for path in paths):
         return False

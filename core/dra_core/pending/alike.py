@@ -19,8 +19,10 @@ from dra_core.allocation.placement.neighbours import applies, required_terms
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue
-from dra_core.pending import circumstances, dropped_fields, kueue, omissions
+from dra_core.pending import advice, circumstances, dropped_fields, kueue, omissions
+from dra_core.pending.alike_workloads import UnstartedWorkloads
 from dra_core.pending.pod_sizes import PodSizes, exact_size, without_size
+from dra_core.pending.progress import explain_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
     claim_names,
@@ -32,6 +34,7 @@ from dra_core.wire.pods import (
 from dra_core.workloads import (
     admission,
     custom_workloads,
+    revisions,
     volumes,
     workloads,
 )
@@ -57,7 +60,9 @@ class Explanations:
     ) -> None:
         self._cluster = cluster
         self._explain = explain
-        self._in_update = workloads.in_update(pods, cluster)
+        in_update = workloads.in_update(pods, cluster)
+        self._in_update = {owner for owner in in_update if _may_hang(owner, cluster)}
+        self._unstarted = UnstartedWorkloads(cluster, self._shape_of)
         self._nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
         self._anti_affinities: list[tuple[JSON, JSON]] = []
         self._users: Counter[Key] = Counter()
@@ -73,6 +78,8 @@ class Explanations:
         #: By shape and size: the first explanation, which tells what the others depend on.
         self._first: dict[tuple[str, str], Finding] = {}
         self._of_any_size: dict[str, _Explained | None] = {}
+        #: By shape and exact size: a pod, and its explanation before changes are tried on replicas.
+        self._unchecked: dict[tuple[str, str], tuple[JSON, Finding]] = {}
 
     def of(self, pod: JSON) -> _Explained:
         if not node_of(pod):
@@ -97,6 +104,9 @@ class Explanations:
             key = size + self._particulars(pod, first)
             if key in known:
                 return known[key]
+            if same := self._with_same_result(pod, shape, first):
+                known[key] = same
+                return same
         is_one_of_many = len(known) >= _SIZES_MAX and not self._sizes.exceeds_all_nodes(admitted)
         if is_one_of_many and (general := self._for_any_size(pod, shape)):
             return general
@@ -106,6 +116,27 @@ class Explanations:
         known[key] = self._with_reasons(found, pod)
         return known[key]
 
+    def _with_same_result(self, pod: JSON, shape: str, like: Finding) -> _Explained | None:
+        """Tries an equal pod's changes on this pod's workload, and looks for a known result.
+
+        This saves the search for changes where workloads differ, as in their running replicas.
+        """
+        codes = set(circumstances.codes([like]))
+        if not codes & _TRIED or codes & _QUOTING or workloads.owner_of(pod) in self._in_update:
+            return None
+        if Code.POD_CHANGE in codes:
+            return None
+        key = shape, exact_size(pod)
+        if key not in self._unchecked:
+            self._unchecked[key] = pod, explain_pod(pod, self._cluster)
+        other, unchecked = self._unchecked[key]
+        if _changes_pod(unchecked):
+            return None
+        names = dict(zip(claim_names(other).values(), claim_names(pod).values(), strict=True))
+        checked = advice.checked_for(pod, _for_claims(unchecked, names), self._cluster)
+        _, reasons = self._with_reasons(checked, pod)
+        return next((item for item in self._known[shape].values() if item[1] == reasons), None)
+
     def _particulars(self, pod: JSON, like: Finding) -> str:
         """Returns what an explanation such as ``like`` takes from the pod itself."""
         codes = set(circumstances.codes([like]))
@@ -113,7 +144,7 @@ class Explanations:
         if codes & _OF_SCHEDULER:
             text += _without_own_names(str(condition_of(pod, "PodScheduled").get("message")), pod)
         if codes & _TRIED:
-            text += _replicas(pod, self._nodes_of)
+            text += self._unstarted.describe(pod) or _replicas(pod, self._nodes_of)
             if self._has_replicas(pod) or _has_limits(pod, self._cluster):
                 text += exact_size(pod)
         if codes & {Code.POD_CHANGE, Code.NODE_RESOURCES} and _has_several_parts(pod):
@@ -141,6 +172,29 @@ class Explanations:
         claims = _stored(pod, [*claim_names(pod).values()], self._cluster)
         asked = [claim["spec"] for claim in claims if claim]
         return found, json.dumps([asked, *_reasons(found, pod)], default=str)
+
+
+def _changes_pod(finding: Finding) -> bool:
+    return "spec" in finding.facts or any(map(_changes_pod, finding.details))
+
+
+def _for_claims(finding: Finding, names: Mapping[str, str]) -> Finding:
+    """Redirects the changes in an explanation to other claims. The texts stay."""
+    if finding.code is Code.CHANGE:
+        claim = finding.facts["claim"]
+        return replace(finding, facts={**finding.facts, "claim": names.get(claim, claim)})
+    return replace(finding, details=tuple(_for_claims(item, names) for item in finding.details))
+
+
+def _may_hang(owner: tuple[str, str, str], cluster: ClusterSnapshot) -> bool:
+    """Rules out the StatefulSets that have no old pods, and so are not in an update."""
+    workload = cluster.find(*owner)
+    if workload is None or workload["kind"] != "StatefulSet":
+        return True
+    try:
+        return bool(revisions.outdated(workload, workloads.pods_of(workload, cluster), cluster))
+    except InvalidValue:
+        return True  # the explanation of its pod names the value
 
 
 def _has_several_parts(pod: JSON) -> bool:

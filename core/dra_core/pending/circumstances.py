@@ -59,7 +59,7 @@ def stopped_drivers(
     failing = [
         pod
         for pod in places.fleet.pods
-        if node_of(pod) in places.nodes and driver_pods.is_driver(pod) and driver_pods.failure(pod)
+        if driver_pods.is_driver(pod) and node_of(pod) in places.nodes and driver_pods.failure(pod)
     ]
     if not failing:
         return

@@ -1,0 +1,85 @@
+"""Tells for which workloads a tried change has the same result, whatever their names.
+
+A change is tried on all pods of a workload, so its description has to cover everything that
+:func:`dra_core.pending.advice.checked_for` reads.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.pending.pod_sizes import exact_size
+from dra_core.wire import JSON
+from dra_core.wire.pods import created_at, has_ended, is_deleting, node_of, volume_claims
+from dra_core.workloads import custom_workloads, rivals, volumes, workloads
+
+
+class UnstartedWorkloads:
+    """Describes workloads of which no pod has a node. ``shape_of`` describes a single pod."""
+
+    def __init__(self, cluster: ClusterSnapshot, shape_of: Callable[[JSON], str]) -> None:
+        self._cluster = cluster
+        self._shape_of = shape_of
+        self._descriptions: dict[object, str] = {}
+
+    def describe(self, pod: JSON) -> str:
+        """Returns a text that is equal for equal workloads, or "" if this one has no equals."""
+        key = _workload_key(pod)
+        if key is None or self._some_waiting_pod_fits:
+            return ""
+        if key not in self._descriptions:
+            self._descriptions[key] = self._description(self._members[key])
+        return self._descriptions[key]
+
+    @functools.cached_property
+    def _members(self) -> dict[object, list[JSON]]:
+        members: dict[object, list[JSON]] = defaultdict(list)
+        for pod in self._cluster.objects.get("Pod", {}).values():
+            if not has_ended(pod) and not is_deleting(pod):
+                members[_workload_key(pod)].append(pod)
+        return members
+
+    @functools.cached_property
+    def _some_waiting_pod_fits(self) -> bool:
+        """Such a pod is placed before a change is tried, and may repel only some workloads."""
+        with self._cluster.trial():
+            return bool(rivals.schedule(self._cluster))
+
+    def _description(self, pods: Sequence[JSON]) -> str:
+        # A running replica frees the devices of its own node, so the result is its workload's own.
+        if not pods or any(map(node_of, pods)):
+            return ""
+        owner = workloads.owner_of(pods[0])
+        workload = self._cluster.find(*owner) if owner else None
+        spec = workloads.only(workload["spec"], ("replicas", "strategy")) if workload else {}
+        is_custom = custom_workloads.workload_of(pods[0]) is not None
+        parts: list[object] = [is_custom, owner and owner[0], workload is None, spec]
+        has_replicas = len(pods) > 1 or spec.get("replicas") not in (None, 1)
+        numbers: dict[str, int] = {}
+        for pod in sorted(pods, key=created_at):
+            parts.append(self._shape_of(pod))
+            parts.append(volumes.of_pod(pod, self._cluster).is_exclusive)
+            # It matters which pods have the same template or volume, but not what that is called.
+            parts.append([numbers.setdefault(name, len(numbers)) for name in _references(pod)])
+            if has_replicas:
+                parts.append(exact_size(pod))
+        return hashlib.sha256(json.dumps(parts, default=str).encode()).hexdigest()
+
+
+def _workload_key(pod: JSON) -> tuple[str, str, str] | None:
+    """Returns None for the kinds, such as Jobs, whose changes depend on their pods alone."""
+    if custom := custom_workloads.workload_of(pod):
+        return custom
+    owner = workloads.owner_of(pod)
+    return owner if owner and owner[0] in ("Deployment", "StatefulSet") else None
+
+
+def _references(pod: JSON) -> list[str]:
+    entries = pod["spec"].get("resourceClaims") or ()
+    templates = [f"template/{entry.get('resourceClaimTemplateName')}" for entry in entries]
+    return [*templates, *volume_claims(pod)]
