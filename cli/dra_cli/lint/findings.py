@@ -71,8 +71,9 @@ def is_dra_object(data: Mapping[str, Any]) -> bool:
     group, _, version = str(api).partition("/")
     if group == GROUP:
         return data.get("kind") != _NOT_VALIDATED
-    misspelt = not version or difflib.get_close_matches(group, [GROUP], cutoff=0.85)
-    return bool(misspelt) and str(data.get("kind")) in VERSIONS
+    if str(data.get("kind")) not in VERSIONS:
+        return False
+    return not version or bool(difflib.get_close_matches(group, [GROUP], cutoff=0.85))
 
 
 def is_checked(data: Mapping[str, Any]) -> bool:

@@ -211,14 +211,19 @@ class ClusterSnapshot:
             yield
         finally:
             for kind, before in saved.items():
-                for key, item in reversed(list(self.objects.get(kind, {}).items())):
-                    if item is not before.get(key):
-                        self._store(kind, item, deleted=True)
-                for key, item in before.items():
-                    if not self.find(kind, *key):
-                        self._store(kind, item, deleted=False)
-                self.objects[kind] = before
+                self._restore(kind, before)
             self._kinds = kinds
+
+    def _restore(self, kind: str, before: dict[Key, JSON]) -> None:
+        current = self.objects.get(kind, {})
+        changed = [item for key, item in current.items() if item is not before.get(key)]
+        for item in reversed(changed):
+            self._store(kind, item, deleted=True)
+        if len(current) < len(before):
+            for key, item in before.items():
+                if key not in current:
+                    self._store(kind, item, deleted=False)
+        self.objects[kind] = before
 
     @property
     def knows_nodes(self) -> bool:

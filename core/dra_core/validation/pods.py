@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final
 
 from dra_core.schema.shapes import Field, Leaf, ListOf, MapOf, Shape, Struct
@@ -70,6 +71,7 @@ _TEMPLATES: Final[Mapping[tuple[str, str], tuple[str, ...]]] = {
 KINDS: Final = tuple(_TEMPLATES)
 
 
+@lru_cache(maxsize=256)
 def shape_of(api_version: str, kind: str) -> Struct | None:
     place = _TEMPLATES.get((api_version, kind))
     if place is None:

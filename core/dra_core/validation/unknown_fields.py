@@ -94,6 +94,7 @@ class _Walk:
                 self.unknown[str(path.child(name))] = _detail(name, shape, path, value)
 
 
+@functools.lru_cache(maxsize=1024)  # all pods have much the same fields
 def _is_about_claims(name: str, part: pods.Part) -> bool:
     return name in pods.CLAIM_FIELDS or _nearest(name, part.fields, _MISSPELT) is not None
 

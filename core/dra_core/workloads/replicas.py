@@ -177,7 +177,10 @@ class Replicas:
         if self._claims.obstacles or (bound and self._claims.waiting):
             return None
         names = (load[-1] for load in self._order if bound in (None, "", load[-1]))
-        fitting = list(itertools.islice(filter(None, map(self._attempt, names)), COMPARED))
+        attempts = filter(None, map(self._attempt, names))
+        if self._chances is None and not self._claims.waiting and not self._places.backed:
+            return next(attempts, None)  # without scores and devices, all nodes rank alike
+        fitting = list(itertools.islice(attempts, COMPARED))
         if self._chances is None or self._each_node or len(fitting) < 2:
             return min(fitting, key=lambda attempt: attempt.rank, default=None)
         if self._scores is None:

@@ -30,7 +30,7 @@ def waiting(cluster: ClusterSnapshot) -> list[JSON]:
 
 
 def _is_queued(pod: JSON) -> bool:
-    if not is_pending(pod) or node_of(pod):
+    if node_of(pod) or not is_pending(pod):
         return False
     return not admission.is_manifest(pod) and not pod["spec"].get("schedulingGates")
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
@@ -17,6 +19,8 @@ _INDEX: Final = re.compile(r"\[(\d*)\]")
 _ITEM: Final = re.compile(r"(?:\.items)?\[(\d+)\]")
 #: libyaml refuses the escapes with which JSON writes an emoji.
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
+#: Line, column, beginning and end of an item.
+_Span = tuple[int, int, int, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,9 +42,10 @@ class Place:
     def line(self, field: str) -> int:
         """Returns the line number of a field, or of its closest parent if the field is missing."""
         text, first, path = self.text, self.first_line, f"{self.path}.{field}"
-        if len(text) > _MAX_LENGTH and (item := _ITEM.match(self.path)):
-            for line, column, begin, end in _items(text)[int(item[1]) : int(item[1]) + 1]:
-                text, first, path = " " * column + text[begin:end], first + line, path[item.end() :]
+        item = _ITEM.match(self.path)
+        if len(text) > _MAX_LENGTH and item and (span := _spans(text).of_item(int(item[1]))):
+            line, column, begin, end = span
+            text, first, path = " " * column + text[begin:end], first + line, path[item.end() :]
         root = _root(text) if len(text) <= _MAX_LENGTH else None
         return first + (_find(root, path, root.start_mark.line)[1] if root else 0)
 
@@ -53,10 +58,24 @@ def _root(text: str) -> yaml.Node | None:
         return None  # JSON that is not YAML, or an item with an alias of another
 
 
+class _Spans:
+    """Locates the items of a List or an array, and parses only as far as the requested one."""
+
+    def __init__(self, text: str) -> None:
+        self._known: list[_Span] = []
+        self._remaining = _items(text)
+
+    def of_item(self, index: int) -> _Span | None:
+        self._known += itertools.islice(self._remaining, max(index + 1 - len(self._known), 0))
+        return self._known[index] if index < len(self._known) else None
+
+
 @lru_cache(maxsize=1)
-def _items(text: str) -> list[tuple[int, int, int, int]]:
-    """Returns line, column, beginning and end of each item of a List or an array."""
-    found: list[tuple[int, int, int, int]] = []
+def _spans(text: str) -> _Spans:
+    return _Spans(text)
+
+
+def _items(text: str) -> Iterator[_Span]:
     depth, wanted, key, start = 0, -1, None, None
     with contextlib.suppress(yaml.YAMLError):
         event: Any
@@ -72,8 +91,7 @@ def _items(text: str) -> list[tuple[int, int, int, int]]:
                 key = getattr(event, "value", None) if depth == 1 else None
                 depth += isinstance(event, yaml.CollectionStartEvent)
             if depth == wanted and start:
-                found.append((start.line, start.column, start.index, event.end_mark.index))
-    return found
+                yield start.line, start.column, start.index, event.end_mark.index
 
 
 def _find(node: yaml.Node, path: str, line: int) -> tuple[int, int]:

@@ -16,7 +16,6 @@ from dra_core.allocation.placement.neighbours import applies, labels_of
 from dra_core.allocation.placement.node_resources import with_statuses
 from dra_core.allocation.placement.nodes import (
     Amounts,
-    container_requests,
     offered,
     requests,
     untolerated,
@@ -43,6 +42,7 @@ class Scores:
         self._pod = pod
         self._fleet = fleet
         self._requests = requests(pod)
+        self._namespace = pod["metadata"].get("namespace") or "default"
         self._pods_on: dict[str, list[JSON]] = defaultdict(list)
         #: By node: what the devices needed of it, and the score with these.
         self._resource_scores: dict[str, tuple[Sequence[JSON], int]] = {}
@@ -57,6 +57,9 @@ class Scores:
             return
         self._pods_on[name].append(other)
         self._resource_scores.pop(name, None)
+        namespace = other["metadata"].get("namespace") or "default"
+        if namespace != self._namespace and not self._affinity:
+            return  # a topology spread counts only the pods of its own namespace
         labels = labels_of(self._fleet.nodes[name])
         for rule, counts in (*self._spread, *self._affinity):
             if rule["topologyKey"] in labels and applies(rule, self._pod, other):
@@ -181,7 +184,9 @@ def _assumed_requests(pods: Sequence[JSON]) -> Amounts:
     total: Amounts = Counter()
     for pod in pods:
         for container in pod["spec"]["containers"]:
-            for resource in _ASSUMED_REQUESTS.keys() - container_requests(container).keys():
+            resources = container.get("resources") or {}
+            named = {*(resources.get("requests") or ()), *(resources.get("limits") or ())}
+            for resource in _ASSUMED_REQUESTS.keys() - named:
                 total[resource] += _ASSUMED_REQUESTS[resource]
     return total
 
