@@ -1,17 +1,19 @@
 """A real Prometheus scrapes a driver and two operators, and evaluates the shipped rules."""
 
 import contextlib
+import http.server
 import json
 import math
 import os
 import re
+import threading
 from pathlib import Path
 
 import pytest
 
 from dra_core.control.maintenance import KIND
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import library_driver, pods, prometheus
+from dra_testing import command_line, library_driver, pods, prometheus
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.library_driver import DRIVER
 from dra_testing.operator_harness import pod_spec
@@ -34,15 +36,29 @@ def teams(namespace, name, **_):
 
 
 def shortened_rules(seconds):
-    """Every alert waits for ``seconds``. Ranges stay shorter than the waits."""
+    """Every alert waits for ``seconds``. Ranges of minutes stay shorter than the waits."""
     rules = prometheus.shipped_rules()
     for rule in rules["groups"][0]["rules"]:
         rule["expr"] = re.sub(r"\[\d+m\]", f"[{seconds // 3}s]", rule["expr"])
+        rule["expr"] = rule["expr"].replace(">= 900", f">= {seconds}")
         if "for" in rule:
             rule["for"] = f"{seconds}s"
         else:
             rule["expr"] = rule["expr"].replace("> 600", f"> {seconds}")
     return rules
+
+
+class NodeMetrics(http.server.BaseHTTPRequestHandler):
+    """Stands in for kube-state-metrics."""
+
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.end_headers()
+        self.wfile.write(f'kube_node_info{{node="{NODE}"}} 1\n'.encode())
+
+    def log_message(self, *_arguments):
+        """Disable the log of requests."""
 
 
 class Site:
@@ -56,19 +72,26 @@ class Site:
         self.sandbox = stack.enter_context(Sandbox.start(f"alerts-{os.getpid()}", nodes=[NODE]))
         self.proxy = FaultProxy(self.sandbox.kubeconfig, folder)
         stack.callback(self.proxy.close)
-        flags = [f"--http-address={self.addresses['driver']}"]
-        flags += ["--health-interval=1", "--rescan-interval=1"]
-        self.sandbox.run_driver(
-            NODE, Path(library_driver.__file__), arguments=flags, environment={"STATE": str(folder)}
-        )
+        self.start_driver()
         self.sandbox.apply(pods.device_class("cards", DRIVER))
         (folder / "handlers.py").write_text(HANDLERS)
         self.operators = {}
         for name in ("operator-a", "operator-b"):
             self._start_operator(name)
             stack.callback(self._stop_operator, name)
+        server = stack.enter_context(http.server.HTTPServer(("127.0.0.1", 0), NodeMetrics))
+        threading.Thread(target=server.serve_forever).start()
+        stack.callback(server.shutdown)
+        self.addresses["kube-state-metrics"] = f"127.0.0.1:{server.server_port}"
         rules = shortened_rules(self.wait_seconds)
         self.prometheus = stack.enter_context(prometheus.running(folder, rules, self.addresses))
+
+    def start_driver(self, *more_flags):
+        flags = [f"--http-address={self.addresses['driver']}"]
+        flags += ["--health-interval=1", "--rescan-interval=1", *more_flags]
+        script = Path(library_driver.__file__)
+        environment = {"STATE": str(self.folder)}
+        self.sandbox.run_driver(NODE, script, arguments=flags, environment=environment)
 
     def _start_operator(self, name):
         self.operators[name] = self.sandbox.run(
@@ -92,10 +115,12 @@ class Site:
         self._stop_operator(name)
         self._start_operator(name)
 
-    def create_pod(self, name, device_class="cards"):
+    def create_pod(self, name, device_class="cards", config=()):
         metadata = {"name": name, "labels": {"app": name}}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod_spec(name)}
-        self.sandbox.apply(pods.claim(name, pods.request("r", device_class)), pod)
+        claim = pods.claim(name, pods.request("r", device_class))
+        claim["spec"]["devices"]["config"] = list(config)
+        self.sandbox.apply(claim, pod)
 
     def run_pod(self, name):
         """Returns the name of its device."""
@@ -127,8 +152,15 @@ class Site:
             assert value in alert["annotations"]["summary"]
         assert "error expanding" not in alert["annotations"]["description"]
 
+    def alert_names(self):
+        return {alert["labels"]["alertname"] for alert in self.prometheus.alerts()}
+
+    def doctor(self):
+        kubeconfig = self.sandbox.kubeconfig
+        return command_line.dra("doctor", "--min-age=0s", "--kubeconfig", kubeconfig).out
+
     def wait_quiet(self):
-        self.wait_query("absent(ALERTS) and sum(min_over_time(up[3s])) == 3")
+        self.wait_query("absent(ALERTS) and sum(min_over_time(up[3s])) == 4")
 
 
 def test_alerts_fire_for_their_causes_only_and_all_panels_have_data(tmp_path):
@@ -137,6 +169,7 @@ def test_alerts_fire_for_their_causes_only_and_all_panels_have_data(tmp_path):
         check_healthy_run(site)
         check_failures(site)
         check_dashboard(site)
+        check_waiting_pods(site)
     assert "Evaluating rule failed" not in (tmp_path / "prometheus.log").read_text()
 
 
@@ -200,3 +233,89 @@ def check_dashboard(site):
     for panel in json.loads((prometheus.MONITORING / "dashboard.json").read_text())["panels"]:
         for target in panel["targets"]:
             site.wait_query(target["expr"].replace("$driver", ".*"))
+
+
+def check_waiting_pods(site):
+    """Continues with the two pods of :func:`check_dashboard`."""
+    site.wait_firing("DevicesNotAttached", driver="fabric.example.com")
+    site.wait_firing("DeviceClaimsPending", **{"namespace": "default", "class": "fabric"})
+    assert "nobody has set the condition Ready" in site.doctor()
+    for name in ("second", "first"):
+        site.sandbox.delete("Pod", name)
+    site.wait_quiet()
+
+
+def test_alerts_name_a_node_that_loses_devices_while_no_pod_waits(tmp_path):
+    where = {"driver": DRIVER, "node": NODE}
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        used = site.run_pod("gpu")
+        (tmp_path / "network").touch()
+        interface = site.run_pod("nic")
+        site.wait_query('dra_driver_devices{state="present"} == 4')
+        for card in (interface, used):
+            (tmp_path / f"lost-{card}").touch()
+        site.wait_firing("DevicesVanishedInUse", **where)
+        assert site.prometheus.query('dra_driver_devices{state="vanished"}') == [1]
+        assert site.alert_names() == {"DevicesVanishedInUse"}
+        assert f"{used} of claim default/gpu [tainted-in-use]" in site.doctor()
+
+        site.sandbox.delete("Pod", "gpu")
+        site.wait_firing("DevicesLost", **where)
+        assert site.alert_names() == {"DevicesLost"}
+        (tmp_path / f"lost-{used}").unlink()
+        site.wait_quiet()
+
+        site.sandbox.stop_driver(NODE, kill=True)
+        site.wait_firing("DevicesLost", **where)
+        site.sandbox.restart_driver(NODE)
+        site.wait_quiet()
+
+
+def test_alerts_name_a_node_whose_driver_runs_but_offers_nothing(tmp_path, short_path):
+    def wait_lost(query):
+        site.wait_query(query)
+        site.wait_firing("DevicesLost", driver=DRIVER, node=NODE)
+        assert site.prometheus.query(query)
+
+    def restart(*flags):
+        site.sandbox.stop_driver(NODE)
+        site.start_driver(*flags)
+
+    withdrawn = 'dra_driver_devices{state="withdrawn"} == 4'
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        site.wait_query('dra_driver_devices{state="present"} == 4')
+        cdi_folder = site.sandbox.node(NODE).cdi
+        cdi_folder.rmdir()
+        cdi_folder.touch()  # as on a full disk, no file can be written there
+        wait_lost(withdrawn)
+        cdi_folder.unlink()
+        site.wait_quiet()
+
+        restart(f"--kubelet-root={short_path}", "--registration-timeout=1")
+        wait_lost(withdrawn)
+        restart()
+        site.wait_quiet()
+
+        for number in range(4):
+            (tmp_path / f"lost-card-{number}").touch()
+        restart()
+        wait_lost("sum(dra_driver_devices) == 0")
+
+
+def test_invalid_parameters_alert_only_if_they_are_in_a_device_class(tmp_path):
+    config = [{"opaque": {"driver": DRIVER, "parameters": {"sped": 2}}}]
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        site.create_pod("typo", config=config)
+        attempts = "dra_driver_claim_operation_seconds_count"
+        site.wait_query(f'{attempts}{{result="invalid_parameters"}} > 2')
+        assert not site.prometheus.query(f'{attempts}{{result="failed"}} > 0')
+        assert not site.prometheus.query("dra_driver_claim_repeated_failures_total > 0")
+
+        broken_class = pods.device_class("broken", DRIVER)
+        broken_class["spec"]["config"] = config
+        site.sandbox.apply(broken_class)
+        site.create_pod("victim", "broken")
+        site.wait_firing("DeviceClaimsFailing", operation="prepare", driver=DRIVER, node=NODE)

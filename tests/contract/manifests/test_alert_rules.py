@@ -66,7 +66,7 @@ def draining(pod, first, last):
 def devices(first=0, last=80, pod=POD, names=NAMES, **states):
     """The series of a driver's pod. Each state maps minutes to the count from that minute on."""
     series = {info(pod, names): during(first, last)}
-    for state in ("present", "withdrawn", "vanished"):
+    for state in ("present", "withdrawn", "invalid", "vanished"):
         changes = {0: 0} | states.get(state, {})
         samples = ["_"] * 2 * first
         for time in range(first * 60, last * 60, 30):
@@ -201,6 +201,8 @@ CASES = {
         | {f'dra_driver_device_health{{{POD},state="Healthy"}}': "8x20 7x140"},
         NEVER,
     ),
+    "device becomes invalid": (devices(present={0: 8, 10: 7}, invalid={10: 1}), NEVER),
+    "invalid device is dropped": (devices(present=EIGHT, invalid={0: 1, 10: 0}), NEVER),
     "scale-down": (STOPPED | node(until=15), NEVER),
     "slow scale-down": (STOPPED | node("ToBeDeletedByClusterAutoscaler"), NEVER),
     "pools without a node shrink": (devices(names='driver="gpu"', present={0: 8, 9: 4}), NEVER),

@@ -3,12 +3,14 @@
 Files in the directory ``$STATE`` control it: ``hang-METHOD``, ``fail-METHOD``, ``crash-METHOD``,
 ``invalid`` for a device with an invalid version, and ``thread`` for a library that starts a thread
 when it is loaded. A call that hangs creates ``hanging``, and counts as slow after half a second.
+With ``lost-CARD``, a card is no longer found. With ``network``, it is prepared as an interface.
 """
 
 import ctypes
 import os
 import resource
 import threading
+from dataclasses import dataclass
 from pathlib import Path
 
 from dra_driver import api
@@ -32,10 +34,16 @@ def call_library(method, _token=SECRET):
         raise api.PreparationFailed("the card does not answer")
 
 
+@dataclass(frozen=True)
+class CardConfig:
+    speed: int = 1
+
+
 class Cards:
     SUMMARY = "cards"
     DRIVER_NAME = DRIVER
     OPTIONS = ()
+    CONFIG = CardConfig
     SERIALIZE_CALLS = True
 
     def __init__(self, context):
@@ -44,7 +52,7 @@ class Cards:
 
     def pools(self):
         call_library("pools")
-        cards = [api.Device(f"card-{n}") for n in range(4)]
+        cards = [api.Device(f"card-{n}") for n in range(4) if not is_set(f"lost-card-{n}")]
         if is_set("invalid"):
             cards.append(api.Device("new", {"version": api.Version("535.104.05")}))
         if self.node:
@@ -56,7 +64,10 @@ class Cards:
 
     def prepare(self, _claim, results):
         call_library("prepare")
-        return [api.ContainerEdits({"CARD": result.device}) for result in results]
+        edits = [api.ContainerEdits({"CARD": result.device}) for result in results]
+        if is_set("network"):
+            return [api.PreparedDevice(item, network=api.NetworkData("net1")) for item in edits]
+        return edits
 
     def unprepare(self, _claim):
         call_library("unprepare")
