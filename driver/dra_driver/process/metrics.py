@@ -49,8 +49,9 @@ class Metrics(MetricSet):
         self.devices = self.gauge(
             "devices",
             "Devices by state: present (returned by pools(), or moved into a pod as its network "
-            "interface), withdrawn (the same, while the driver cannot prepare claims) or vanished "
-            "(in use, but no longer returned). All are 0 unless this instance is the publisher.",
+            "interface), withdrawn (the same, while the driver cannot prepare claims), invalid, "
+            "or vanished (in use, but no longer returned). "
+            "All are 0 unless this instance is the publisher.",
             "driver",
             "node",
             "state",

@@ -19,8 +19,9 @@ PodInterfaces = Callable[[], AbstractSet[DeviceId]]
 class DeviceCensus:
     """Keeps the metric ``dra_driver_devices`` up to date.
 
-    It counts what ``pools()`` returns, and not what is published. So the numbers do not change when
+    It counts what ``pools()`` returns, and not what is published. So the total does not change when
     a device becomes unhealthy or invalid, or when a fallback publishes it as several copies.
+    Invalid devices have their own state, because dropping one that was never valid is no loss.
     """
 
     def __init__(
@@ -33,6 +34,7 @@ class DeviceCensus:
         self._pod_interfaces = pod_interfaces
         self._present = metrics.devices.labels(driver, node or "", "present")
         self._withdrawn = metrics.devices.labels(driver, node or "", "withdrawn")
+        self._invalid = metrics.devices.labels(driver, node or "", "invalid")
         self._vanished = metrics.devices.labels(driver, node or "", "vanished")
 
     def update(
@@ -40,12 +42,13 @@ class DeviceCensus:
         reported_pools: Sequence[Pool],
         removed_in_use: AbstractSet[DeviceId],
         *,
+        valid_count: int,
         is_withholding: bool,
     ) -> None:
         """Count the devices again.
 
-        ``reported_pools`` are not validated. ``removed_in_use`` are the devices that claims have,
-        and that are either missing from these pools or invalid.
+        ``reported_pools`` are not validated, and ``valid_count`` of their devices are valid.
+        ``removed_in_use`` are the devices that claims have, and that are missing or invalid.
         """
         missing = set(removed_in_use)
         for pool in reported_pools:
@@ -53,14 +56,17 @@ class DeviceCensus:
             reported = _reported_names(pool, {device.device for device in candidates})
             missing -= {device for device in candidates if device.device in reported}
         moved_into_pods = missing & self._pod_interfaces()
-        count = len(moved_into_pods) + sum(len(pool.devices) for pool in reported_pools)
+        reported_count = sum(len(pool.devices) for pool in reported_pools)
+        # An invalid pool keeps its last valid devices, which can be more than it now reports.
+        self._invalid.set(max(0, reported_count - valid_count))
+        count = valid_count + len(moved_into_pods)
         self._present.set(0 if is_withholding else count)
         self._withdrawn.set(count if is_withholding else 0)
         self._vanished.set(len(missing - moved_into_pods))
 
     def reset(self) -> None:
         """Count no devices, because another instance of the driver is the publisher."""
-        self.update((), frozenset(), is_withholding=False)
+        self.update((), frozenset(), valid_count=0, is_withholding=False)
 
 
 def _reported_names(pool: Pool, names: set[DeviceName]) -> set[DeviceName]:

@@ -202,6 +202,10 @@ class DesiredPools:
         """The pools of the last successful call of ``pools()``, including what is invalid."""
         return self._last_report.pools if self._last_report else ()
 
+    @property
+    def valid_device_count(self) -> int:
+        return sum(len(valid.pool.devices) for valid in (self.pools or {}).values())
+
     def follow_version(self, server_minor: int) -> None:
         """Validate the last report again if the server has other rules than were applied to it.
 

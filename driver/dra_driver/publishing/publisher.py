@@ -309,6 +309,7 @@ class Publisher:
         self._census.update(
             self._desired.reported_pools,
             self._retention.removed_in_use,
+            valid_count=self._desired.valid_device_count,
             is_withholding=is_withholding,
         )
         if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):

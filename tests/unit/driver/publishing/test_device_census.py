@@ -25,7 +25,7 @@ def harness(tmp_path):
 def census(harness):
     """Returns the counts that are not zero, by state."""
     metrics = values(harness.metrics, "dra_driver_")
-    states = ("present", "withdrawn", "vanished")
+    states = ("present", "withdrawn", "invalid", "vanished")
     counts = {state: metrics[f"devices/{DRIVER}/{NODE}/{state}"] for state in states}
     return {state: count for state, count in counts.items() if count}
 
@@ -59,16 +59,21 @@ def test_an_idle_device_only_lowers_the_count(harness, claim_error):
 @pytest.mark.parametrize(
     "device",
     [
-        api.Device("used", {"version": api.Version("535.104.05")}),
         api.Device("used", taints=(api.DeviceTaint(f"{DRIVER}/unhealthy", "NoExecute"),)),
         api.Device("renamed"),
     ],
-    ids=["invalid", "unhealthy", "renamed"],
+    ids=["unhealthy", "renamed"],
 )
 def test_a_device_that_the_driver_still_returns_is_present(harness, device):
     devices = (device, api.Device("idle"))
     harness.publish(replace(pool("a"), devices=devices, current_name={"used": "renamed"}.get))
     assert census(harness) == {"present": 2}
+
+
+def test_an_invalid_device_is_neither_present_nor_vanished(harness):
+    invalid = api.Device("used", {"version": api.Version("535.104.05")})
+    harness.publish(replace(pool("a"), devices=(invalid, api.Device("idle"))))
+    assert census(harness) == {"present": 1, "invalid": 1}
 
 
 def test_a_failed_discovery_changes_nothing(harness):
