@@ -954,16 +954,16 @@ def test_a_job_without_retries_gets_a_warning_and_the_job_of_the_manual_survives
 def test_the_status_names_the_scheduler_that_ignored_the_taint(admin):
     assert "Done" in admin.dra("cordon", "node-1/gpu-0", "--name=m")
     claims = f"{RESOURCES}/namespaces/{admin.name}/resourceclaims"
-    spec = {"devices": {"requests": [admin.request()]}}
-    admin.api("POST", claims, {"metadata": {"name": "c"}, "spec": spec})
-    admin.pod("late", {"name": "gpu", "resourceClaimName": "c"}, schedulerName="kai-scheduler")
+    template = from_template(admin.template("gpu", admin.request()))
+    admin.pod("late", template, schedulerName="kai-scheduler")
+    (claim,) = wait_for("the pod's claim", lambda: admin.api("GET", claims)["items"], LONG)
     uid = admin.api("GET", f"{admin.pods_path}/late")["metadata"]["uid"]
     result = {"request": "gpu", "driver": "gpu.example.com", "pool": "node-1", "device": "gpu-0"}
     status = {
         "allocation": {"devices": {"results": [result]}},
         "reservedFor": [{"resource": "pods", "name": "late", "uid": uid}],
     }
-    admin.api("PATCH", f"{claims}/c/status", {"status": status})
+    admin.api("PATCH", f"{claims}/{claim['metadata']['name']}/status", {"status": status})
     binding = {"metadata": {"name": "late"}, "target": {"kind": "Node", "name": "node-1"}}
     admin.api("POST", f"{admin.pods_path}/late/binding", binding)
     admin.wait_status("m", "may finish (scheduler kai-scheduler)", phase="Cordoned")
@@ -971,4 +971,3 @@ def test_the_status_names_the_scheduler_that_ignored_the_taint(admin):
     printed = admin.dra("drain", "node-1/gpu-0", "--name=m", "--timeout=1s", status=1)
     assert "use the scheduler kai-scheduler" in printed
     admin.wait_status("m", "which scheduler kai-scheduler may ignore; run kubectl cordon node-1")
-    admin.api("DELETE", f"{claims}/c")
