@@ -11,7 +11,7 @@ import click
 
 from dra_cli import terminal
 from dra_cli.commands import drain_warnings
-from dra_cli.commands.drain_forecast import forecast
+from dra_cli.commands.drain_forecast import forecast, forecast_at_deadline
 from dra_cli.commands.drain_names import Parts, assign
 from dra_cli.commands.drain_progress import follow, question
 from dra_cli.commands.drain_setup import (
@@ -158,11 +158,12 @@ def drain(
         parts = assign(selectors, name, existing)
         if dry_run == "client":
             _describe(client, parts, existing, selected, evicts=not wait)
-            terminal.lines(() if wait else forecast(client, selected, _warn))
+            _print_forecast(client, selected, waits=wait, has_deadline=deadline is not None)
             return 0
         if dry_run:
             status = _preview(client, selectors, spec | _deadline(deadline, None), timeout)
-            terminal.lines(() if status or wait else forecast(client, selected, _warn))
+            if status == 0:
+                _print_forecast(client, selected, waits=wait, has_deadline=deadline is not None)
             return status
         begun = _draining(existing).issuperset(parts)
         harmless = wait and deadline is None
@@ -223,6 +224,15 @@ def cordon(
                 _warn(f"DeviceMaintenance {part} drains these devices already, and goes on")
             _apply(client, part, parts, reason | ({} if drains else {"evict": False}), None)
         return follow(client, parts, None, going_on=(Phase.PENDING,))
+
+
+def _print_forecast(
+    client: ApiClient, devices: set[DeviceId], *, waits: bool, has_deadline: bool
+) -> None:
+    if not waits:
+        terminal.lines(forecast(client, devices, _warn))
+    elif has_deadline:
+        terminal.lines(forecast_at_deadline(client, devices))
 
 
 def _draining(existing: Sequence[Maintenance]) -> set[str]:

@@ -33,14 +33,33 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
         cluster.from_server(client, snapshot, "", notice)
         if snapshot.has_all_pods:
             snapshots.read_volumes(client, snapshot)
-            evicted_pods = Simulation(snapshot).pods_using(devices, _TAINT)
-            running_pods = [pod for pod in evicted_pods if not is_deleting(pod)]
-            job_warnings = list(drain_warnings.about_jobs(client, running_pods))
+            job_warnings = _job_warnings(client, snapshot, devices)
             return [*lines(snapshot, devices), *job_warnings]
         notice("cannot tell whether evicted pods would find other devices")
     except DraError as error:
         notice(f"cannot tell whether evicted pods would find other devices: {error}")
     return []
+
+
+def forecast_at_deadline(client: ApiClient, devices: Collection[DeviceId]) -> list[str]:
+    """Returns only the warnings about Jobs, since other devices may be free by the deadline."""
+    snapshot = ClusterSnapshot(whole=True)
+    try:
+        cluster.from_server(client, snapshot, "", lambda _: None)
+        warnings = _job_warnings(client, snapshot, devices)
+    except DraError:
+        return []
+    if not warnings:
+        return []
+    return ["If the pods still run at the deadline:", *(f"  {line}" for line in warnings)]
+
+
+def _job_warnings(
+    client: ApiClient, snapshot: ClusterSnapshot, devices: Collection[DeviceId]
+) -> list[str]:
+    evicted_pods = Simulation(snapshot).pods_using(devices, _TAINT)
+    running_pods = [pod for pod in evicted_pods if not is_deleting(pod)]
+    return list(drain_warnings.about_jobs(client, running_pods))
 
 
 def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[str]:

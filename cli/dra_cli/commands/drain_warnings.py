@@ -118,8 +118,9 @@ def about_jobs(client: ApiClient, evicted_pods: Sequence[JSON]) -> Iterator[str]
             yield f"Warning: Job {namespace}/{name} {verb} fail for good: {failure.reason}."
     if has_warned:
         yield (
-            "To let the pods finish, use --no-evict. A new Job survives evictions if the first "
-            "rule of its podFailurePolicy ignores the condition DisruptionTarget."
+            "To let the pods finish, use --no-evict without --deadline. A new Job survives "
+            "evictions if the first rule of its podFailurePolicy ignores the condition "
+            "DisruptionTarget."
         )
 
 

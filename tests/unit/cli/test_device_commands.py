@@ -499,6 +499,15 @@ def test_the_preview_counts_the_evictions_of_a_job(cluster):
     assert "fail" not in cluster.dra("drain --node=node-1 --no-evict --dry-run=client").out
 
 
+@pytest.mark.parametrize("retries", [0, 1])
+def test_the_preview_warns_about_the_evictions_at_a_deadline(cluster, retries):
+    add_pod(cluster, "a", "gpu-0", job=add_job(cluster, retries))
+    done = cluster.dra("drain --node=node-1 --no-evict --deadline=1h --dry-run=client")
+    assert done.status == 0
+    assert ("at the deadline:\n  Warning: Job default/train would" in done.out) == (retries == 0)
+    assert "find other devices" not in done.out
+
+
 @pytest.mark.parametrize("resource", ["/pods", "/jobs"])
 def test_the_warnings_need_no_permission(cluster, tmp_path, resource):
     add_pod(cluster, "a", "gpu-0", job=add_job(cluster, retries=0), schedulerName="volcano")
