@@ -12,11 +12,14 @@ from dra_core.wire import JSON
 GROUP: Final = "kueue.x-k8s.io"
 #: The reason of the Event with which Kueue says why it creates no Workload for a pod.
 NO_WORKLOAD_EVENT: Final = "ErrWorkloadCompose"
+#: A label or, from Kueue 0.18, an annotation.
+_GROUP_NAME: Final = f"{GROUP}/pod-group-name"
 
 
 def pod_group(pod: JSON) -> str:
     """Returns the name of the pod's group in Kueue, or ""."""
-    return labels_of(pod).get(f"{GROUP}/pod-group-name") or ""
+    annotations = pod["metadata"].get("annotations") or {}
+    return annotations.get(_GROUP_NAME) or labels_of(pod).get(_GROUP_NAME) or ""
 
 
 class KueueIndex:

@@ -78,6 +78,14 @@ def test_each_member_of_an_incomplete_group_gets_the_event_until_there_is_a_work
     assert INCOMPLETE not in explain("a", *objects, kueue_workload("Pod", "a")).out
 
 
+def test_an_annotation_can_name_the_group(explain):
+    members = [gated_pod("a", "g"), gated_pod("b", "g")]
+    for member in members:
+        member["metadata"]["annotations"] = member["metadata"].pop("labels")
+    warning = event("Pod", "a", "ErrWorkloadCompose", INCOMPLETE)
+    assert INCOMPLETE in explain("b", *members, warning).out
+
+
 def test_an_evicted_pod_that_has_ended_names_its_finalizer(explain):
     evicted = condition("DisruptionTarget", "True", "drained")
     _, ended = running("p", "n1/gpu-0", phase="Failed", conditions=[evicted])
