@@ -19,6 +19,8 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 REASON: Final = "BindingConditionsPending"
 #: Attempts that begin further apart are separate waits. By default, one lasts up to 10 minutes.
 _ATTEMPT_GAP: Final = timedelta(minutes=15)
+#: The same after repeated failures, for which the operator taints a device for up to 15 minutes.
+_GAP_AFTER_FAILURES: Final = timedelta(minutes=30)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,10 +49,12 @@ def attempts_by_pod(cluster: ClusterSnapshot) -> dict[str, list[Attempts]]:
 
 def attempts_until(end: datetime, attempts: Sequence[Attempts]) -> Attempts:
     """Combines the attempts that lead up to ``end`` without a long gap."""
+    earlier_count = sum(attempt.count for attempt in attempts if attempt.first < end)
+    longest_gap = _GAP_AFTER_FAILURES if earlier_count > 1 else _ATTEMPT_GAP
     start = end
     count = 0
     for attempt in sorted(attempts, key=lambda attempt: attempt.last, reverse=True):
-        if start - attempt.last > _ATTEMPT_GAP:
+        if start - attempt.last > longest_gap:
             break
         start = min(start, attempt.first)
         count += attempt.count

@@ -121,6 +121,13 @@ def test_a_pod_between_failing_attempts_is_stuck():
     assert doctor(SLICE, pod(), attempt(8)).status == 0
 
 
+def test_a_pod_stays_stuck_while_its_device_has_the_longest_taint():
+    assert "allocated 2 times" in doctor(SLICE, pod(), attempt(44), attempt(20)).out
+    retried = (SLICE, pod(), attaching_claim(2), attempt(1), attempt(26))
+    assert doctor(*retried).status == 0, "one failure may have been followed by a queue"
+    assert "nobody has set" in doctor(*retried, attempt(50)).out
+
+
 def test_a_finished_attachment_is_no_problem():
     attached = attaching_claim(8, Attached="True")
     assert doctor(SLICE, pod(), attached, attempt(18), attempt(8)).status == 0
