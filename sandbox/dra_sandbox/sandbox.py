@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from dra_core import names
-from dra_core.errors import ApiError, ApiNotFound, InvalidValue
+from dra_core.errors import InvalidValue
 from dra_core.schema import servers
 from dra_sandbox import containers, driver_commands, node_folders, processes
 from dra_sandbox.cluster import Cluster, SandboxFailed
@@ -55,7 +55,6 @@ _TMPDIR_MAX: Final = 16
 _SHORT_TMPDIR: Final = Path("/tmp")  # noqa: S108 - the owner of the folder in it is checked
 #: Packages that the sandbox and its programs import, and that an installation may lack.
 _PACKAGES: Final = ("aiohttp", "grpc", "kopf")
-_LEASE_VARIABLE: Final = "DRA_OPERATOR_LEASE_NAMESPACE"
 
 
 class PathWarning(UserWarning):
@@ -189,7 +188,7 @@ class Sandbox(Cluster):
     def run(self, name: str, module: str, *arguments: str) -> subprocess.Popen[bytes]:
         """Run ``python -m MODULE`` with the sandbox's kubeconfig, until the sandbox stops."""
         command = [sys.executable, "-m", module, *arguments]
-        environment = {"KUBECONFIG": str(self.kubeconfig)} | self._lease_environment()
+        environment = {"KUBECONFIG": str(self.kubeconfig)}
         self._children.append(processes.launch(self.folder, name, command, environment=environment))
         return self._children[-1]
 
@@ -200,21 +199,9 @@ class Sandbox(Cluster):
         """
         places = {"kubeconfig": str(self.kubeconfig)}
         words = [driver_commands.expand(str(word), places) for word in command]
-        environment = driver_commands.variables(places) | self._lease_environment()
+        environment = driver_commands.variables(places)
         self._children.append(processes.launch(self.folder, name, words, environment=environment))
         return self._children[-1]
-
-    def _lease_environment(self) -> dict[str, str]:
-        """Gives an operator a namespace for its Lease, if its default namespace does not exist."""
-        if os.environ.get(_LEASE_VARIABLE):
-            return {}
-        try:
-            self.get("Namespace", "dragoman-system")
-        except ApiNotFound:
-            return {_LEASE_VARIABLE: "default"}
-        except ApiError:
-            pass  # the program may not need the API server, and reports the error if it does
-        return {}
 
     def run_driver(
         self,

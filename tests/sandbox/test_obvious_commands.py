@@ -4,7 +4,9 @@ import re
 
 import pytest
 
+from dra_core.errors import ApiNotFound
 from dra_docs import sessions
+from dra_service.kube.client import ApiClient
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation
@@ -20,16 +22,39 @@ def test_the_examples_of_the_help_run_in_the_shell_of_a_sandbox(short_path):
         device = "/".join(shell.run("dra devices --no-headers")[1].split()[:3])
         assert "Done: 1 device drained" in shell.run(f"dra drain {device} --timeout=1m")[1]
 
-        own = "DRA_OPERATOR_LEASE_NAMESPACE=mine"
-        assert f"export {own}" in shell.run(f"{own} dra sandbox status")[1]
-        assert "DRA_OPERATOR_LEASE_NAMESPACE" in shell.run("dra sandbox down")[1]
+
+@pytest.mark.parametrize(
+    ("namespace", "settings"), [("dragoman-system", "{}"), ("mine", "lease-namespace: mine")]
+)
+def test_a_script_finds_the_lease_in_the_namespace_that_it_creates(short_path, namespace, settings):
+    with sessions.shell(short_path) as shell:
+        shell.run('eval "$(dra sandbox up)"')
+        kubeconfig = short_path / shell.run("echo $KUBECONFIG")[1].strip()
+        api = ApiClient.connect(kubeconfig, "test")
+        api.request("POST", "/api/v1/namespaces", {}, {"metadata": {"name": namespace}})
+        shell.run(f"echo '{settings}' >settings.yaml")
+        shell.run("dra-operator --config settings.yaml >operator.log 2>&1 &")
+        path = "/apis/coordination.k8s.io/v1/leases"
+        query = {"fieldSelector": "metadata.name=dragoman-operator"}
+        (lease,) = wait_for("the Lease", lambda: api.request("GET", path, query)["items"], 30)
+        assert lease["metadata"]["namespace"] == namespace
 
 
-@pytest.mark.parametrize("namespace", ["default", "dragoman-system"])
-def test_an_operator_in_a_test_leads_and_logs_its_attachers(dra_sandbox, namespace):
-    dra_sandbox.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
+@pytest.mark.parametrize(
+    ("api", "kind", "namespace"),
+    [("v1", "ConfigMap", "dragoman-system"), ("coordination.k8s.io/v1", "Lease", "other")],
+)
+def test_other_objects_still_need_their_namespace(dra_sandbox, api, kind, namespace):
+    item = {"apiVersion": api, "kind": kind, "metadata": {"name": "a"}}
+    with pytest.raises(ApiNotFound, match=f'"{namespace}" not found'):
+        dra_sandbox.apply(item, namespace=namespace)
+
+
+def test_an_operator_in_a_test_leads_and_logs_its_attachers(dra_sandbox):
     dra_sandbox.run("operator", "dra_operator", "--attacher=my.example.com=delay")
-    dra_sandbox.wait("it has a Lease", lambda: dra_sandbox.objects("Lease", namespace), 20)
+    dra_sandbox.wait("it has a Lease", lambda: dra_sandbox.objects("Lease", "dragoman-system"), 20)
+    with pytest.raises(ApiNotFound):
+        dra_sandbox.get("Namespace", "dragoman-system")
     (line,) = re.findall(".*attacher loaded.*", dra_sandbox.log("operator"))
     assert '"my.example.com"' in line
     assert '"delay"' in line

@@ -20,15 +20,8 @@ from dra_service import help_pages
 if TYPE_CHECKING:
     from dra_sandbox.sandbox import Sandbox
 
-_LEASE_VARIABLE = "DRA_OPERATOR_LEASE_NAMESPACE"
 #: What `up` sets in a shell.
-_VARIABLES = (
-    "KUBECONFIG",
-    "DRA_DRIVER_NODE_NAME",
-    "DRA_DRIVER_KUBELET_ROOT",
-    "DRA_DRIVER_CDI_DIR",
-    _LEASE_VARIABLE,
-)
+_VARIABLES = ("KUBECONFIG", "DRA_DRIVER_NODE_NAME", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR")
 _NAME = click.option(
     "--name", default="main", show_default=True, help="Use the sandbox with this name."
 )
@@ -206,9 +199,7 @@ def _print_settings(found: Sandbox) -> None:
     terminal.line(
         f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}"
     )
-    # A sandbox lacks dragoman-system, because scripts expect to create that namespace themselves.
-    lease_namespace = os.environ.get(_LEASE_VARIABLE) or "default"
-    values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi, lease_namespace)
+    values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi)
     for name, value in zip(_VARIABLES, values, strict=True):
         _print_export(name, value)
 

@@ -35,7 +35,7 @@ The operator works with any DRA driver. It usually runs as a Deployment that the
 installs, but it can also run outside the cluster with a kubeconfig.
 
 Examples:
-  # Try the operator in a sandbox, which sets the namespace of its Lease
+  # Try the operator in a sandbox
   eval "$(dra sandbox up)"
   dra-operator
 
