@@ -63,7 +63,7 @@ def as_stored(manifest: Mapping[str, Any], cluster: ClusterSnapshot, notice: Not
     for gate in disabled:
         kept = json.loads(json.dumps(item))  # unlike deepcopy, this separates YAML aliases
         gates.drop_gated_fields(kind, kept, old, Server(minor, all_enabled | {gate: False}))
-        if paths := list(wire.dropped_fields(item["spec"], kept["spec"])):
+        if paths := sorted(set(wire.dropped_fields(item["spec"], kept["spec"]))):
             metadata = item.get("metadata") or {}
             name = metadata.get("name") or metadata.get("generateName")
             notice(

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.allocation.allocator.gates import DERIVED
 from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.explaining import idle_nodes, pod_changes, supply
 from dra_core.allocation.explaining.explanation import explain_claims
@@ -242,11 +243,13 @@ def _devices(
     else:
         ordered = [*plugins, *of_requests, *idle.suspect, *others, *of_drivers]
     ordered = lost_devices.before_advice(ordered, claims, places, cluster)
-    dropped = list(dropped_fields.traces(claims, cluster))
-    if Code.CONSTRAINT in circumstances.codes(found):
-        yield from (*dropped, *ordered)
-    else:
-        yield from (*ordered, *dropped)
+    for trace in dropped_fields.traces(claims, cluster):
+        # The first finding is the cause, and only derived attributes explain an unmet constraint.
+        if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in circumstances.codes(found):
+            ordered.insert(0, trace)
+        else:
+            ordered.append(trace)
+    yield from ordered
     yield from circumstances.pauses(places)
 
 

@@ -138,3 +138,19 @@ def test_the_last_applied_configuration_is_a_trace(run, applied):
     result = run("explain -A", {"DRADeviceTaints": False}, claim, user)
     assert "can never fit" in result.out
     assert ("DRADeviceTaints" in result.out) == (applied == APPLIED)
+
+
+def test_dropped_tolerations_are_not_blamed_for_an_unmet_constraint(run):
+    annotations = {"kubectl.kubernetes.io/last-applied-configuration": APPLIED}
+    spec = template(constraints=[{"matchAttribute": "a/b"}])["spec"]["spec"]
+    claim = stored(resource("ResourceClaim", "c", spec, namespace="ml", annotations=annotations))
+    user = pod("p", pod_spec(resourceClaims=[{"name": "gpu", "resourceClaimName": "c"}]))
+    result = run("explain pod/p -n ml", {"DRADeviceTaints": False}, claim, user)
+    assert "satisfy matchAttribute" in result.rows[0]
+    assert "DRADeviceTaints" in result.out
+
+
+def test_a_field_of_several_requests_is_named_once(run):
+    requests = [request(name, derivedAttributes=ATTRIBUTES) for name in ("a", "b")]
+    result = run("simulate", {GATE: False}, template(*requests, constraints=CONSTRAINTS))
+    assert result.err.count("exactly.derivedAttributes") == 1
