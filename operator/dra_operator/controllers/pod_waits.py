@@ -18,8 +18,11 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Change
 
 #: Seconds between two allocations that still count as waiting for binding conditions. A pod that
-#: stays without an allocation for longer is queueing for a device, and its wait is paused.
+#: stays without an allocation for longer may be queueing for a device, and its wait is paused.
 _REALLOCATION_GAP: Final = 120.0
+#: The longest pause that a failure can cause: the operator taints the device for up to 15 minutes,
+#: and the scheduler can take 5 more to try the pod again.
+_RETRY_GAP: Final = 1200.0
 
 #: The namespace and the name of a claim.
 _ClaimName = tuple[str, str]
@@ -31,14 +34,27 @@ class _BindingWait:
 
     last_unmet_at: float
     seconds: float = 0.0
-
-    def is_paused(self, now: float) -> bool:
-        return now - self.last_unmet_at > _REALLOCATION_GAP
+    #: The pause before the current allocation. It counts only if that allocation fails too.
+    paused_seconds: float = 0.0
 
     def extend(self, now: float) -> None:
-        if not self.is_paused(now):
-            self.seconds += now - self.last_unmet_at
+        gap = now - self.last_unmet_at
+        if gap <= _REALLOCATION_GAP:
+            self.seconds += gap
+        elif gap <= _RETRY_GAP:
+            self.paused_seconds = gap
         self.last_unmet_at = now
+
+    def note_failure(self) -> None:
+        self.seconds += self.paused_seconds
+        self.paused_seconds = 0.0
+
+    def is_current(self, now: float, driver_met_at: float) -> bool:
+        """Returns whether to report the wait. A pause hides it once the driver works again."""
+        gap = now - self.last_unmet_at
+        if driver_met_at > self.last_unmet_at:
+            return gap <= _REALLOCATION_GAP
+        return gap <= _RETRY_GAP
 
 
 class PodWaits:
@@ -55,6 +71,8 @@ class PodWaits:
         self._unmet: dict[str, tuple[_ClaimName, set[DriverName]]] = {}
         #: Also has the allocations that began and failed since the last measurement.
         self._recently_unmet: dict[_ClaimName, set[DriverName]] = {}
+        #: By driver: when the conditions of one of its claims were last met.
+        self._met_at: dict[DriverName, float] = {}
 
     def handle(self, change: Change) -> None:
         """Note a change of a pod or a claim in the store."""
@@ -67,8 +85,10 @@ class PodWaits:
             name = (item.namespace, item.name)
             self._unmet[change.uid] = (name, drivers)
             self._recently_unmet[name] = drivers
-        else:
-            self._unmet.pop(change.uid, None)
+        elif change.uid in self._unmet:
+            _, drivers = self._unmet.pop(change.uid)
+            if isinstance(item, ClaimInUse) and item.results:
+                self._met_at.update(dict.fromkeys(drivers, self._clock()))
 
     def seconds_by_pod(self) -> dict[str, int]:
         """Returns the UID of each waiting pod, and how long the pod has waited."""
@@ -88,10 +108,12 @@ class PodWaits:
         for uid, driver in self._binding_waits.keys() - unmet:
             if uid not in self._waiting_since or _is_allocated(cluster.pods[uid], cluster):
                 del self._binding_waits[uid, driver]
+            else:
+                self._binding_waits[uid, driver].note_failure()
 
         longest: dict[DriverName, int] = {}
         for (_, driver), wait in self._binding_waits.items():
-            if not wait.is_paused(now):
+            if wait.is_current(now, self._met_at.get(driver, 0.0)):
                 longest[driver] = max(longest.get(driver, 0), int(wait.seconds))
         return longest
 

@@ -153,9 +153,31 @@ def test_queueing_between_two_allocations_does_not_count(replica):
     replica.allocate("job")
     replica.wait(60)
     replica.claim("job")
-    assert BINDING not in replica.wait(1000)
+    assert replica.wait(1000)[BINDING] == 60
     replica.allocate("job")
     assert replica.wait(30)[BINDING] == 90
+
+
+def test_the_wait_spans_the_growing_taints_of_a_device_that_keeps_failing(replica):
+    replica.pod("job")
+    waits = []
+    for taint_seconds in (60, 120, 240, 480, 900, 900):
+        replica.allocate("job", "Failed")
+        replica.claim("job")
+        waits.append(replica.wait(taint_seconds).get(BINDING))
+    assert waits == [0, 60, 180, 420, 900, 1800]
+    assert BINDING not in replica.wait(400)
+
+
+def test_a_pod_only_queues_once_its_driver_attaches_devices_again(replica):
+    replica.pod("job")
+    replica.allocate("job")
+    replica.wait(900)
+    replica.claim("job")
+    replica.allocate("other")
+    assert replica.wait(300)[BINDING] == 900
+    replica.allocate("other", "Attached")
+    assert BINDING not in replica.wait(10)
 
 
 def test_each_pod_of_a_reused_claim_has_its_own_wait(replica):
