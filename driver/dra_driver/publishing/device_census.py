@@ -56,7 +56,7 @@ class DeviceCensus:
             reported = _reported_names(pool, {device.device for device in candidates})
             missing -= {device for device in candidates if device.device in reported}
         moved_into_pods = missing & self._pod_interfaces()
-        reported_count = sum(len(pool.devices) for pool in reported_pools)
+        reported_count = sum(len(pool.devices or ()) for pool in reported_pools)
         # An invalid pool keeps its last valid devices, which can be more than it now reports.
         self._invalid.set(max(0, reported_count - valid_count))
         count = valid_count + len(moved_into_pods)
