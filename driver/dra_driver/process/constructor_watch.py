@@ -1,7 +1,8 @@
 """Shows where a vendor's constructor hangs, although it blocks the main thread.
 
-A second thread can log the stack in time. But Linux lets only a process with a single thread enter
-a user namespace, so a process that could do that logs the stack only when it is stopped.
+A second thread can log the stack in time. But it would stop a privileged driver from entering the
+host's mount namespace, and any driver from entering a user namespace. So a process that could enter
+a namespace gets no such thread, and logs the stack only when it is stopped.
 
 Signals are no alternative. A timer would cut short a sleep in a C library. A second handler for
 SIGTERM would clash with the vendor's handlers, and forked children would inherit it.
@@ -44,10 +45,11 @@ def watching(control: Control) -> Iterator[None]:
 
 
 def _may_enter_namespaces() -> bool:
-    """Returns False if another thread or the container's security context rules that out.
+    """Returns whether the process might be able to enter a mount or user namespace.
 
-    The default seccomp profile of containerd allows unshare(2) only with CAP_SYS_ADMIN. This does
-    not try the call, because a custom profile may kill the process for it.
+    Another thread rules that out, and so does containerd's default seccomp profile without
+    CAP_SYS_ADMIN. This does not try unshare(2), because a custom profile may kill the process for
+    it.
     """
     try:
         lines = _STATUS.read_text(errors="replace").splitlines()
