@@ -75,22 +75,22 @@ def main(
 ) -> int:
     """Run the driver until it stops; returns the exit status.
 
-    0: stopped by a signal. 2: a setting is not valid, a folder cannot be used, or a socket is in
+    0: stopped by a signal. 2: a setting is not valid, a directory cannot be used, or a socket is in
     use. 1: any other error.
     """
     os.umask(os.umask(0o077) | 0o022)  # whoever may write a socket or a CDI file gets any device
     crashes.enable_tracebacks()
-    known = Profiles(profiles, name, version)
-    given = list(sys.argv[1:] if arguments is None else arguments)
+    known_profiles = Profiles(profiles, name, version)
+    command_line = list(sys.argv[1:] if arguments is None else arguments)
 
     def start(control: program.Control) -> int:
         with control.interruptible():
-            settings = config.parse(given, known)
+            settings = config.parse(command_line, known_profiles)
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
         logs.forward_vendor_logs(settings.log_level)
-        return run(settings, Lifetime(settings, known, given, control))
+        return run(settings, Lifetime(settings, known_profiles, command_line, control))
 
     return program.main(name, start, reloads=True)
 
@@ -106,6 +106,8 @@ def run(settings: Settings, lifetime: Lifetime) -> int:
 
 
 class _KubeletPlugin:
+    """Connects the vendor's driver with the kubelet, the API server and the health probes."""
+
     def __init__(self, settings: Settings, node: NodeSettings, lifetime: Lifetime) -> None:
         self._settings = settings
         self._node = node
@@ -119,17 +121,19 @@ class _KubeletPlugin:
         self._claims: ClaimController | None = None
 
     def run(self) -> int:
-        s, node = self._settings, self._node
-        own = sockets.paths(node.plugin_dir, node.registry_dir, s.driver_name, s.pod_uid)
-        api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
-        sockets.make_folders(own)
-        events = EventSender(api, s.driver_name, s.pod_uid or node.name)
+        settings, node = self._settings, self._node
+        socket_paths = sockets.paths(
+            node.plugin_dir, node.registry_dir, settings.driver_name, settings.pod_uid
+        )
+        api = ApiClient.connect(settings.kubeconfig, "dragoman-driver")
+        sockets.make_folders(socket_paths)
+        events = EventSender(api, settings.driver_name, settings.pod_uid or node.name)
         # The kubelet, too, uses the name of the Node as the UID in its Events.
         subject = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.name}
         report = partial(events.send, subject)
         driver = self._create_driver(api, report)
         claims = self._claims = ClaimController(
-            s.driver_name,
+            settings.driver_name,
             driver,
             ClaimClient(api),
             node.plugin_dir,
@@ -141,29 +145,39 @@ class _KubeletPlugin:
             config=config.declared_config(self._lifetime.profile),
             boot_id=files.boot_id(node.boot_id_file),
             repeat_calls=node.repeat_calls,
-            others_run=partial(sockets.others_run, own),
+            others_run=partial(sockets.others_run, socket_paths),
             report=report,
             metrics=self._metrics,
         )
         with ExitStack() as stack:
-            lock = sockets.SocketLock(own)
+            lock = sockets.SocketLock(socket_paths)
             stack.callback(lock.release)
             lock.acquire()
             claims.open()
-            stale = [path for path in (own.service, own.registration) if sockets.remove_stale(path)]
-            for path in (*stale, *sockets.remove_stale_of_others(own, s.driver_name)):
+            stale = [
+                path
+                for path in (socket_paths.service, socket_paths.registration)
+                if sockets.remove_stale(path)
+            ]
+            for path in (
+                *stale,
+                *sockets.remove_stale_of_others(socket_paths, settings.driver_name),
+            ):
                 _log.info("stale socket removed", socket=str(path))
             self._health = self._create_monitor(claims, report)
             self._serve(stack, lock, api, claims, events=events, report=report)
         return self._lifetime.end()
 
     def _create_driver(self, api: ApiClient, report: Callable[[str, str], None]) -> Driver:
-        s = self._settings
+        settings = self._settings
         conditions = BindingConditions(
-            s.driver_name, ClaimClient(api), lambda: dt.datetime.now(dt.UTC), StatusRefusals(report)
+            settings.driver_name,
+            ClaimClient(api),
+            lambda: dt.datetime.now(dt.UTC),
+            StatusRefusals(report),
         )
         context = Context(
-            s.driver_name,
+            settings.driver_name,
             self._node.name,
             self._node.plugin_dir,
             self._lifetime.options,
@@ -184,11 +198,12 @@ class _KubeletPlugin:
         if not isinstance(driver, Driver):
             if hasattr(driver, "prepare"):
                 raise InvalidValue(
-                    f"profile {s.profile!r} has no method unprepare(); add one, even if it is empty"
+                    f"profile {settings.profile!r} has no method unprepare(); "
+                    "add one, even if it is empty"
                 )
             raise InvalidValue(
-                f"profile {s.profile!r} only publishes devices and cannot prepare claims; start it "
-                "with --no-node"
+                f"profile {settings.profile!r} only publishes devices and cannot prepare claims; "
+                "start it with --no-node"
             )
         return driver
 
@@ -230,17 +245,18 @@ class _KubeletPlugin:
         events: EventSender,
         report: Callable[[str, str], None],
     ) -> None:
-        s, node, own = self._settings, self._node, lock.sockets
+        """Start serving, publishing and registration, in that order, and wait until the stop."""
+        settings, node, socket_paths = self._settings, self._node, lock.sockets
         # It runs once: as the first step of a stop, or as the last after a failed start.
         end_claims = cache(partial(self._end_claims, claims))
         stack.callback(end_claims)
         loop = EventLoop()
         stack.callback(loop.stop)
         monitor = self._health
-        streams = health.health_services(monitor.watch) if monitor else []
+        health_services = health.health_services(monitor.watch) if monitor else []
         service = UnixServer(
-            own.service,
-            [*services.dra_services(claims.preparer), *streams],
+            socket_paths.service,
+            [*services.dra_services(claims.preparer), *health_services],
             loop=loop,
             grace=_SERVICE_GRACE,
             prepare=lock.acquire,
@@ -254,7 +270,7 @@ class _KubeletPlugin:
             self._lifetime.thread("health", monitor.run)
 
         controller = SliceController(
-            s,
+            settings,
             node.name,
             monitor or claims.driver,
             api,
@@ -269,7 +285,9 @@ class _KubeletPlugin:
             prepared=claims.prepared.results,
             held=claims.prepared.hardware,
             pod_interfaces=claims.prepared.pod_interfaces,
-            record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
+            record=PublishedRecord(
+                node.plugin_dir / "published.json", settings.driver_name, node.name
+            ),
             others=self._others,
             awaits_registration=node.registration_timeout > 0,
         )
@@ -288,10 +306,13 @@ class _KubeletPlugin:
             controller.registered()
 
         registration = services.Registration(
-            s.driver_name, own.service, health.VERSIONS if monitor else (), registered
+            settings.driver_name,
+            socket_paths.service,
+            health.VERSIONS if monitor else (),
+            registered,
         )
         registry = UnixServer(
-            own.registration, [registration.register], loop=loop, grace=_REGISTRATION_GRACE
+            socket_paths.registration, [registration.register], loop=loop, grace=_REGISTRATION_GRACE
         )
         stack.callback(registry.stop)
         registry.start()
@@ -317,17 +338,17 @@ class _KubeletPlugin:
         self._lifetime.serve_probes(stack, self._metrics, alive=checks.alive, ready=checks.ready)
         _log.info(
             "serving",
-            driver=s.driver_name,
+            driver=settings.driver_name,
             node=node.name,
-            profile=s.profile,
+            profile=settings.profile,
             version=self._lifetime.version,
-            socket=str(own.service),
-            registration=str(own.registration),
+            socket=str(socket_paths.service),
+            registration=str(socket_paths.registration),
         )
         self._lifetime.wait(repair)
         if waiting.must_delete_slices():
             controller.withdraw()
-        elif s.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
+        elif settings.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
             time.sleep(_AFTER_WITHDRAWING)
         end_claims()
 
@@ -339,12 +360,14 @@ class _KubeletPlugin:
 
 
 def _capacity(api: ApiClient, node: NodeName) -> Mapping[str, str]:
-    found = api.request("GET", f"/api/v1/nodes/{quote(node, safe='')}")
-    return dict((found.get("status") or {}).get("capacity") or {})
+    node_object = api.request("GET", f"/api/v1/nodes/{quote(node, safe='')}")
+    return dict((node_object.get("status") or {}).get("capacity") or {})
 
 
 @dataclass(frozen=True, slots=True)
 class _Checks:
+    """Runs the checks of the liveness and readiness probes."""
+
     node: NodeSettings
     service: UnixServer
     registry: UnixServer
@@ -355,13 +378,15 @@ class _Checks:
 
     def alive(self) -> list[CheckResult]:
         """Run the liveness checks, which cover only problems that a container restart can fix."""
-        service = self.service.last_error or services.check_service(self.service.path)
-        registry = self.registry.last_error
-        cdi = self.claims.last_error()
+        service_error = self.service.last_error or services.check_service(self.service.path)
+        registry_error = self.registry.last_error
+        cdi_error = self.claims.last_error()
         return [
-            CheckResult("ServiceSocket", not service, service or "DRAPlugin responds"),
-            CheckResult("RegistrationSocket", not registry, registry or "the socket exists"),
-            CheckResult("CDIFolder", not cdi, cdi or "CDI files can be written"),
+            CheckResult("ServiceSocket", not service_error, service_error or "DRAPlugin responds"),
+            CheckResult(
+                "RegistrationSocket", not registry_error, registry_error or "the socket exists"
+            ),
+            CheckResult("CDIFolder", not cdi_error, cdi_error or "CDI files can be written"),
         ]
 
     def ready(self) -> list[CheckResult]:
@@ -373,9 +398,11 @@ class _Checks:
             "the driver's --kubelet-root is the same folder as the kubelet's --root-dir (the "
             f"registration socket is in {self.node.registry_dir})"
         )
-        storage = self.storage.error
+        storage_error = self.storage.error
         return [
             CheckResult("Registered", registered, message),
-            CheckResult("Storage", not storage, storage or "the files of claims can be written"),
+            CheckResult(
+                "Storage", not storage_error, storage_error or "the files of claims can be written"
+            ),
             *self.controller.checks(),
         ]

@@ -29,7 +29,7 @@ class CdiFolder:
         return self._folder
 
     def open(self) -> None:
-        """Create the folder, and delete temporary files that a crash of the driver left behind."""
+        """Create the directory, and delete temporary files that a crash left behind."""
         try:
             self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
@@ -45,13 +45,13 @@ class CdiFolder:
 
     def claims(self) -> frozenset[ClaimUID]:
         try:
-            found = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._folder)]
+            uids = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._folder)]
         except OSError:
             return frozenset()
-        return frozenset(c for c in found if c and (names.is_uuid(c) or self._read_own(c)))
+        return frozenset(uid for uid in uids if uid and (names.is_uuid(uid) or self._read_own(uid)))
 
     def _read_own(self, claim: ClaimUID) -> bytes:
-        """Returns nothing for a copy of another claim's file, whose devices have another UID."""
+        """Returns the claim's CDI file, or nothing if it is only a copy of another claim's file."""
         content = self._read(claim)
         return content if f'"{claim}_0_'.encode() in content else b""
 
@@ -74,7 +74,7 @@ class CdiFolder:
     def write(self, claim: ClaimUID, document: Mapping[str, Any]) -> None:
         """Write the claim's CDI file, unless the file is up to date.
 
-        The file is not synced to disk, because it can be restored from the claim's record.
+        The file is not synced to disk, because it can be restored from the claim's checkpoint.
         """
         path, content = self._path(claim), cdi.encode(document)
         if os.access(path, os.F_OK):
@@ -85,7 +85,7 @@ class CdiFolder:
         write_atomically(path, content, durable=False)
 
     def block(self, claim: ClaimUID) -> None:
-        """Let no container start with the file. A damaged one starts none anyway."""
+        """Change the CDI file so that no container can start with it. A damaged file is left."""
         if self.devices(claim) is not None:
             self.write(claim, cdi.blocked(json.loads(self._read(claim))))
 
@@ -111,12 +111,12 @@ class CdiFolder:
         return f"{self._folder}/{cdi.file_name(self._driver, claim)}"
 
     def last_error(self) -> str:
-        """Returns an error message if the CDI folder is unusable, otherwise an empty string."""
+        """Returns an error message if the CDI directory is unusable, otherwise an empty string."""
         try:
             if self._folder.stat().st_nlink == 0:
                 return f"CDI folder {self._folder} was removed on the host"
         except FileNotFoundError:
-            return ""  # write() creates the folder again
+            return ""  # write() creates the directory again
         except OSError as error:
             return f"CDI folder {self._folder} cannot be used: {error.strerror}"
         return ""

@@ -52,13 +52,13 @@ class ClaimClient:
 
     def find(self, uids: Collection[ClaimUID]) -> list[ClaimReference]:
         """Look up claims by UID in all namespaces. Deleted claims are missing from the result."""
-        found = []
+        references = []
         for page in self._api.pages(f"{_GROUP}/resourceclaims"):
             if "items" not in page:
                 raise ApiUnavailable("invalid response when listing ResourceClaims")
             metadata = [item.get("metadata") or {} for item in page["items"] or []]
-            found += [_reference(m) for m in metadata if m.get("uid") in uids]
-        return found
+            references += [_reference(m) for m in metadata if m.get("uid") in uids]
+        return references
 
     def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
         """Write device conditions to the claim's status.
@@ -74,16 +74,16 @@ class ClaimClient:
 
         Returns False if the status had nothing to change.
         """
-        name = claim_status.DRIVER.manager(owner)
+        field_manager = claim_status.DRIVER.manager(owner)
         managers = claim.metadata.unknown.get("managedFields") or ()
-        has_written = any(item.get("manager") == name for item in managers)
+        has_written = any(item.get("manager") == field_manager for item in managers)
         present = [
             {key: value for key, value in device.items() if key != "conditions"}
             for device in (wire.write(claim).get("status") or {}).get("devices") or ()
             if device["driver"] == owner[0] and (device.get("data") or device.get("networkData"))
         ]
-        same = len(present) == len(entries) and all(entry in present for entry in entries)
-        if same or not (entries or has_written):
+        is_unchanged = len(present) == len(entries) and all(entry in present for entry in entries)
+        if is_unchanged or not (entries or has_written):
             return False
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, (), "v1")

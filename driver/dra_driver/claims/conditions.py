@@ -39,6 +39,7 @@ class BindingConditions:
         self._now = now
 
     def set(self, update: BindingConditionUpdate) -> bool:
+        """Write one condition. Returns False if it already had the wanted status."""
         device = DeviceId(self._name, update.pool, update.device)
         status = "True" if update.met else "False"
         condition = Condition(update.condition, status, update.reason, update.message)

@@ -34,7 +34,7 @@ from dra_driver.process.metrics import Metrics
 class ClaimController:
     """Creates and runs the components that prepare claims.
 
-    ``folder`` is the driver's folder on the node. ``timeout`` limits each operation, in seconds.
+    ``folder`` is the driver's directory on the node. ``timeout`` limits each operation, in seconds.
     ``others_run`` returns whether another driver instance runs on the node. ``report`` records an
     Event. The driver sets ``edits_changed`` when the container edits of claims are outdated.
     ``config`` is the type of the driver's parameters. ``boot_id`` replaces that of the machine.
@@ -108,8 +108,10 @@ class ClaimController:
         self.orphans = Orphans(recoverer, self.prepared, orphans, metrics)
 
     def open(self) -> None:
-        """Load the prepared claims from disk. Raises StorageError if a folder is unusable."""
-        is_new = not any(os.path.lexists(self._folder / n) for n in ("claims", "published.json"))
+        """Load the prepared claims from disk. Raises StorageError if a directory is unusable."""
+        is_new = not any(
+            os.path.lexists(self._folder / name) for name in ("claims", "published.json")
+        )
         self._cdi_folder.open()
         self._records.open()
         self._locks.open()
@@ -125,7 +127,7 @@ class ClaimController:
 
     @property
     def folders(self) -> tuple[Path, Path]:
-        """Those in which each claim gets a file."""
+        """The directories in which each claim gets a file."""
         return self._records.folder, self._cdi_folder.folder
 
     def last_error(self) -> str:

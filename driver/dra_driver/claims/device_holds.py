@@ -26,6 +26,8 @@ _RETRY: Final = "the kubelet will retry"
 
 
 class HeldByOthers(DeviceInUse):
+    """Raised if the claims ``holders`` have reserved hardware that another claim needs."""
+
     def __init__(self, message: str, holders: Sequence[ClaimUID]) -> None:
         super().__init__(message)
         self.holders = holders
@@ -35,7 +37,7 @@ class HeldByOthers(DeviceInUse):
 class Hold:
     """The devices reserved for a claim. ``results`` is None if the devices are unknown.
 
-    ``hardware`` has what the claim's record says about the devices.
+    ``hardware`` has what the claim's checkpoint says about the devices.
     """
 
     claim: str
@@ -51,8 +53,8 @@ class Hold:
 class DeviceHolds:
     """Tracks in memory which devices are reserved for each claim. Thread-safe.
 
-    ``find`` is asked about devices whose hardware is not in a record. ``is_same`` returns whether
-    two names stand for one exclusive device; never if both are ``reported`` in their pool.
+    ``find`` is asked about devices whose hardware is not in a checkpoint. ``is_same`` returns
+    whether two names stand for one exclusive device; never if both are ``reported`` in their pool.
     """
 
     def __init__(
@@ -79,13 +81,17 @@ class DeviceHolds:
         whether the driver has reported its devices.
         """
         with self._lock:
-            before = self._holds.get(uid)
-            if before is None:
+            existing = self._holds.get(uid)
+            if existing is None:
                 self._check_unknown(uid)
-            new = [u for u in self._uses(hold) if not (before and before.has(u.result.device_id))]
-            self._check(uid, new, discovered=discovered)
+            new_uses = [
+                use
+                for use in self._uses(hold)
+                if not (existing and existing.has(use.result.device_id))
+            ]
+            self._check(uid, new_uses, discovered=discovered)
             self._set(uid, hold)
-            return before is None
+            return existing is None
 
     def check(self, uid: ClaimUID, *, discovered: bool) -> None:
         """Raises DeviceInUse if other claims use the hardware that this one has reserved."""
@@ -123,7 +129,7 @@ class DeviceHolds:
             return frozenset(uid for uid, hold in self._holds.items() if hold.claim in names)
 
     def with_new_hardware(self) -> frozenset[ClaimUID]:
-        """Returns the claims whose record lacks the hardware of a device, which is now known."""
+        """Returns the claims whose checkpoint lacks hardware that is now known."""
         with self._lock:
             return frozenset(
                 uid
@@ -137,13 +143,13 @@ class DeviceHolds:
             return {uid: hold.results or () for uid, hold in self._holds.items()}
 
     def hardware(self) -> dict[DeviceId, Hardware]:
-        """Returns what the records say about the devices in use, without admin access."""
+        """Returns what the checkpoints say about the devices in use, without admin access."""
         with self._lock:
             return {
-                result.device_id: found
+                result.device_id: hardware
                 for hold in self._holds.values()
                 for result in hold.results or ()
-                if not result.admin_access and (found := hold.hardware.get(result.device_id))
+                if not result.admin_access and (hardware := hold.hardware.get(result.device_id))
             }
 
     def pod_interfaces(self) -> set[DeviceId]:
@@ -151,6 +157,7 @@ class DeviceHolds:
             return {device for hold in self._holds.values() for device in hold.pod_interfaces}
 
     def _check_unknown(self, uid: ClaimUID) -> None:
+        """Raise DeviceInUse while the devices of another claim are unknown."""
         for unknown in self._unknown - {uid}:
             raise DeviceInUse(
                 f"the record of claim {self._holds[unknown].claim} is damaged; no new claim can be "
@@ -160,37 +167,51 @@ class DeviceHolds:
 
     def _check(self, uid: ClaimUID, wanted: Sequence[Use], *, discovered: bool) -> None:
         for pool in dict.fromkeys(use.result.pool for use in wanted):
-            own = [use for use in wanted if use.result.pool == pool]
-            others = self._rivals(uid, own, pool)
-            held = [use for hold in others for use in self._uses(hold, pool)]
-            found = exclusivity.conflict(own, held) or exclusivity.renamed(own, held, self._is_same)
-            if found := found or exclusivity.possible_conflict(own, held, discovered=discovered):
-                self._blocking.update(found.holders)
-                until = "that claim is" if len(found.holders) == 1 else "those claims are"
+            wanted_uses = [use for use in wanted if use.result.pool == pool]
+            others = self._rivals(uid, wanted_uses, pool)
+            existing_uses = [use for hold in others for use in self._uses(hold, pool)]
+            conflict = exclusivity.conflict(wanted_uses, existing_uses) or exclusivity.renamed(
+                wanted_uses, existing_uses, self._is_same
+            )
+            if conflict := conflict or exclusivity.possible_conflict(
+                wanted_uses, existing_uses, discovered=discovered
+            ):
+                self._blocking.update(conflict.holders)
+                until = "that claim is" if len(conflict.holders) == 1 else "those claims are"
                 raise HeldByOthers(
-                    f"device {found.device} {found.problem} on this node by claim "
-                    f"{listed(found.holders)}, until {until} unprepared; {_RETRY}",
-                    [other for other, hold in self._holds.items() if hold.claim in found.holders],
+                    f"device {conflict.device} {conflict.problem} on this node by claim "
+                    f"{listed(conflict.holders)}, until {until} unprepared; {_RETRY}",
+                    [
+                        other
+                        for other, hold in self._holds.items()
+                        if hold.claim in conflict.holders
+                    ],
                 )
 
     def _rivals(self, uid: ClaimUID, wanted: Sequence[Use], pool: PoolName) -> list[Hold]:
-        """Returns the other holds that can be in the way; for plain devices only a few are."""
+        """Returns the other reservations that can conflict with the wanted devices.
+
+        A reported device without counters can conflict only with its own name, or with a name that
+        the driver no longer reports.
+        """
         names, reported = {use.result.device for use in wanted}, self._reported(pool)
         if names <= reported and all(map(_has_no_counters, wanted)):
-            suspect = names | (self._by_name.keys() - reported)
-            claims = sorted({other for name in suspect for other in self._by_name.get(name, ())})
+            candidate_names = names | (self._by_name.keys() - reported)
+            claims = sorted(
+                {other for name in candidate_names for other in self._by_name.get(name, ())}
+            )
             return [self._holds[other] for other in claims if other != uid]
         return [hold for other, hold in self._holds.items() if other != uid]
 
     def _unindex(self, uid: ClaimUID) -> None:
-        before = self._holds.get(uid)
-        for name in {result.device for result in (before and before.results) or ()}:
+        existing = self._holds.get(uid)
+        for name in {result.device for result in (existing and existing.results) or ()}:
             self._by_name[name].remove(uid)
             if not self._by_name[name]:
                 del self._by_name[name]
 
     def _uses(self, hold: Hold, pool: str = "") -> list[Use]:
-        """Devices whose pool is unknown count as those of ``pool``."""
+        """Returns the reserved devices with their hardware. An unknown pool counts as ``pool``."""
         uses = []
         for result in hold.results or ():
             device = DeviceId(result.driver, result.pool or PoolName(pool), result.device)

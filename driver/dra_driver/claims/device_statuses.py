@@ -1,6 +1,6 @@
 """Writes the data that ``prepare`` returns into ``status.devices`` of claims.
 
-This happens in the background, from the records: a pod does not wait for it, and it is repeated
+This happens in the background, from the checkpoints: a pod does not wait for it, and it is repeated
 after an error or a restart.
 """
 
@@ -31,7 +31,10 @@ _PATIENCE: Final = 5
 
 
 class DeviceStatuses:
-    """Thread-safe. Its thread runs only while there is something to write."""
+    """Writes the device status of claims in a background thread, with retries.
+
+    Thread-safe. The thread runs only while there is something to write.
+    """
 
     def __init__(
         self,
@@ -53,7 +56,7 @@ class DeviceStatuses:
         self._stopping = False
 
     def update(self, claim: ClaimReference) -> None:
-        """Bring the claim's status in line with its record, soon. No record means no data."""
+        """Queue a write of the claim's status. Without a checkpoint, its data is removed."""
         with self._changed:
             self._due[claim] = Retry()
             self._changed.notify()
@@ -70,8 +73,8 @@ class DeviceStatuses:
             self._changed.notify()
 
     def _run(self) -> None:
-        while found := self._next():
-            claim, retry = found
+        while due := self._next():
+            claim, retry = due
             try:
                 self._write(claim)
             except ClaimGone:
@@ -80,6 +83,7 @@ class DeviceStatuses:
                 self._failed(claim, retry, error)
 
     def _next(self) -> tuple[ClaimReference, Retry] | None:
+        """Wait until a claim is due, and return it. Returns None when the thread should end."""
         with self._changed:
             while self._due and not self._stopping:
                 claim = min(self._due, key=lambda claim: self._due[claim].due_at)

@@ -1,7 +1,7 @@
 """Inspects and repairs the files of prepared claims, without the driver or the API server.
 
 ``dra state`` uses this module. The driver makes the same repairs when it starts, and can also
-restore lost records from the API server and prepare claims again.
+restore lost checkpoints from the API server and prepare claims again.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class ClaimFiles:
     """The state of a claim's files on the node.
 
     ``name`` is ``namespace/name``, if known. ``problem`` describes an error and its fix, if any.
-    ``uses`` is empty without a record; then ``devices`` are those of the CDI file.
+    ``uses`` is empty without a checkpoint; then ``devices`` are those of the CDI file.
     """
 
     uid: ClaimUID
@@ -82,9 +82,11 @@ class Inspection:
             record = self._records.read(uid)
         except InvalidObject as error:
             return ClaimFiles(uid, State.DAMAGED, f"{error}; run dra state repair")
-        in_file = self._cdi_folder.devices(uid)
-        if record is None or cdi.outdates_record(in_file):
-            return ClaimFiles(uid, State.NO_RECORD, _NO_RECORD, "", tuple(sorted(in_file or ())))
+        cdi_devices = self._cdi_folder.devices(uid)
+        if record is None or cdi.outdates_record(cdi_devices):
+            return ClaimFiles(
+                uid, State.NO_RECORD, _NO_RECORD, "", tuple(sorted(cdi_devices or ()))
+            )
         reference, results = record.claim.reference, record.claim.results_of(self._driver)
         name = f"{reference.namespace}/{reference.name}"
         if not results and record.claim.results:
@@ -109,7 +111,7 @@ class Inspection:
         return State.NO_CDI_FILE, _NO_CDI_FILE
 
     def repair(self, uid: ClaimUID) -> None:
-        """Restore the claim's missing CDI file, or rename a damaged record to ``UID.damaged``.
+        """Restore the claim's missing CDI file, or rename a damaged checkpoint to ``UID.damaged``.
 
         Safe to call while the driver runs.
         """
@@ -136,6 +138,7 @@ def _busy(uid: ClaimUID) -> None:
 
 
 def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
+    """Returns the claims, with those that overuse their hardware marked as in conflict."""
     conflicts = {
         claim.uid: exclusivity.conflict(
             claim.uses, [use for other in claims if other is not claim for use in other.uses]
@@ -146,17 +149,17 @@ def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
     fitting = {claim.name for claim in claims if conflicts[claim.uid] is None}
 
     def checked(claim: ClaimFiles) -> ClaimFiles:
-        found = conflicts[claim.uid]
-        if found is None or claim.state is not State.PREPARED:
+        conflict = conflicts[claim.uid]
+        if conflict is None or claim.state is not State.PREPARED:
             return claim
-        if found.problem == exclusivity.IN_USE:
+        if conflict.problem == exclusivity.IN_USE:
             problem = (
-                f"claim {found.holders[0]} also uses device {found.device}; "
+                f"claim {conflict.holders[0]} also uses device {conflict.device}; "
                 "delete the pods of one of the two claims"
             )
-        elif fitting.isdisjoint(found.holders):
+        elif fitting.isdisjoint(conflict.holders):
             problem = (
-                f"device {found.device} {found.problem} by claim {listed(found.holders)}; "
+                f"device {conflict.device} {conflict.problem} by claim {listed(conflict.holders)}; "
                 "delete the pods of one of these claims"
             )
         else:

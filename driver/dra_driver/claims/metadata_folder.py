@@ -14,9 +14,10 @@ from dra_service.process.folders import describe, remove_tree
 
 
 class MetadataFolder:
-    """Has a file ``UID/REQUEST/metadata.json`` for each request. Methods may raise StorageError.
+    """Writes a file ``UID/REQUEST/metadata.json`` for each request of a claim.
 
-    The name of a claim would not do: a new claim can have it while the old one is still prepared.
+    The path has the claim's UID, because a new claim can take its name while it is still prepared.
+    Methods may raise StorageError.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -26,7 +27,7 @@ class MetadataFolder:
         return f"{self._folder}/{claim}/{request}/metadata.json"
 
     def write(self, claim: ClaimUID, contents: Mapping[str, bytes]) -> None:
-        """The files are not synced to disk, because they can be restored from the record."""
+        """Write the file of each request, without fsync: the checkpoint can restore them."""
         for request, content in contents.items():
             path = self.path(claim, request)
             try:
@@ -39,8 +40,8 @@ class MetadataFolder:
 
     def remove(self, claim: ClaimUID) -> None:
         path = f"{self._folder}/{claim}"
-        if os.path.lexists(path) and (left := remove_tree(Path(path))):
-            raise StorageError(f"cannot remove {describe(left[0])}")
+        if os.path.lexists(path) and (errors := remove_tree(Path(path))):
+            raise StorageError(f"cannot remove {describe(errors[0])}")
 
     def remove_others(self, is_known: Callable[[ClaimUID], bool]) -> None:
         """Remove the files of claims that an older release or ``dra state`` has unprepared."""

@@ -28,7 +28,7 @@ class NodeHardware:
     """Finds devices in the pools that the driver reports, or else in those published last.
 
     The published pools also have removed devices that are in use, and the devices of fallbacks.
-    ``folder`` is the driver's folder on the node. Thread-safe.
+    ``folder`` is the driver's directory on the node. Thread-safe.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -72,10 +72,14 @@ class NodeHardware:
         reported = self._reported
         if first.pool != second.pool or (reported.has(first) and reported.has(second)):
             return False
-        one, other = reported.origin(first), reported.origin(second)
-        if one is None or other is None or one.device.name != other.device.name:
+        first_origin, second_origin = reported.origin(first), reported.origin(second)
+        if (
+            first_origin is None
+            or second_origin is None
+            or first_origin.device.name != second_origin.device.name
+        ):
             return False
-        return one.is_exclusive(first.device, second.device)
+        return first_origin.is_exclusive(first.device, second.device)
 
     def describe(
         self, devices: Sequence[DeviceId], known: Mapping[DeviceId, Hardware]
@@ -85,7 +89,11 @@ class NodeHardware:
             self.read_published()
         if not all(device in known or self.find(device) for device in devices):
             self._discovered.wait(_DISCOVERY_WAIT)
-        return {d: found for d in devices if (found := self.find(d) or known.get(d))}
+        return {
+            device: hardware
+            for device in devices
+            if (hardware := self.find(device) or known.get(device))
+        }
 
     def are_local(self, devices: Iterable[DeviceId]) -> bool:
         """Returns whether all devices are in pools that only this node can use."""
@@ -113,15 +121,15 @@ class _Pools:
 
     @cached_property
     def names(self) -> dict[str, frozenset[str]]:
-        found: dict[str, list[str]] = {}
+        names_by_pool: dict[str, list[str]] = {}
         for pool, name in self._devices:
-            found.setdefault(pool, []).append(name)
-        return {pool: frozenset(names) for pool, names in found.items()}
+            names_by_pool.setdefault(pool, []).append(name)
+        return {pool: frozenset(names) for pool, names in names_by_pool.items()}
 
     def find(self, wanted: DeviceId) -> Hardware | None:
         if wanted not in self._found:
-            found = self._devices.get((wanted.pool, wanted.device))
-            self._found[wanted] = _hardware(*found) if found else None
+            device_and_pool = self._devices.get((wanted.pool, wanted.device))
+            self._found[wanted] = _hardware(*device_and_pool) if device_and_pool else None
         return self._found[wanted]
 
     def has(self, wanted: DeviceId) -> bool:
@@ -129,12 +137,12 @@ class _Pools:
 
     def origin(self, wanted: DeviceId) -> forms.Origin | None:
         if wanted not in self._origins:
-            found = None
+            origin = None
             for pool in self.pools:
                 if isinstance(pool, Pool) and pool.name == wanted.pool:
                     with contextlib.suppress(Exception):  # a vendor's, which the publisher reports
-                        found = forms.origins(pool, [wanted.device]).get(wanted.device)
-            self._origins[wanted] = found
+                        origin = forms.origins(pool, [wanted.device]).get(wanted.device)
+            self._origins[wanted] = origin
         return self._origins[wanted]
 
 
@@ -143,11 +151,13 @@ def _name(pool: Pool | PublishedSlice) -> str:
 
 
 def _hardware(device: Device, pool: Pool | PublishedSlice) -> Hardware | None:
-    """Returns the hardware as a record stores it, or None if the driver's values are not valid."""
+    """Returns the hardware as a checkpoint stores it, or None if its values are invalid."""
     try:
         consumed = {item.counter_set for item in device.consumes_counters}
-        sets = tuple(item for item in pool.shared_counters if item.name in consumed)
-        data = records.hardware_to_json(Hardware(replace(device, taints=()), sets, pool.nodes))
+        counter_sets = tuple(item for item in pool.shared_counters if item.name in consumed)
+        data = records.hardware_to_json(
+            Hardware(replace(device, taints=()), counter_sets, pool.nodes)
+        )
         return records.hardware_from_json(json.loads(json.dumps(data)))
     except Exception:  # noqa: BLE001 - a vendor's values, which the publisher reports
         return None

@@ -49,6 +49,8 @@ Work = Callable[[ClaimReference, Check], T]
 
 
 class CallEnded(DraError):
+    """Raised if an operation is skipped, because nobody waits for it or the driver stops."""
+
     retryable = True
 
 
@@ -91,7 +93,7 @@ class ClaimOperations:
     ) -> Mapping[ClaimUID, ClaimResult[T]]:
         """Run ``work`` for each claim, and wait at most ``timeout`` seconds for the results."""
         deadline = time.monotonic() + timeout
-        started = {c.uid: (c, self._join(name, work, c, is_active)) for c in claims}
+        started = {claim.uid: (claim, self._join(name, work, claim, is_active)) for claim in claims}
         return {
             uid: await self._result(claim, operation, deadline)
             for uid, (claim, operation) in started.items()
@@ -117,17 +119,18 @@ class ClaimOperations:
         operation: _Operation[Any] = self._thread.operation
         operation.waits_for = what
         _log.info("claim operation waits", waits_for=what)
-        end = time.monotonic() + seconds
-        while not event.is_set() and time.monotonic() < end:
+        deadline = time.monotonic() + seconds
+        while not event.is_set() and time.monotonic() < deadline:
             self._check_waiting(operation)
             event.wait(_POLL)
             self._queue.check(operation)
         operation.waits_for = ""
 
     def run_first(self, name: str, work: Work[T], claim: ClaimReference) -> None:
-        """Let the operation of this thread wait for one on another claim, whatever its result.
+        """Run an operation on another claim, and let this thread's operation wait for it.
 
-        The wait outlasts the kubelet's call, and ends no wait of the other claim.
+        The result is ignored. The wait continues after the kubelet's call has ended, and it does
+        not interrupt an operation of the other claim that is itself waiting.
         """
         waiting: _Operation[Any] = self._thread.operation
         done = threading.Event()
@@ -184,6 +187,8 @@ class ClaimOperations:
     def _starter(
         self, name: str, work: Work[T], claim: ClaimReference
     ) -> Callable[[_Operation[T]], None]:
+        """Returns a function that submits an operation to the worker threads."""
+
         def run(operation: _Operation[T]) -> None:
             future = operation.future
             if self._closed:
@@ -218,6 +223,7 @@ class ClaimOperations:
     async def _result(
         self, claim: ClaimReference, operation: _Operation[T], deadline: float
     ) -> ClaimResult[T]:
+        """Wait for an operation, and turn its error or timeout into a message for the kubelet."""
         try:
             return ClaimResult(value=await operation.result(deadline, self._limit))
         except FutureTimeout:
@@ -289,6 +295,8 @@ def _timeout_reason(operation: _Operation[Any], running: int, obstacle: str) -> 
 
 
 class _Operation(Generic[T]):
+    """One prepare, unprepare or recovery of a claim. Several calls can wait for its result."""
+
     def __init__(self, name: str, is_active: IsActive) -> None:
         self.name = name
         self.future: Future[T] = Future()
@@ -307,7 +315,10 @@ class _Operation(Generic[T]):
         return any(is_active() for is_active in self.calls)
 
     def has_unseen_error(self) -> bool:
-        """Errors that have nothing to do with the driver's work are not worth the next call."""
+        """Returns whether the operation failed with a driver error that the kubelet has not seen.
+
+        Skipped calls, API errors and device conflicts do not count: a new attempt may succeed.
+        """
         if self.answered or not self.future.done() or self.future.cancelled():
             return False
         error = self.future.exception()
@@ -356,15 +367,20 @@ class _Queue:
         *,
         interrupts: bool = True,
     ) -> _Operation[T]:
+        """Returns the operation that a call has to wait for, and queues a new one if necessary.
+
+        A call joins the claim's newest operation if that is of the same kind and still running or
+        queued. With ``interrupts``, a new operation ends the waits of the one before it.
+        """
         with self._lock:
             newest = self._newest.get(uid)
             if newest and newest.name == name and not (newest.abandoned or newest.future.done()):
                 newest.calls.append(is_active)
                 return newest
-            if (late := self._late.get(uid)) and late.name == name:
+            if (timed_out := self._late.get(uid)) and timed_out.name == name:
                 del self._late[uid]
-                if late.has_unseen_error():
-                    return late
+                if timed_out.has_unseen_error():
+                    return timed_out
             operation: _Operation[T] = _Operation(name, is_active)
             self._newest[uid] = operation
         operation.future.add_done_callback(lambda _: self._remove(uid, operation))
@@ -394,6 +410,7 @@ class _Queue:
             return uid in self._newest
 
     def check(self, operation: _Operation[Any]) -> None:
+        """Mark the operation as abandoned and raise CallEnded if no call waits for it."""
         with self._lock:
             if not operation.is_wanted():
                 operation.abandoned = True

@@ -75,6 +75,7 @@ class Orphans:
         self._stop.set()
 
     def _confirm(self) -> None:
+        """Recover the claims that the API server has not confirmed since a reboot."""
         # One failure ends the round, to spare the API server; the order lets no claim block others.
         claims = self._prepared.unconfirmed()
         random.shuffle(claims)
@@ -86,16 +87,18 @@ class Orphans:
             self._recoverer.recover(record.claim.reference)
 
     def _due(self, claims: Collection[ClaimReference]) -> set[ClaimReference]:
-        """Returns the claims that are suspected or in the way, and a few of the others in turn."""
-        turns = dict.fromkeys(claim for claim in (*self._turns, *claims) if claim in claims)
+        """Returns the claims to read now: suspected orphans, blocking claims, and a few others."""
+        check_order = dict.fromkeys(claim for claim in (*self._turns, *claims) if claim in claims)
         blocking = self._prepared.take_blocking()
         urgent = {claim for claim in claims if claim in self._suspected or claim.uid in blocking}
-        due = urgent.union(islice((claim for claim in turns if claim not in urgent), _AT_ONCE))
-        self._turns = sorted(turns, key=due.__contains__)
+        due = urgent.union(
+            islice((claim for claim in check_order if claim not in urgent), _AT_ONCE)
+        )
+        self._turns = sorted(check_order, key=due.__contains__)
         return due
 
     def _skips_unprepare(self, record: ClaimRecord | None) -> bool:
-        """Such a claim is no orphan: it is for the driver to unprepare it."""
+        """Returns whether the kubelet leaves unpreparing to the driver. That makes no orphan."""
         return record is not None and self._recoverer.preparer.skips_unprepare(record)
 
     def _check(self) -> None:
@@ -107,8 +110,10 @@ class Orphans:
             if self._recoverer.is_orphan(claim, claims[claim]):
                 self._recoverer.unprepare_orphan(claim)
         others = [claim for claim, record in claims.items() if not self._skips_unprepare(record)]
-        found = {c for c in self._due(others) if self._recoverer.is_orphan(c, claims[c])}
-        confirmed, self._suspected = found & self._suspected, found
+        orphans = {
+            claim for claim in self._due(others) if self._recoverer.is_orphan(claim, claims[claim])
+        }
+        confirmed, self._suspected = orphans & self._suspected, orphans
         self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:
             self._prepared.report_orphan(claim, unprepare=self._policy.unprepare)

@@ -1,4 +1,4 @@
-"""Manages the records, CDI files and reserved devices of the claims prepared on this node.
+"""Manages the checkpoints, CDI files and reserved devices of the claims prepared on this node.
 
 The files are the truth, and the reservations in memory follow them. Another instance of the driver
 may change the files during a rolling update. To detect conflicts, an instance reads what has
@@ -68,7 +68,7 @@ class PreparedClaims:
         self._others_run = others_run
         self._report = report
         self._loading = threading.Lock()
-        #: What the driver's folder was like before the last load for a reservation.
+        #: The stamp of the driver's directory before the last load for a reservation.
         self._instances: object = _WHILE_OTHERS_RUN
         #: Guards the fields below.
         self._lock = threading.Condition()
@@ -76,7 +76,7 @@ class PreparedClaims:
         #: Claims that this instance is changing, and those it has changed since a load began.
         self._changing: list[ClaimUID] = []
         self._changed: set[ClaimUID] = set()
-        #: Claims without a record that stay so until the kubelet calls.
+        #: Claims without a checkpoint that stay so until the kubelet calls.
         self._unrecorded: dict[ClaimUID, ClaimReference] = {}
         #: Claims whose devices only the API server names; they may be prepared on another node.
         self._presumed: set[ClaimUID] = set()
@@ -85,21 +85,24 @@ class PreparedClaims:
         return self._records.claims() | self._cdi_folder.claims()
 
     def incomplete(self) -> frozenset[ClaimUID]:
-        """Returns the claims whose files were missing, damaged or lacking at the last load."""
+        """Returns the claims whose files were missing or damaged at the last load.
+
+        A checkpoint that lacks the hardware of a device which is now known also counts.
+        """
         with self._lock:
-            faulty = {claim for claim, found in self._files.items() if not found.intact}
+            faulty = {claim for claim, state in self._files.items() if not state.intact}
             return (self._holds.with_new_hardware() | faulty).difference(self._unrecorded)
 
     def unconfirmed(self) -> list[ClaimUID]:
-        """Returns the claims whose record was ``unconfirmed`` at the last load."""
+        """Returns the claims whose checkpoint was ``unconfirmed`` at the last load."""
         with self._lock:
-            return [claim for claim, found in self._files.items() if found.unconfirmed]
+            return [claim for claim, state in self._files.items() if state.unconfirmed]
 
     def unrecorded(self) -> list[ClaimReference]:
-        """Returns the claims that have devices, but for which no record can be written."""
+        """Returns the claims that have devices, but for which no checkpoint can be written."""
         with self._lock:
-            found = [(claim, self._holds.get(uid)) for uid, claim in self._unrecorded.items()]
-        return [claim for claim, hold in found if hold and hold.results is not None]
+            candidates = [(claim, self._holds.get(uid)) for uid, claim in self._unrecorded.items()]
+        return [claim for claim, hold in candidates if hold and hold.results is not None]
 
     def with_devices(self) -> frozenset[ClaimUID]:
         """Returns the claims that have devices, except :meth:`unrecorded` ones."""
@@ -119,7 +122,7 @@ class PreparedClaims:
         return self._holds.pod_interfaces()
 
     def take_blocking(self) -> frozenset[ClaimUID]:
-        """Returns the claims because of which others were refused since the last call."""
+        """Returns the claims whose devices have blocked another claim since the last call."""
         return self._holds.take_blocking()
 
     def devices_of(self, claim: ClaimUID) -> list[DeviceId] | None:
@@ -137,10 +140,11 @@ class PreparedClaims:
         return (hold.results if hold and claim not in self._presumed else None) or ()
 
     def is_known(self, claim: ClaimUID) -> bool:
+        """Returns whether the claim has a checkpoint or a CDI file, even a damaged one."""
         return self._records.has(claim) or self._cdi_folder.has(claim)
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
-        """Returns the claim's record, or None if it is missing, damaged or outdated."""
+        """Returns the claim's checkpoint, or None if it is missing, damaged or outdated."""
         try:
             record = self._records.read(claim)
         except InvalidObject as error:
@@ -162,30 +166,30 @@ class PreparedClaims:
             records, cdi_files = self._records.stamps(), self._cdi_folder.stamps()
             for claim in self._holds.claims() | records.keys() | cdi_files.keys():
                 stamp = records.get(claim), cdi_files.get(claim)
-                seen = self._files.get(claim)
-                if claim not in self._changed and (seen is None or seen.stamp != stamp):
+                last_state = self._files.get(claim)
+                if claim not in self._changed and (last_state is None or last_state.stamp != stamp):
                     self._load(claim, stamp)
 
     def _load(self, claim: ClaimUID, stamp: object) -> None:
         record = self.read(claim)
-        found: _Files | None = None
+        state: _Files | None = None
         hold = None
         if record is not None:
             intact = bool(record.cdi) and self._cdi_folder.has_document(claim, record.cdi)
-            found, hold = _Files(stamp, intact, record.unconfirmed), self._hold(record)
+            state, hold = _Files(stamp, intact, record.unconfirmed), self._hold(record)
         elif self.is_known(claim):
-            found, hold = _Files(stamp), self._hold_without_record(claim)
+            state, hold = _Files(stamp), self._hold_without_record(claim)
         with self._lock:
             if claim in self._changed:  # what was read may be older than the change
                 return
             self._unrecorded.pop(claim, None)
-            if hold or not found:
+            if hold or not state:
                 self._presumed.discard(claim)
-            if found is None:
+            if state is None:
                 self._files.pop(claim, None)
                 self._holds.release(claim)
                 return
-            self._files[claim] = found
+            self._files[claim] = state
             if hold:
                 self._holds.add(claim, hold)
 
@@ -200,10 +204,10 @@ class PreparedClaims:
 
     def _hold_without_record(self, claim: ClaimUID) -> Hold | None:
         """Returns what the CDI file says, or None if this instance already knows more."""
-        before, devices = self._holds.get(claim), self._cdi_folder.devices(claim)
+        existing, devices = self._holds.get(claim), self._cdi_folder.devices(claim)
         if devices is None:
-            return None if before else Hold(f"with UID {claim}", None)
-        if before and before.results is not None and all(map(before.has, devices)):
+            return None if existing else Hold(f"with UID {claim}", None)
+        if existing and existing.results is not None and all(map(existing.has, devices)):
             return None
         results = (AllocationResult("", d.driver, d.pool, d.device) for d in devices)
         return Hold(f"with UID {claim}", tuple(results))
@@ -224,16 +228,19 @@ class PreparedClaims:
                 self._lock.notify_all()
 
     def wait_until_settled(self, claim: ClaimUID) -> None:
-        """Wait while another thread changes the claim: its files go before its reservation."""
+        """Wait until no thread is changing the claim.
+
+        A claim's files are deleted before its reservation, so the two can briefly disagree.
+        """
         with self._lock:
             self._lock.wait_for(lambda: claim not in self._changing)
 
     def reserve(self, record: ClaimRecord, *, discovered: bool = True) -> bool:
-        """Reserve the devices of a claim that is going to be prepared.
+        """Reserve the devices of a claim that is about to be prepared, and write its checkpoint.
 
-        Returns False if the claim already had a reservation, for example from before a reboot.
-        Raises DeviceInUse if other claims use the hardware. ``discovered`` says whether the driver
-        has reported its devices.
+        Returns False, and writes nothing, if the claim already had a reservation, for example from
+        before a reboot. Raises DeviceInUse if other claims use the hardware. ``discovered`` says
+        whether the driver has reported its devices.
         """
         uid = record.claim.reference.uid
         self._load_others()
@@ -243,7 +250,7 @@ class PreparedClaims:
             try:
                 self._records.write(record)
                 # Another instance may reserve the same device at the same time. Each checks the
-                # records after writing its own, so at least one of the two notices.
+                # checkpoints after writing its own, so at least one of the two notices.
                 self._load_others()
                 self._holds.check(uid, discovered=discovered)
             except BaseException:
@@ -252,25 +259,27 @@ class PreparedClaims:
             return True
 
     def presume(self, record: ClaimRecord) -> None:
-        """Reserve the devices of a claim without a record, which may be prepared on this node."""
+        """Reserve the devices of a claim without a checkpoint, which may be prepared here."""
         uid = record.claim.reference.uid
         self._holds.reserve(uid, self._hold(record), discovered=True)
         self._presumed.add(uid)
 
     def _load_others(self) -> None:
-        # An instance that came and went has left no lock, but has changed the driver's folder.
-        instances = self._records.parent_stamp()
+        """Reload the files if another instance of the driver may have changed them."""
+        # An instance that came and went has left no lock, but has changed the driver's directory.
+        plugin_dir_stamp = self._records.parent_stamp()
         others_run = self._others_run()
-        if others_run or instances != self._instances:
+        if others_run or plugin_dir_stamp != self._instances:
             self.load()
-            self._instances = _WHILE_OTHERS_RUN if others_run else instances
+            self._instances = _WHILE_OTHERS_RUN if others_run else plugin_dir_stamp
 
     def complete(self, record: ClaimRecord) -> None:
-        """Mark a claim as prepared: write its CDI file and its record."""
+        """Mark a claim as prepared: write its CDI file and its checkpoint."""
         self.restore_cdi_file(record)
         self.update(record)
 
     def update(self, record: ClaimRecord) -> None:
+        """Write the checkpoint, and update the claim's reservation to match it."""
         uid = record.claim.reference.uid
         with self._change(uid):
             self._records.write(record)
@@ -278,7 +287,7 @@ class PreparedClaims:
             self._presumed.discard(uid)
 
     def leave_unrecorded(self, claim: ClaimReference) -> None:
-        """Stop trying to restore a claim's record. If its devices are unknown, it blocks none."""
+        """Stop trying to restore a checkpoint. A claim with unknown devices then blocks none."""
         with self._lock:
             self._unrecorded[claim.uid] = claim
         self.release_unknown(claim.uid)
@@ -330,6 +339,11 @@ class PreparedClaims:
         return self._records.claims() - self._cdi_folder.claims()
 
     def with_lost_record(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have only a CDI file, of a release that also writes a record."""
-        alone = self._cdi_folder.claims() - self._records.claims()
-        return frozenset(c for c in alone if not cdi.outdates_record(self._cdi_folder.devices(c)))
+        """Returns the claims that have a CDI file, but have lost their checkpoint.
+
+        CDI files of the first release do not count, because that release wrote no checkpoints.
+        """
+        cdi_only = self._cdi_folder.claims() - self._records.claims()
+        return frozenset(
+            claim for claim in cdi_only if not cdi.outdates_record(self._cdi_folder.devices(claim))
+        )

@@ -1,17 +1,18 @@
 """Prepares and unprepares claims when the kubelet asks for it.
 
 The driver can crash at any moment, and the kubelet repeats some calls and never repeats others. So
-a record on disk, and not the call, tells what is prepared. **A claim has a record for as long as
-the vendor's driver may have changed its devices**, and no other claim gets them meanwhile:
+a checkpoint on disk, and not the call, tells what is prepared. **A claim has a checkpoint for as
+long as the vendor's driver may have changed its devices**, and no other claim gets them meanwhile:
 
-* To prepare: reserve the devices, write the record, call the vendor, write the CDI file, complete
-  the record. If that fails for a new claim, it is undone. A claim that was prepared before keeps
-  its devices, since its pod may run.
-* To unprepare: rename the record, call the vendor, delete the files. If the vendor fails, the
-  record stays, and the call is repeated.
+* To prepare: reserve the devices, write the checkpoint, call the vendor, write the CDI file,
+  complete the checkpoint. If that fails for a new claim, it is undone. A claim that was prepared
+  before keeps its devices, since its pod may run.
+* To unprepare: rename the checkpoint, call the vendor, delete the files. If the vendor fails, the
+  checkpoint stays, and the call is repeated.
 
-:func:`next_step` compares a claim with its record and names the case, and :meth:`Preparer.set_up`
-carries that out. Calls of the kubelet and the driver's own recovery both go through them.
+:func:`next_step` compares a claim with its checkpoint and names the case, and
+:meth:`Preparer.set_up` carries that out. Calls of the kubelet and the driver's own recovery both go
+through them.
 """
 
 from __future__ import annotations
@@ -63,6 +64,8 @@ _REMEMBERED: Final = 1024
 
 @dataclass(frozen=True, slots=True)
 class PreparedDevice:
+    """A prepared device as the kubelet receives it: its allocation and its CDI device IDs."""
+
     result: AllocationResult
     cdi_devices: tuple[str, ...]
 
@@ -80,9 +83,9 @@ class Facts:
     boot_id: str
     #: As :func:`records.allocated_at` gives it.
     allocated_at: str
-    #: For its new record, see :class:`.ClaimRecord`.
+    #: The API server has not confirmed the claim since a reboot; see :class:`.ClaimRecord`.
     unconfirmed: bool
-    #: Without a record, its CDI file names devices that its allocation lacks.
+    #: The claim has no checkpoint, and its CDI file names devices that its allocation lacks.
     has_other_devices: bool
     #: The vendor's ``prepare`` may return something else now.
     is_outdated: bool
@@ -91,6 +94,8 @@ class Facts:
 
 
 class Step(Enum):
+    """What :meth:`Preparer.ensure_prepared` has to do for a claim."""
+
     #: What the node has is incomplete, or for another allocation.
     UNDO_FIRST = auto()
     ANSWER_FROM_RECORD = auto()
@@ -101,6 +106,7 @@ class Step(Enum):
 
 
 def next_step(facts: Facts) -> Step:
+    """Compares a claim with its checkpoint, and returns what to do next."""
     if _is_stale(facts):
         return Step.UNDO_FIRST
     if _is_current(facts):
@@ -113,6 +119,7 @@ def next_step(facts: Facts) -> Step:
 
 
 def _is_stale(facts: Facts) -> bool:
+    """Returns whether the node has an unfinished operation or an earlier allocation to clean up."""
     record = facts.record
     if record is None:
         return facts.has_other_devices
@@ -126,14 +133,19 @@ def _is_stale(facts: Facts) -> bool:
 
 
 def _may_have_running_pod(facts: Facts) -> bool:
-    """A kubelet calls for a claim's first pod, and after its restart for one that joins."""
+    """Returns whether another pod may already be running with the claim's devices.
+
+    The kubelet prepares a claim for its first pod. After a restart, it also does so for a pod that
+    joins the running ones.
+    """
     if facts.was_answered:
         return False
     consumers = facts.claim.status.reserved_for if facts.claim.status else ()
-    return len(consumers) > 1 or any(one.resource == "podgroups" for one in consumers)
+    return len(consumers) > 1 or any(consumer.resource == "podgroups" for consumer in consumers)
 
 
 def _is_current(facts: Facts) -> bool:
+    """Returns whether the checkpoint can answer the kubelet without a call of the vendor."""
     record = facts.record
     if record is None or record.boot_id != facts.boot_id:
         return False
@@ -148,7 +160,7 @@ class Preparer:
     """Prepares and unprepares several claims at the same time. Thread-safe.
 
     ``boot_id`` identifies the current boot of the machine. :meth:`set_up` and :meth:`undo` need the
-    lock of the claim. With ``repeat_calls``, no call of the kubelet is answered from a record.
+    lock of the claim. With ``repeat_calls``, no call of the kubelet is answered from a checkpoint.
     """
 
     def __init__(
@@ -197,12 +209,16 @@ class Preparer:
         be for the previous allocation, so the claim is read once more.
         """
         deadline = time.monotonic() + timeout
-        busy = [claim for claim in claims if self._operations.is_busy(claim.uid)]
+        busy_claims = [claim for claim in claims if self._operations.is_busy(claim.uid)]
         results = await self._operations.run("prepare", self._prepare, claims, timeout, is_active)
-        doubtful = [claim for claim in busy if _skips_calls(results[claim.uid].value or ())]
-        left = deadline - time.monotonic()
-        current = await self._operations.run("prepare", self._prepare, doubtful, left, is_active)
-        return {**results, **current}
+        to_recheck = [
+            claim for claim in busy_claims if _skips_calls(results[claim.uid].value or ())
+        ]
+        seconds_left = deadline - time.monotonic()
+        rechecked = await self._operations.run(
+            "prepare", self._prepare, to_recheck, seconds_left, is_active
+        )
+        return {**results, **rechecked}
 
     async def unprepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
@@ -211,7 +227,7 @@ class Preparer:
         return await self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
 
     def registered(self) -> None:
-        """The kubelet may have restarted, and then no longer knows which claims are prepared."""
+        """Forget which claims the kubelet has asked for, because it may have restarted."""
         self._answered = set()
 
     def mark_outdated(self) -> None:
@@ -219,6 +235,7 @@ class Preparer:
         self._outdated |= self._prepared.with_devices()
 
     def outdated(self) -> frozenset[ClaimUID]:
+        """Returns the claims that must be prepared again."""
         self._outdated &= self._prepared.with_devices()
         return frozenset(self._outdated.copy())
 
@@ -227,6 +244,7 @@ class Preparer:
         return self._operations.close(grace)
 
     def _prepare(self, reference: ClaimReference, check: Check) -> Prepared:
+        """Lock and read one claim of a kubelet's call, and prepare it if it is for this node."""
         names.check_uid("claim UID", reference.uid)
         answered = self._answered  # a call can outlast its kubelet
         with self._locks.hold(reference.uid, check):
@@ -245,10 +263,14 @@ class Preparer:
             return prepared
 
     def _check_wanted(self, claim: Claim) -> None:
-        """A call that the kubelet has given up goes on for a pod that still waits."""
+        """Raise CallEnded if the driver stops, or if nobody needs this prepare any more.
+
+        After the kubelet's call has ended, the prepare continues if a pod still reserves the claim.
+        """
         self._operations.check_wanted(lambda: self._read_whether_reserved(claim))
 
     def _read_whether_reserved(self, claim: Claim) -> bool:
+        """Asks the API server whether a pod reserves the same allocation. An error means no."""
         try:
             current = self._claims.read(claim.reference)
         except (ApiError, ClaimGone, InvalidObject):
@@ -257,22 +279,23 @@ class Preparer:
         return is_reserved and current.allocation == claim.allocation
 
     def _set_up_after_ended_claims(self, claim: Claim) -> Prepared:
-        """A conflict is final once each holder has had its chance to go, by whichever thread."""
+        """Prepare the claim. If others reserve its devices, try once to release each, and retry."""
         allocated_at = records.allocated_at(claim, self._name)
-        asked: set[ClaimUID] = set()
+        tried_holders: set[ClaimUID] = set()
         while True:
             try:
                 return self.set_up(claim, again=self._repeat_calls, allocated_at=allocated_at)
             except HeldByOthers as conflict:
-                holders = sorted(set(conflict.holders) - asked)
+                holders = sorted(set(conflict.holders) - tried_holders)
                 if not holders:
                     raise
             for holder in holders:
                 self._release_if_ended(holder)
-            asked.update(holders)
+            tried_holders.update(holders)
             self._check_wanted(claim)
 
     def _release_if_ended(self, holder: ClaimUID) -> None:
+        """Unprepare a conflicting claim if it has ended and the kubelet will never unprepare it."""
         record = self._prepared.read(holder)
         if record and self.skips_unprepare(record) and self._read_whether_ended(record):
             reference = record.claim.reference
@@ -283,6 +306,7 @@ class Preparer:
         return records.skips_unprepare(record.claim, self._name)
 
     def _read_whether_ended(self, record: ClaimRecord) -> bool:
+        """Asks the API server whether the claim has lost its allocation. An error means no."""
         try:
             claim = self._read(record.claim.reference)
         except ClaimGone:
@@ -300,6 +324,7 @@ class Preparer:
                 self.undo(reference)
 
     def _read(self, reference: ClaimReference) -> Claim:
+        """Read a claim from the API server, and retry after temporary errors."""
         deadline = time.monotonic() + _READ_TIMEOUT
         pause = 0.2
         while True:
@@ -307,8 +332,8 @@ class Preparer:
                 return self._claims.read(reference)
             except (ApiUnavailable, ApiUnauthorized) as error:
                 if isinstance(error, ApiUnavailable) and error.retry_after:
-                    what = f"the API server, which is busy ({error})"
-                    self._operations.wait_for(threading.Event(), what, error.retry_after)
+                    description = f"the API server, which is busy ({error})"
+                    self._operations.wait_for(threading.Event(), description, error.retry_after)
                     deadline = time.monotonic() + _READ_TIMEOUT
                 elif time.monotonic() + pause <= deadline:
                     time.sleep(pause)
@@ -334,11 +359,13 @@ class Preparer:
         allocated_at: str | None = None,
         in_background: bool = False,
     ) -> Prepared:
-        """Prepare a claim, unless its record says that it is prepared.
+        """Prepare a claim, unless its checkpoint says that it is prepared.
 
-        ``allocated_at`` is for calls of the kubelet alone. While it knows an earlier pod of the
-        claim, it starts the next one without a call, and that pod runs on what the record has.
-        ``in_background`` says that no kubelet waits; such a call may raise Superseded.
+        ``force`` calls the vendor even then. ``in_background`` says that no kubelet waits; such a
+        call may raise Superseded.
+
+        Pass ``allocated_at`` only for a call of the kubelet. While the kubelet knows an earlier pod
+        of the claim, it starts the next one without a call, and that pod relies on the checkpoint.
         """
         reference = claim.reference
         record = self._prepared.read(reference.uid)
@@ -362,8 +389,8 @@ class Preparer:
         match next_step(facts):
             case Step.UNDO_FIRST:
                 self.undo(reference)
-                undone = replace(facts, record=None, has_other_devices=False)
-                return self._carry_out(undone, in_background=in_background)
+                after_unprepare = replace(facts, record=None, has_other_devices=False)
+                return self._carry_out(after_unprepare, in_background=in_background)
             case Step.ANSWER_FROM_RECORD:
                 return self._answer_from_record(facts)
             case Step.ANSWER_WITHOUT_DEVICES:
@@ -378,13 +405,13 @@ class Preparer:
 
     def _prepare_devices(self, facts: Facts, *, in_background: bool) -> Prepared:
         reference = facts.claim.reference
-        old = facts.record
+        previous = facts.record
         # A driver's prepare() may rely on what its pools() has found.
         self._operations.wait_for(self._hardware.scanned, "the driver's first call of pools()")
         devices = [result.device_id for result in facts.claim.results_of(self._name)]
         record = replace(
-            records.new(facts.claim, self.boot_id, old),
-            hardware=self._hardware.describe(devices, old.hardware if old else {}),
+            records.new(facts.claim, self.boot_id, previous),
+            hardware=self._hardware.describe(devices, previous.hardware if previous else {}),
             unconfirmed=facts.unconfirmed,
             allocated_at=facts.allocated_at,
         )
@@ -394,17 +421,18 @@ class Preparer:
         self._outdated.discard(reference.uid)
         try:
             with self._turn(in_background=in_background):
-                return self._call_driver(record, old.details if old else NO_DETAILS)
+                return self._call_driver(record, previous.details if previous else NO_DETAILS)
         except BaseException as error:
             if is_new:
                 self._roll_back(reference, error)
             else:  # a running pod may have the devices
                 self._outdated.add(reference.uid)
                 if isinstance(error, DeviceAbsent):
-                    self._block(reference.uid, old)
+                    self._block(reference.uid, previous)
             raise
 
     def _turn(self, *, in_background: bool) -> contextlib.AbstractContextManager[None]:
+        """Make a recovery wait behind the kubelet's calls, if the vendor's calls are serialized."""
         if in_background and self._driver.is_serialized:
             return self._turns.recovery(self._operations.check_newest)
         return contextlib.nullcontext()
@@ -423,17 +451,19 @@ class Preparer:
             self._prepared.complete(replace(old, cdi=cdi.blocked(old.cdi)))
 
     def _answer_from_record(self, facts: Facts) -> Prepared:
-        """Also adds to the record what has become known since."""
-        old = cast("ClaimRecord", facts.record)
-        devices = [result.device_id for result in old.claim.results_of(self._name)]
-        known = {device: found for device in devices if (found := self._hardware.find(device))}
+        """Returns the checkpoint's devices, after updating it and restoring the CDI file."""
+        previous = cast("ClaimRecord", facts.record)
+        devices = [result.device_id for result in previous.claim.results_of(self._name)]
+        current_hardware = {
+            device: hardware for device in devices if (hardware := self._hardware.find(device))
+        }
         record = replace(
-            old,
-            hardware={**known, **old.hardware},
+            previous,
+            hardware={**current_hardware, **previous.hardware},
             unconfirmed=facts.unconfirmed,
             allocated_at=facts.allocated_at,
         )
-        if record != old:
+        if record != previous:
             self._prepared.update(record)
         self._prepared.restore_cdi_file(record)
         self._update_status(record)
@@ -443,8 +473,8 @@ class Preparer:
         """Returns whether a device is prepared for the claim that its allocation does not have."""
         allocated = [result.device_id for result in claim.results_of(self._name)]
         return not all(
-            any(exclusivity.same_device(held, device) for device in allocated)
-            for held in self._prepared.devices_of(claim.reference.uid) or ()
+            any(exclusivity.same_device(prepared, device) for device in allocated)
+            for prepared in self._prepared.devices_of(claim.reference.uid) or ()
         )
 
     def _call_driver(self, record: ClaimRecord, before: Details) -> Prepared:
@@ -454,16 +484,23 @@ class Preparer:
         return self._answer(finished)
 
     def _update_status(self, record: ClaimRecord) -> None:
-        if record.details.has_status or record.details.generation > 1:  # it may have had one
+        if record.details.has_status or record.details.generation > 1:  # to clear old data
             self._with_status.add(record.claim.reference.uid)
             self._statuses.update(record.claim.reference)
 
     def _answer(self, record: ClaimRecord) -> Prepared:
         results = record.claim.results_of(self._name)
         ids = cdi.device_ids(record.cdi)
-        return tuple(PreparedDevice(result, i) for result, i in zip(results, ids, strict=True))
+        return tuple(
+            PreparedDevice(result, device_ids)
+            for result, device_ids in zip(results, ids, strict=True)
+        )
 
     def _unprepare(self, reference: ClaimReference, check: Check) -> None:
+        """Lock and unprepare one claim of a kubelet's call.
+
+        The vendor is also called once for an unknown claim, but its error is then only logged.
+        """
         names.check_uid("claim UID", reference.uid)
         with self._locks.hold(reference.uid, check):
             if self._repeat_calls or self._prepared.is_known(reference.uid):
@@ -473,7 +510,10 @@ class Preparer:
                 self._remember_unprepared(reference.uid)
 
     def undo(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
-        """A driver that stops begins no queued call, except a rollback. The next one makes it."""
+        """Call the vendor's ``unprepare``, and delete the claim's files.
+
+        During shutdown, a queued call is left to the next instance unless it is a rollback.
+        """
 
         def check() -> None:
             if not is_rollback:
@@ -499,7 +539,10 @@ class Preparer:
                 del self._unprepared[next(iter(self._unprepared))]
 
     def _undo_failed(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
-        """Roll back a failed preparation. Errors are only logged; the next call retries."""
+        """Unprepare a claim whose prepare failed, or that is unknown, and only log any error.
+
+        CallEnded is still raised.
+        """
         try:
             self.undo(reference, is_rollback=is_rollback)
         except CallEnded:

@@ -1,6 +1,6 @@
-"""The records of the claims that this driver has prepared on the node: a file for each claim.
+"""The checkpoints of the claims that this driver has prepared on the node: a file for each claim.
 
-``UID.json`` is the record of a claim that is prepared, or is being prepared. It is renamed to
+``UID.json`` is the checkpoint of a claim that is prepared, or is being prepared. It is renamed to
 ``UID.undo`` when the claim is being unprepared, and ``UID.damaged`` is a copy that could not be
 read. All files of a claim are deleted when it is unprepared. Other files, such as a copy under
 another name, are ignored.
@@ -31,7 +31,7 @@ _DAMAGE: Final = (errno.EIO, _EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP,
 
 
 class RecordFolder:
-    """Reads and writes the record files of claims. Methods may raise StorageError."""
+    """Reads and writes the checkpoint files of claims. Methods may raise StorageError."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -41,7 +41,7 @@ class RecordFolder:
         return self._folder
 
     def open(self) -> None:
-        """Create the folder, and delete temporary files that a crash of the driver left behind."""
+        """Create the directory, and delete temporary files that a crash left behind."""
         try:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
@@ -50,18 +50,18 @@ class RecordFolder:
             raise self._error("use", self._folder, error) from error
 
     def claims(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have a record file: ``.json``, ``.undo`` or ``.damaged``."""
+        """Returns the claims that have a checkpoint file: ``.json``, ``.undo`` or ``.damaged``."""
         return frozenset(claim for claim, _ in self._list())
 
     def stamps(self) -> dict[ClaimUID, list[object]]:
         """Returns for each claim a value that changes whenever one of its files does."""
-        found: dict[ClaimUID, list[object]] = {}
+        stamps: dict[ClaimUID, list[object]] = {}
         for claim, suffix in sorted(self._list()):
-            found.setdefault(claim, []).append((suffix, self._stamp(self._path(claim, suffix))))
-        return found
+            stamps.setdefault(claim, []).append((suffix, self._stamp(self._path(claim, suffix))))
+        return stamps
 
     def parent_stamp(self) -> files.Stamp | None:
-        """Changes when an instance of the driver creates or removes its socket."""
+        """Returns a value that changes when a driver instance creates or removes its socket."""
         return self._stamp(f"{os.path.dirname(self._folder)}/")
 
     def _stamp(self, path: str) -> files.Stamp | None:
@@ -72,13 +72,17 @@ class RecordFolder:
 
     def _list(self) -> list[tuple[ClaimUID, str]]:
         try:
-            found = map(os.path.splitext, os.listdir(self._folder))
+            file_names = map(os.path.splitext, os.listdir(self._folder))
         except FileNotFoundError:
             return []
         except OSError as error:
             raise self._error("read", self._folder, error) from error
-        named = [(ClaimUID(uid), suffix) for uid, suffix in found if suffix in _SUFFIXES]
-        return [(c, suffix) for c, suffix in named if names.is_uuid(c) or self._has_own_record(c)]
+        candidates = [(ClaimUID(uid), suffix) for uid, suffix in file_names if suffix in _SUFFIXES]
+        return [
+            (claim, suffix)
+            for claim, suffix in candidates
+            if names.is_uuid(claim) or self._has_own_record(claim)
+        ]
 
     def _has_own_record(self, claim: ClaimUID) -> bool:
         try:
@@ -87,7 +91,7 @@ class RecordFolder:
             return False
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
-        """Returns the claim's record, or None. Raises InvalidObject if the record is damaged."""
+        """Returns the claim's checkpoint, or None. Raises InvalidObject if it is damaged."""
         for suffix in (_RECORD, _UNDO):
             path = self._path(claim, suffix)
             try:
@@ -109,7 +113,7 @@ class RecordFolder:
         return any(self._stamp(self._path(claim, suffix)) for suffix in _SUFFIXES)
 
     def write(self, record: ClaimRecord) -> None:
-        """Write the record atomically. Sync it to disk only if the claim is fully prepared."""
+        """Write the checkpoint atomically. Sync it to disk only if the claim is fully prepared."""
         path = self._path(record.claim.reference.uid, _RECORD)
         write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
 
@@ -117,6 +121,7 @@ class RecordFolder:
         self._rename(claim, _RECORD, _UNDO)
 
     def set_aside(self, claim: ClaimUID) -> None:
+        """Rename a damaged checkpoint, so that it is no longer read."""
         self._rename(claim, _RECORD, _DAMAGED)
         self._rename(claim, _UNDO, _DAMAGED)
 
@@ -139,7 +144,7 @@ class RecordFolder:
             except OSError as error:
                 if error.errno not in (errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY):
                     raise
-                files.remove(target)  # one of the two is a folder
+                files.remove(target)  # one of the two is a directory
                 os.rename(path, target)
         except FileNotFoundError:
             return

@@ -58,23 +58,26 @@ class Recoverer:
         self._abandoned: frozenset[ClaimUID] = frozenset()
         #: Claims from before the start, which are read before they are prepared again.
         self._inherited: set[ClaimUID] = set()
-        #: Those that had ended when they were last read.
+        #: The claims that had ended when they were last read.
         self._ended: set[ClaimUID] = set()
 
     def open(self, *, folder_is_new: bool) -> None:
         """Note what happened to the files while the driver did not run.
 
-        A record without a CDI file may be left from a rollback to the first release, which knew no
-        records. That looks like a lost file of a running container, so the claim keeps its devices.
-        If the driver's folder is new beside its CDI files, the kubelet was installed anew; it ends
-        the containers of such claims, but never unprepares them.
+        A checkpoint without a CDI file may be left from a rollback to the first release, which knew
+        no checkpoints. That looks like a lost file of a running container, so the claim keeps its
+        devices. If the driver's directory is new beside its CDI files, the kubelet was installed
+        anew; it ends the containers of such claims, but never unprepares them.
         """
         self._lacked_cdi_file = set(self._prepared.without_cdi_file())
         self._abandoned = self._prepared.with_lost_record() if folder_is_new else frozenset()
         self._inherited = set(self._prepared.with_devices())
 
     def end_startup(self) -> None:
-        """Claims that become outdated from now on, as by hotplug, are prepared without a read."""
+        """End the startup phase, in which each claim is read before it is prepared again.
+
+        Claims that become outdated later, for example by hotplug, are prepared without a read.
+        """
         self._inherited &= self.preparer.outdated()
 
     def recover(self, reference: ClaimReference) -> None:
@@ -97,6 +100,7 @@ class Recoverer:
                 self.preparer.undo(record.claim.reference)
 
     def _recover_recorded(self, record: ClaimRecord) -> None:
+        """Recover a claim with a complete checkpoint: release it, or make sure it is prepared."""
         reference = record.claim.reference
         rebooted = record.boot_id != self.preparer.boot_id
         if reference.uid in self._lacked_cdi_file and not (rebooted or record.unconfirmed):
@@ -178,7 +182,8 @@ class Recoverer:
         return record
 
     def _recover_lost(self, reference: ClaimReference) -> None:
-        claim, held = self._current(reference), self._prepared.devices_of(reference.uid)
+        """Recover a claim without a usable checkpoint, from the API server and its CDI file."""
+        claim, prepared_devices = self._current(reference), self._prepared.devices_of(reference.uid)
         if claim is not None and self._may_be_prepared(claim):
             try:
                 self._take_over(claim)
@@ -188,7 +193,7 @@ class Recoverer:
         elif reference.uid in self._abandoned:
             self._prepared.remove(reference.uid)
             _log.warning("stale claim released", reason="the kubelet's folder was deleted")
-        elif held is not None:
+        elif prepared_devices is not None:
             self._prepared.leave_unrecorded(reference)
             self._prepared.report_orphan(reference)
         elif claim is not None:
@@ -198,24 +203,28 @@ class Recoverer:
             _log.warning("claim is deleted and its files are lost; its devices are unknown")
 
     def _take_over(self, claim: Claim) -> None:
-        reference, held = claim.reference, self._prepared.devices_of(claim.reference.uid)
+        """Prepare a claim again if it is certainly on this node. Otherwise keep its devices."""
+        reference, prepared_devices = (
+            claim.reference,
+            self._prepared.devices_of(claim.reference.uid),
+        )
         devices = [result.device_id for result in claim.results_of(self._name)]
         hardware = self._hardware.describe(devices, {})
         if (
-            (held and all(device.pool for device in held))
+            (prepared_devices and all(device.pool for device in prepared_devices))
             or self.preparer.is_on_node(claim)
             or self._hardware.are_local(devices)
         ):
             self._set_up(claim)
             return
         # Pods on any node can have these devices; only the kubelet knows whether one runs here.
-        if held is None:
+        if prepared_devices is None:
             self._prepared.presume(replace(records.new(claim, ""), hardware=hardware))
         if self._hardware.discovered:
             self._prepared.leave_unrecorded(reference)
 
     def _may_be_prepared(self, claim: Claim) -> bool:
-        """Returns whether the allocation of a claim without a record can be what is prepared."""
+        """Returns whether a claim without a checkpoint may be prepared with this allocation."""
         return (
             bool(claim.results_of(self._name))
             and self.preparer.is_on_node(claim) is not False
@@ -228,6 +237,7 @@ class Recoverer:
         _log.warning("stale claim released", reason=reason)
 
     def _current(self, reference: ClaimReference) -> Claim | None:
+        """Read the claim from the API server. Returns None if it is deleted."""
         try:
             return self._claims.read(reference) if reference.name else None
         except ClaimGone:

@@ -1,8 +1,8 @@
 """Prepares claims again if necessary, without waiting for the kubelet.
 
 The kubelet does not repeat NodePrepareResources for a running pod, or after a driver restart. A
-claim is prepared again after a reboot, if its record or its CDI file is damaged or missing, or if
-the driver reports that its container edits have changed. A claim that was half prepared when the
+claim is prepared again after a reboot, if its checkpoint or its CDI file is damaged or missing, or
+if the driver reports that its container edits have changed. A claim that was half prepared when the
 driver ended is unprepared.
 """
 
@@ -27,7 +27,8 @@ _log = structlog.get_logger(__name__)
 #: Seconds between checks of the claims' files, and the longest pause between attempts to recover
 #: the same claim.
 INTERVAL, _LONGEST_PAUSE = 5.0, 300.0
-#: The longest pause while a record is lost: until it is restored, its claim may block all devices.
+#: The longest pause while a checkpoint is lost: until it is restored, its claim may block all
+#: devices.
 _LONGEST_PAUSE_IF_LOST = 20.0
 
 
@@ -49,12 +50,14 @@ class Recovery:
         self._edits_changed = edits_changed
         #: When each claim is due, and the pause after that attempt.
         self._attempts: dict[ClaimUID, tuple[float, float]] = {}
-        #: The names of claims without a record, which cost a list of all claims. Empty if deleted.
+        #: The names of claims without a checkpoint, which cost a list of all claims. Empty if
+        #: deleted.
         self._found: dict[ClaimUID, ClaimReference] = {}
         self._stopping = threading.Event()
 
     def run(self) -> None:
-        choose = self._prepared.claims
+        """Recover all claims once, and then those that need it, until the driver stops."""
+        list_candidates = self._prepared.claims
         while not self._stopping.is_set():
             was_scanned = self._hardware.scanned.is_set()
             try:
@@ -68,8 +71,8 @@ class Recovery:
                     self._attempts.clear()
                 if was_scanned:  # the constructor and the first pools() have had their say
                     self._recoverer.end_startup()
-                self._recover(self._due(choose()))
-                choose = self._recoverer.unfinished
+                self._recover(self._due(list_candidates()))
+                list_candidates = self._recoverer.unfinished
                 self._recoverer.renew_events()
             except StorageError as error:
                 _log.warning("failed to list prepared claims", error=str(error))
@@ -81,12 +84,15 @@ class Recovery:
         self._edits_changed.set()
 
     def _due(self, claims: Collection[ClaimUID]) -> list[ClaimUID]:
+        """Returns the claims whose next attempt is due, and doubles their pauses."""
         now = time.monotonic()
         planned = {claim: self._attempts.get(claim, (now, INTERVAL)) for claim in claims}
         due = [claim for claim, (start, _) in planned.items() if start <= now]
         repeated = {c: (now + planned[c][1], min(2 * planned[c][1], _LONGEST_PAUSE)) for c in due}
         self._attempts = planned | repeated
-        self._found = {claim: found for claim, found in self._found.items() if claim in planned}
+        self._found = {
+            claim: reference for claim, reference in self._found.items() if claim in planned
+        }
         return due
 
     def _recover(self, claims: Collection[ClaimUID]) -> None:
@@ -104,13 +110,14 @@ class Recovery:
             self._recoverer.recover(self._found[claim])
 
     def _look_up(self, claims: Collection[ClaimUID]) -> None:
+        """Find the names of claims of which only the UID is known."""
         if not claims:
             return
         try:
-            found = {reference.uid: reference for reference in self._claims.find(claims)}
+            references = {reference.uid: reference for reference in self._claims.find(claims)}
         except ApiError as error:
             _log.warning(
                 "failed to look up claims whose local record is unusable", error=str(error)
             )
             return
-        self._found |= {claim: ClaimReference("", "", claim) for claim in claims} | found
+        self._found |= {claim: ClaimReference("", "", claim) for claim in claims} | references

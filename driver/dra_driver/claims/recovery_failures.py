@@ -1,4 +1,4 @@
-"""Tells the Node that a claim cannot be prepared again. No kubelet gets that error."""
+"""Reports on the Node that a claim cannot be prepared again, since no kubelet gets that error."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ class RecoveryFailures:
                 self._send()
 
     def renew(self, is_unfinished: Callable[[ClaimUID], bool]) -> None:
-        """Call it every few seconds. The kubelet may have prepared or unprepared a claim since."""
+        """Renew the Events of the claims that still need recovery. Call this every few seconds.
+
+        The kubelet may have prepared or unprepared the other claims in the meantime.
+        """
         with self._lock:
             for claim in list(self._notes):
                 if not is_unfinished(ClaimUID(claim)):

@@ -43,7 +43,7 @@ class StatusRefusals:
         self._report("DeviceStatusFailed", f"{note}: {cause}")
 
     def forget(self, claim: ClaimReference) -> None:
-        """Call it after a write has succeeded."""
+        """Allow a new Event for the claim. Call this after a write has succeeded."""
         with self._lock:
             for subject in (claim, None):
                 if subject in self._reported:

@@ -12,14 +12,14 @@ import structlog
 
 _log = structlog.get_logger(__name__)
 
-#: Bytes of the trial file; about those of a record.
+#: Bytes of the trial file; about those of a checkpoint.
 _SIZE: Final = 4096
 #: Seconds between Events. The API server keeps one for an hour.
 _REPORT_INTERVAL: Final = 1800.0
 
 
 class StorageCheck:
-    """Writes a file without a name into each folder. Two failures in a row count as a fault.
+    """Writes a file without a name into each directory. Two failures in a row count as a fault.
 
     It calls ``withhold(True)`` when a fault begins, and ``withhold(False)`` when it ends.
     """
@@ -42,7 +42,7 @@ class StorageCheck:
         self.error = ""
 
     def check(self) -> None:
-        """Call it every few seconds."""
+        """Try to write, and report when a fault begins or ends. Call this every few seconds."""
         failure = self._try_to_write()
         error = failure if self._has_failed else ""
         self._has_failed = bool(failure)
@@ -68,7 +68,7 @@ class StorageCheck:
                 with tempfile.TemporaryFile(dir=folder, prefix=".") as file:
                     file.write(bytes(_SIZE))
             except FileNotFoundError:
-                continue  # the next claim creates the folder again
+                continue  # the next claim creates the directory again
             except OSError as error:
                 return f"cannot write a file in {folder}: {error.strerror}"
         return ""

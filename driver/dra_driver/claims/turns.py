@@ -20,7 +20,10 @@ _POLL: Final = 0.05
 
 
 class Turns:
-    """Thread-safe. Work keeps its priority for ``limit`` seconds, as long as the kubelet waits."""
+    """Gives the kubelet's calls priority over recoveries. Thread-safe.
+
+    A call keeps its priority for ``limit`` seconds, which is as long as the kubelet waits.
+    """
 
     def __init__(self, limit: float) -> None:
         self._limit = limit
@@ -30,7 +33,7 @@ class Turns:
 
     @contextlib.contextmanager
     def urgent(self) -> Iterator[None]:
-        """The next recovery waits for this block, which may call the vendor several times."""
+        """Make the next recovery wait for this block, which may call the vendor several times."""
         done = threading.Event()
         self._urgent[done] = time.monotonic() + self._limit
         try:

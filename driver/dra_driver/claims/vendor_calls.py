@@ -30,7 +30,9 @@ from dra_service.process import vendor_code
 
 
 class VendorCalls:
-    """``config`` is the type of the driver's parameters, or None if it declares none.
+    """Calls the vendor's driver, and turns what ``prepare`` returns into a CDI document.
+
+    ``config`` is the type of the driver's parameters, or None if it declares none.
 
     ``lock_file`` is locked during each call if the driver has ``SERIALIZE_CALLS``.
     """
@@ -60,9 +62,10 @@ class VendorCalls:
 
     @contextlib.contextmanager
     def _serialized(self, check: Check) -> Iterator[None]:
-        """A file lock also excludes the other instance of the driver in a rolling update.
+        """Run one vendor call at a time, if the driver has ``SERIALIZE_CALLS``.
 
-        ``check`` can end a call that has waited for its turn.
+        The file lock also excludes the other instance of the driver in a rolling update. ``check``
+        can end a call that has waited for the lock.
         """
         if not self.is_serialized:
             yield
@@ -78,11 +81,18 @@ class VendorCalls:
     def _tracked(
         self, method: str, claim: ClaimReference
     ) -> contextlib.AbstractContextManager[None]:
-        """Enter this after the lock: a call that waits for its turn is not the one that hangs."""
+        """Track how long a vendor call runs, so that a hung call is reported.
+
+        Enter this after taking the lock, because a call that only waits for the lock is not hung.
+        """
         return self._calls.track(method, claim=f"{claim.namespace}/{claim.name}", uid=claim.uid)
 
     def prepare(self, record: ClaimRecord, before: Details, check: Check) -> ClaimRecord:
-        """Returns the record with its CDI document and details. It had the details ``before``."""
+        """Call the vendor's ``prepare``. Returns the checkpoint with CDI document and details.
+
+        Invalid parameters are rejected before the call. The generation of the details rises if they
+        differ from ``previous_details``.
+        """
         results = record.claim.results_of(self._name)
         for result in results if self._config is not None else ():
             configuration(record.claim, result, self._config)
@@ -96,10 +106,11 @@ class VendorCalls:
             problem = next(filter(None, map(wrong_type, devices)), str(error))
             raise self._mistake(f"an invalid item: {problem}") from error
         details = details if any(details) else ()
-        found = Details(details, before.generation + (details != before.devices))
-        return replace(record, cdi=document, details=found)
+        new_details = Details(details, before.generation + (details != before.devices))
+        return replace(record, cdi=document, details=new_details)
 
     def _devices(self, returned: Any, count: int) -> list[PreparedDevice]:
+        """Check that ``prepare`` has returned one valid item for each allocated device."""
         if not hasattr(returned, "__len__"):
             raise self._mistake(f"{type(returned).__name__} instead of a list")
         if len(returned) != count:
@@ -108,7 +119,9 @@ class VendorCalls:
         for item in returned:
             if not isinstance(item, ContainerEdits | PreparedDevice):
                 raise self._mistake(f"{type(item).__name__} instead of ContainerEdits")
-        return [PreparedDevice(i) if isinstance(i, ContainerEdits) else i for i in returned]
+        return [
+            PreparedDevice(item) if isinstance(item, ContainerEdits) else item for item in returned
+        ]
 
     def _details(self, result: AllocationResult, device: PreparedDevice) -> JSON:
         if device.data is None and device.network is None and device.metadata is None:
@@ -116,8 +129,8 @@ class VendorCalls:
         if problem := wrong_type(replace(device, edits=ContainerEdits())):
             raise self._mistake(f"an invalid item: {problem}")
         details = device_details.to_json(device)
-        for found in device_data(details, Path(result.device)):
-            raise self._mistake(f"an invalid item: {found}")
+        for violation in device_data(details, Path(result.device)):
+            raise self._mistake(f"an invalid item: {violation}")
         return details
 
     def _document(
@@ -128,21 +141,23 @@ class VendorCalls:
     ) -> JSON:
         uid: ClaimUID = record.claim.reference.uid
         pairs = list(zip(results, devices, strict=True))
-        described = {result.main_request for result, d in pairs if d.metadata is not None}
-        named, annotations = [], {}
+        requests_with_metadata = {
+            result.main_request for result, device in pairs if device.metadata is not None
+        }
+        cdi_devices, annotations = [], {}
         for index, (result, device) in enumerate(pairs):
             name, edits, request = (
                 cdi.device_name(uid, index, result),
                 device.edits,
                 result.main_request,
             )
-            if request in described:
-                inside = device_details.container_path(record.claim, self._name, request)
-                mount = Mount(self._metadata.path(uid, request), inside)
+            if request in requests_with_metadata:
+                container_path = device_details.container_path(record.claim, self._name, request)
+                mount = Mount(self._metadata.path(uid, request), container_path)
                 edits = replace(edits, mounts=(*edits.mounts, mount))
-            named.append((name, edits))
+            cdi_devices.append((name, edits))
             annotations[name] = cdi.device_annotation(result)
-        return cdi.document(self._kind, named, annotations)
+        return cdi.document(self._kind, cdi_devices, annotations)
 
     def _mistake(self, what: str) -> PreparationFailed:
         return PreparationFailed(

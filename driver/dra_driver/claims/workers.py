@@ -29,7 +29,10 @@ _SPARE: Final = 5.0
 
 
 class Workers:
-    """Thread-safe. The work must not raise. Raises ThreadLimitReached."""
+    """A thread pool that grows while all its threads are blocked.
+
+    Thread-safe. Tasks must not raise. :meth:`start` can raise ThreadLimitReached.
+    """
 
     def __init__(self) -> None:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -55,7 +58,7 @@ class Workers:
         self._queue.put(work)
 
     def close(self) -> None:
-        """The threads end once they have taken all work."""
+        """Let the threads end once they have taken all queued tasks."""
         self._closed = True
         self._crowded.set()
         self._queue.put(None)
@@ -74,15 +77,16 @@ class Workers:
                 self._crowded.set()
 
     def _grow(self) -> None:
+        """Add threads whenever tasks are waiting and none of them has started for a while."""
         while self._crowded.wait() and not self._closed:
-            begun = self._begun
+            started_before = self._begun
             time.sleep(_STUCK)
             with self._lock:
                 waiting = self._unfinished - self._threads
                 if waiting <= 0:
                     self._crowded.clear()
-                wanted = min(waiting, self._threads, MOST - self._threads)
-            for _ in range(wanted if begun == self._begun else 0):
+                threads_to_add = min(waiting, self._threads, MOST - self._threads)
+            for _ in range(threads_to_add if started_before == self._begun else 0):
                 if not self._add_thread():
                     break
 

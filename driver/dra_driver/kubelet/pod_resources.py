@@ -23,11 +23,11 @@ def device_plugin_users(folder: Path) -> dict[str, list[str]] | None:
     try:
         with grpc.insecure_channel(f"unix:{socket}", options) as channel:
             lister = services.PodResourcesListerStub(channel)
-            answer = lister.List(messages.ListPodResourcesRequest(), timeout=_TIMEOUT)
+            response = lister.List(messages.ListPodResourcesRequest(), timeout=_TIMEOUT)
     except grpc.RpcError as error:
         raise DraError(f"the kubelet does not answer on {socket}: {error.code().name}") from error
     users: dict[str, list[str]] = {}
-    for pod in answer.pod_resources:
+    for pod in response.pod_resources:
         for resource in {d.resource_name for c in pod.containers for d in c.devices}:
             users.setdefault(resource, []).append(f"{pod.namespace}/{pod.name}")
     return {resource: sorted(pods) for resource, pods in users.items()}

@@ -20,9 +20,10 @@ _REPORT_INTERVAL: Final = 1800.0
 
 
 class RegistrationWait:
-    """Waits for the first registration alone: a kubelet that goes away later will return.
+    """Reports a driver that no kubelet has registered, and withholds its unused devices.
 
-    After ``timeout`` seconds it calls ``withhold(True)``; 0 means never.
+    Only the first registration counts, because a kubelet that goes away later will return. After
+    ``timeout`` seconds it calls ``withhold(True)``; 0 means never.
     """
 
     def __init__(
@@ -46,7 +47,7 @@ class RegistrationWait:
         self._withheld = False
 
     def check(self) -> None:
-        """Call it every few seconds."""
+        """Withhold or offer the devices, and send an Event if due. Call this every few seconds."""
         waited = self._clock() - self._started
         is_missing = not self._once_registered.is_set()
         is_late = is_missing and 0 < self._timeout <= waited
@@ -60,7 +61,10 @@ class RegistrationWait:
             self._report("NotRegistered", self._note())
 
     def must_delete_slices(self) -> bool:
-        """Whether a driver that stops must do so. A kubelet cleans up only for drivers it knows."""
+        """Returns whether a driver that stops has to delete its own slices.
+
+        The kubelet deletes only the slices of drivers that it has registered.
+        """
         if self._once_registered.is_set() or not self._timeout:
             return False
         return self._clock() - self._started >= min(self._timeout, _USUAL)

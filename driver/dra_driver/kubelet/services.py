@@ -42,6 +42,8 @@ _DEADLINE, _MARGIN = 45.0, 1.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
+    """Serves the gRPC service ``Registration``, through which the kubelet finds the driver."""
+
     def __init__(
         self,
         driver: DriverName,
@@ -104,9 +106,9 @@ class DraPlugin:
             results = await self._preparer.prepare(_references(request), timeout, is_active)
         response = self._messages.NodePrepareResourcesResponse()
         for uid, result in results.items():
-            answer = response.claims[uid]
-            answer.error = printable(result.error, _ERROR_MAX)
-            answer.devices.extend(self._device(device) for device in result.value or ())
+            claim_response = response.claims[uid]
+            claim_response.error = printable(result.error, _ERROR_MAX)
+            claim_response.devices.extend(self._device(device) for device in result.value or ())
         return response
 
     async def NodeUnprepareResources(self, request: Any, context: Context) -> Any:
@@ -168,9 +170,9 @@ def _call(context: Context) -> Iterator[tuple[float, Callable[[], bool]]]:
 
     gRPC cancels the handler when the kubelet gives up.
     """
-    left = context.time_remaining()  # None if the kubelet sets no deadline
+    seconds_left = context.time_remaining()  # None if the kubelet sets no deadline
     active = [True]
     try:
-        yield max(0.1, (left or _DEADLINE) - _MARGIN), lambda: active[0]
+        yield max(0.1, (seconds_left or _DEADLINE) - _MARGIN), lambda: active[0]
     finally:
         active[0] = False

@@ -90,6 +90,8 @@ def _unusable(folder: Path, error: OSError) -> StorageError:
 
 
 class SocketLock:
+    """Keeps another instance of the driver from using the same socket paths."""
+
     def __init__(self, sockets: SocketPaths) -> None:
         self.sockets = sockets
         self._lock = files.FileLock(sockets.lock)
@@ -113,12 +115,12 @@ def others_run(own: SocketPaths) -> bool:
 
 
 def _locks_of_others(own: SocketPaths) -> list[Path]:
-    folder, mine = os.path.split(own.lock)
+    folder, own_lock = os.path.split(own.lock)
     try:
-        found = fnmatch.filter(os.listdir(folder), "dra*.lock")  # noqa: PTH208 - much faster
+        lock_names = fnmatch.filter(os.listdir(folder), "dra*.lock")  # noqa: PTH208 - much faster
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return []
-    return [Path(folder, name) for name in found if name != mine]
+    return [Path(folder, name) for name in lock_names if name != own_lock]
 
 
 def remove_stale(path: Path) -> bool:
@@ -150,12 +152,15 @@ def _is_served(path: Path) -> bool:
 
 
 def remove_stale_of_others(own: SocketPaths, driver: DriverName) -> list[Path]:
+    """Remove the sockets and locks of instances that have ended. Returns the removed sockets."""
     for lock in _locks_of_others(own):
         with contextlib.suppress(OSError):
             files.remove_abandoned(lock)
     candidates = [
-        p for p in own.registration.parent.iterdir() if names.is_registration_socket(driver, p.name)
-    ] + [p for p in own.service.parent.glob("dra*.sock") if p.is_socket()]
+        path
+        for path in own.registration.parent.iterdir()
+        if names.is_registration_socket(driver, path.name)
+    ] + [path for path in own.service.parent.glob("dra*.sock") if path.is_socket()]
     removed = []
     for path in candidates:
         if path not in (own.service, own.registration):

@@ -1,8 +1,9 @@
 """A gRPC server on a unix socket, which creates its socket again if somebody removes it.
 
-Sockets are removed when a kubelet is reinstalled or its folders are cleaned up. If the folder was
-removed, too, the driver's container still mounts the deleted folder and cannot create the socket.
-:attr:`UnixServer.last_error` then fails the liveness probe, which restarts the container.
+Sockets are removed when a kubelet is reinstalled or its directories are cleaned up. If the
+directory was removed, too, the driver's container still mounts the deleted directory and cannot
+create the socket. :attr:`UnixServer.last_error` then fails the liveness probe, which restarts the
+container.
 """
 
 from __future__ import annotations
@@ -78,8 +79,8 @@ class UnixServer:
         self._prepare()
         sockets.check_folder(self.path.parent)
         sockets.remove_stale(self.path)
-        # gRPC leaks the resources of a server that fails to start. So the folder and the path are
-        # checked before, and now whether a thread can be started.
+        # gRPC leaks the resources of a server that fails to start. So the directory and the path
+        # are checked before, and now whether a thread can be started.
         if self._server is None:
             threads.start("probe", lambda: None).join()
         self._replace(self._loop.run(self._serve()).result())
@@ -112,11 +113,12 @@ class UnixServer:
             self.path.unlink(missing_ok=True)
 
     def is_intact(self) -> bool:
+        """Returns whether the file at ``path`` is still this server's socket."""
         try:
-            found = self.path.stat()
+            file_stat = self.path.stat()
         except OSError:
             return False
-        return self._socket is not None and os.path.samestat(found, self._socket)
+        return self._socket is not None and os.path.samestat(file_stat, self._socket)
 
     @property
     def last_error(self) -> str:

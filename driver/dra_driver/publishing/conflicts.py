@@ -100,13 +100,16 @@ class PoolNames:
     def without_conflicts(
         self, pools: Sequence[Pool], published: Collection[str] = ()
     ) -> list[Pool]:
-        """``published`` are the pools that have slices of this publisher already."""
+        """Returns the pools whose names no other node uses, and reports the others.
+
+        ``published`` are the pools that have slices of this publisher already.
+        """
         names = frozenset(p.name for p in pools if not _named_after(self._node or "", p.name))
-        new = not names <= self._names
-        self._has_new = self._has_new or new
+        has_new_name = not names <= self._names
+        self._has_new = self._has_new or has_new_name
         self._names = names
         self._contested = self._contested or not names.issubset(published)
-        if names and (new or self._clock() >= self._expires):
+        if names and (has_new_name or self._clock() >= self._expires):
             self._refresh()
         errors = {str(n): self._error(n) for n in sorted(names & self._in_use.keys())}
         self._events.log_new("pool name conflict", {f"pool {n}": e for n, e in errors.items()})
@@ -136,18 +139,24 @@ class PoolNames:
             error = str(failure)
         self._events.log_new("failed to list pools of other nodes", {"pool names": error})
         # A pool that is created later may own the name: in the same second, or on the named node.
-        rare = self._node and not (error or self._has_new or self._names & self._in_use.keys())
-        longest = NAMES_INTERVAL_ON_NODE * len(self._names)
-        self._interval = min(2 * self._interval, longest) if rare else NAMES_INTERVAL
+        is_settled = self._node and not (
+            error or self._has_new or self._names & self._in_use.keys()
+        )
+        longest_interval = NAMES_INTERVAL_ON_NODE * len(self._names)
+        self._interval = min(2 * self._interval, longest_interval) if is_settled else NAMES_INTERVAL
         self._expires = self._clock() + self._interval
-        self._contested = self._contested and not rare
+        self._contested = self._contested and not is_settled
 
     def _read(self) -> Mapping[str, str]:
-        """A node lists the slices of all nodes only if it must, and only around taking a name."""
-        found = self._read_in_use(self._names) if self._node else None
-        if found is None and (self._contested or not self._node):
-            found = self._read_in_use(None)
-        return found or {}
+        """Ask the API server which pool names other nodes use.
+
+        A node lists the slices of all nodes only if the server cannot select by pool name, and only
+        for a short while after it starts to use a name.
+        """
+        in_use = self._read_in_use(self._names) if self._node else None
+        if in_use is None and (self._contested or not self._node):
+            in_use = self._read_in_use(None)
+        return in_use or {}
 
     def _error(self, pool: PoolName) -> str:
         fix = f"rename it to {f'{self._node}/{pool}'!r}" if self._node else "rename one of the two"
@@ -203,17 +212,17 @@ class PublisherConflicts:
         *,
         idle: bool = False,
     ) -> Again:
-        """Find out whether another instance writes the slices. Once that is done, this one may.
+        """Find out whether another publisher writes the slices.
 
-        ``write_mark(name)`` must annotate the slice ``name`` as written by this instance. ``idle``
-        means that this instance has no pools.
+        This instance may write if the result ``is_done``. ``write_mark(name)`` must annotate the
+        slice ``name`` as written by this instance. ``idle`` means that this instance has no pools.
         """
         marks = {s["metadata"]["name"]: mark for s in slices if (mark := publisher_mark(s))}
         self.mark = self.mark or self._first_mark(marks.values())
         self._stopped &= set(marks.values())
-        others = {n: m for n, m in marks.items() if _key(m) != _key(self.mark)}
-        running = {n: m for n, m in others.items() if m not in self._stopped}
-        older = {n: m for n, m in running.items() if idle or m < self.mark}
+        others = {name: mark for name, mark in marks.items() if _key(mark) != _key(self.mark)}
+        running = {name: mark for name, mark in others.items() if mark not in self._stopped}
+        older = {name: mark for name, mark in running.items() if idle or mark < self.mark}
         now = self._clock()
         if self._challenged:
             older = self._check_answer(older, now)
@@ -227,7 +236,7 @@ class PublisherConflicts:
             self._report(self.last_error)
             return Again.after(max(self._next_challenge - now, 0.01))
         self.last_error = ""
-        younger = next((m for m in others.values() if m > self.mark), "")
+        younger = next((mark for mark in others.values() if mark > self.mark), "")
         self._report(
             f"another publisher, {_shown(younger)}, tried to write the same slices and was "
             f"stopped; {self._fix}"
@@ -237,6 +246,7 @@ class PublisherConflicts:
         return Again.on_change()
 
     def _check_answer(self, older: dict[str, str], now: float) -> dict[str, str]:
+        """Check whether the older publisher has restored its mark. Returns the marks to respect."""
         if self._challenged in older:
             self._next_challenge = now + RETRY_INTERVAL
             self.last_error = (
@@ -257,8 +267,10 @@ class PublisherConflicts:
 
     def _first_mark(self, marks: Collection[str]) -> str:
         # After a restart, continue to use the mark that is on the slices.
-        mine = [m for m in marks if _key(m)[1:] == (self._identity,)]
-        return min(mine, default=f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}")
+        own_marks = [mark for mark in marks if _key(mark)[1:] == (self._identity,)]
+        return min(
+            own_marks, default=f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}"
+        )
 
     def _report(self, error: str) -> None:
         self._events.log_new("publisher conflict", {"publisher": error})

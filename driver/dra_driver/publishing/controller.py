@@ -81,15 +81,17 @@ class SliceController:
         self._thread = thread
         self._lock = lock
         self._on_failure = on_failure
-        slices = SliceClient(api, driver, node)
-        events = EventRecorder(sender.send, slices.owner)
+        slice_client = SliceClient(api, driver, node)
+        events = EventRecorder(sender.send, slice_client.owner)
         # Slices without nodeName can be those of a whole cluster.
-        shared = record is None or any(pool.nodes is not Nodes.THIS for pool in record.read())
+        may_have_shared_slices = record is None or any(
+            pool.nodes is not Nodes.THIS for pool in record.read()
+        )
         usage = DeviceUsage(prepared, AllocationClient(api, driver), time.monotonic)
         self._publisher = Publisher(
             driver,
             node,
-            slices,
+            slice_client,
             Retention(driver, usage, record, time.monotonic, held),
             PublisherConflicts(
                 identity,
@@ -105,7 +107,7 @@ class SliceController:
             awaits_registration=awaits_registration,
             holds_lock=lock.is_held,
             watch_shared=self._watch_shared,
-            scopes=tuple(Scope) if shared else (Scope.NODE,),
+            scopes=tuple(Scope) if may_have_shared_slices else (Scope.NODE,),
             pod_interfaces=pod_interfaces,
         )
         #: What has to happen before unused devices are offered again.
@@ -120,8 +122,13 @@ class SliceController:
         )
         metrics.export_call_ages("pools")
         scopes = Scope if node else (Scope.SHARED,)
-        watched = SliceClient(api, driver, node, others)
-        self._watches = {s: SliceWatch(watched, s, eager=shared or s is Scope.NODE) for s in scopes}
+        watch_client = SliceClient(api, driver, node, others)
+        self._watches = {
+            scope: SliceWatch(
+                watch_client, scope, eager=may_have_shared_slices or scope is Scope.NODE
+            )
+            for scope in scopes
+        }
         if node is None:
             self._watch_shared()
         self._publishing: threading.Thread | None = None
@@ -140,7 +147,7 @@ class SliceController:
         self._thread("discovery", self._discovery.run)
 
     def withhold(self, until: str, withheld: bool) -> None:
-        """While withheld, only the devices that claims use stay published, in their present state.
+        """Start or stop publishing only the devices that claims use, in their present state.
 
         ``until`` tells the causes apart, and completes the sentence "withdrawn until …".
         """

@@ -110,34 +110,37 @@ class Discovery:
         failures = 0
         while not self._stopping.is_set():
             self._changed.clear()
-            found = self.discover()
-            ended = self._clock()
-            failures = failures + 1 if found.error else 0
-            self._handle(found)
+            discovery = self.discover()
+            ended_at = self._clock()
+            failures = failures + 1 if discovery.error else 0
+            self._handle(discovery)
             wait = BACKOFF.delay(failures) if failures else self._rescan
             if self._changed.wait(min(wait, self._rescan)):
-                self._stopping.wait(max(DELAY, ended + MIN_INTERVAL - self._clock()))
+                self._stopping.wait(max(DELAY, ended_at + MIN_INTERVAL - self._clock()))
 
     def discover(self) -> DiscoveryResult:
+        """Call ``pools()`` once, and return its pools with the current health taints."""
         self._began = self._clock()
         with self._calls.track("pools"):
-            found = self._ask_driver()
+            reported = self._ask_driver()
         with self._lock:
             self._began = None
-        self._reported = replace(self._reported, error=found.error) if found.error else found
+        self._reported = (
+            replace(self._reported, error=reported.error) if reported.error else reported
+        )
         tainted = self._with_present_taints()
-        if not found.error:
+        if not reported.error:
             self._on_pools(tainted.pools)
         return tainted
 
     def update_taints(self) -> None:
-        """While ``pools()`` hangs, hand over the last pools if their taints change. Thread-safe."""
+        """Pass on the last pools if their taints change while ``pools()`` hangs. Thread-safe."""
         with self._lock:
             if self._began is None or self._clock() < self._began + _TAINTS_WAIT:
                 return
-            before = self._changed_at
+            previous_changes = self._changed_at
             tainted = self._with_present_taints()
-            if self._changed_at != before:
+            if self._changed_at != previous_changes:
                 self._handle(tainted)
 
     def _with_present_taints(self) -> DiscoveryResult:
@@ -215,6 +218,7 @@ class DesiredPools:
             self.update(self._last_report, server_minor)
 
     def update(self, found: DiscoveryResult, server_minor: int) -> None:
+        """Validate the result of a discovery, and report its errors in the log and as Events."""
         self.last_error = found.error
         note = found.error and f"{found.error}; published pools stay unchanged"
         self._events.record("DiscoveryFailed", "", note)
@@ -227,30 +231,49 @@ class DesiredPools:
         self._validator.server = Server(minor, dict.fromkeys(GATES[minor], True))
         results: dict[str, ValidatedPool | str] = dict(found.pool_errors)
         for pool in found.pools:
-            given: object = pool.name  # str() would change a member of an enum
-            name = given if isinstance(given, str) else str(given)
-            twice = f"the driver reports two pools named {name!r}; names must be unique"
-            results[name] = twice if name in results else self._validate(pool)
+            raw_name: object = pool.name  # str() would change a member of an enum
+            name = raw_name if isinstance(raw_name, str) else str(raw_name)
+            duplicate_error = f"the driver reports two pools named {name!r}; names must be unique"
+            results[name] = duplicate_error if name in results else self._validate(pool)
         errors = {name: error for name, error in results.items() if isinstance(error, str)}
-        valid = {PoolName(name): v for name, v in results.items() if not isinstance(v, str)}
-        self.pools = valid | {name: v for name, v in (self.pools or {}).items() if name in errors}
+        valid = {
+            PoolName(name): validated
+            for name, validated in results.items()
+            if not isinstance(validated, str)
+        }
+        self.pools = valid | {
+            name: validated for name, validated in (self.pools or {}).items() if name in errors
+        }
         self.never_valid = frozenset(map(PoolName, errors)).difference(self.pools)
         self.invalid_count = len(errors)
         self.last_error = found.error or "; ".join(errors.values())
-        reasons = (f"{name!r}: {why}" for v in valid.values() for name, why in v.rejected.items())
-        has_devices = any(v.pool.devices for v in valid.values())
+        reasons = (
+            f"{name!r}: {why}"
+            for validated in valid.values()
+            for name, why in validated.rejected.items()
+        )
+        has_devices = any(validated.pool.devices for validated in valid.values())
         self.none_valid = ""
         if not (has_devices or found.error):
             self.none_valid = self.last_error or all_rejected(reasons)
         self._validator.keep_only(self.pools)
 
-        problems = {s: text for v in self.pools.values() for s, text in v.pool.problems.items()}
+        problems = {
+            subject: text
+            for validated in self.pools.values()
+            for subject, text in validated.pool.problems.items()
+        }
         self._events.log_new("driver reports a problem", problems)
         self._events.record_all(
-            "DriverProblem", {s: t and f"{s}: {t}" for s, t in problems.items()}
+            "DriverProblem",
+            {subject: text and f"{subject}: {text}" for subject, text in problems.items()},
         )
-        self._events.log_new("invalid pool", {f"pool {name}": e for name, e in errors.items()})
-        notes = {name: f"{e}; the published pool stays unchanged" for name, e in errors.items()}
+        self._events.log_new(
+            "invalid pool", {f"pool {name}": error for name, error in errors.items()}
+        )
+        notes = {
+            name: f"{error}; the published pool stays unchanged" for name, error in errors.items()
+        }
         self._events.record_all("InvalidPool", notes)
 
     def _validate(self, pool: Pool) -> ValidatedPool | str:
@@ -267,6 +290,7 @@ def _rules_for(server_minor: int) -> int:
 
 
 def all_rejected(reasons: Iterable[str]) -> str:
+    """Returns the message for a driver whose devices are all rejected, or "" without a reason."""
     return next((f"all devices are rejected (DevicesRejected), e.g. {why}" for why in reasons), "")
 
 

@@ -30,7 +30,10 @@ _Index = dict[str, dict[DeviceId, Device]]
 
 
 class OtherDrivers:
-    """``changed`` is called when :meth:`find` may have another answer."""
+    """Indexes the devices of the node's other drivers by UUID and PCI address.
+
+    ``changed`` is called when :meth:`find` may have another answer.
+    """
 
     def __init__(self, api: ApiClient, changed: Callable[[], None]) -> None:
         self._api = api
@@ -51,25 +54,33 @@ class OtherDrivers:
         self._store(slices)
 
     def _store(self, slices: Mapping[str, _Index]) -> None:
-        before, self._slices = self._slices, {name: i for name, i in slices.items() if i}
+        previous, self._slices = (
+            self._slices,
+            {name: index for name, index in slices.items() if index},
+        )
         wanted = self._wanted
-        if _having(wanted, self._slices) != _having(wanted, before):
+        if _having(wanted, self._slices) != _having(wanted, previous):
             self._changed()
 
     def find(self, wanted: Collection[str]) -> Mapping[str, Mapping[DeviceId, Device]]:
-        """Only the thread of the discovery may call this. Raises ApiUnavailable."""
+        """Returns the devices of other drivers that have these UUIDs or PCI addresses.
+
+        Only the thread of the discovery may call this. Raises ApiUnavailable.
+        """
         check_tuple("the UUIDs and PCI addresses to find", wanted)
         names = {text: name for text in wanted if (name := hardware.identity(text))}
         if names and not self._listed.wait(_PATIENCE):
             raise ApiUnavailable("the ResourceSlices of other drivers are not listed yet")
         self._wanted = frozenset(names.values())
-        found = _having(self._wanted, self._slices)
-        gone = {d for name in found for d in self._last.get(name, ()) if d not in found[name]}
-        used = self._in_use(gone)
-        for name, devices in found.items():
+        matches = _having(self._wanted, self._slices)
+        vanished = {
+            d for name in matches for d in self._last.get(name, ()) if d not in matches[name]
+        }
+        used = self._in_use(vanished)
+        for name, devices in matches.items():
             devices.update(item for item in self._last.get(name, {}).items() if item[0] in used)
-        self._last = found
-        return {text: found[name] for text, name in names.items() if found[name]}
+        self._last = matches
+        return {text: matches[name] for text, name in names.items() if matches[name]}
 
     def _in_use(self, devices: Collection[DeviceId]) -> set[DeviceId]:
         self._usage = {

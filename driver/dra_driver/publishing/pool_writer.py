@@ -63,6 +63,8 @@ _RETAINED: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
+    """The state of one attempt to publish a pool."""
+
     facts: steps.Facts
     draft: steps.Draft
     #: Devices that were published or are prepared, and that the draft lacks.
@@ -88,6 +90,7 @@ class Outcome(Enum):
 
 
 def next_step(attempt: Attempt) -> Step:
+    """Returns what an attempt has to do next, in the order of this module's description."""
     if not attempt.draft.publishable:
         return Step.DELETE_SLICES
     needs_trial = bool(attempt.missing) or not attempt.features_are_known
@@ -114,9 +117,9 @@ class RejectedDevices:
         """
         reasons: dict[int, list[str]] = {}
         for path, message in causes:
-            found = _DEVICE.match(path)
-            if found and int(found[1]) < len(rejected.devices):
-                reasons.setdefault(int(found[1]), []).append(f"{path[found.end() :]}: {message}")
+            match = _DEVICE.match(path)
+            if match and int(match[1]) < len(rejected.devices):
+                reasons.setdefault(int(match[1]), []).append(f"{path[match.end() :]}: {message}")
         now = self._clock()
         retry_at = now + RETRY_INTERVAL
         # Forget devices that should have been tried again long ago: they are no longer published.
@@ -124,8 +127,8 @@ class RejectedDevices:
         for index, texts in reasons.items():
             device = rejected.devices[index]
             reason = f"rejected by the API server: {'; '.join(texts).lstrip('.')}"
-            before = self.by_name.get(device.name)
-            versions = (*(before.versions if before else ()), taint_times.without_times(device))
+            previous = self.by_name.get(device.name)
+            versions = (*(previous.versions if previous else ()), taint_times.without_times(device))
             self.by_name[device.name] = steps.Rejection(versions[-_VERSIONS:], reason, retry_at)
         return bool(reasons)
 
@@ -144,6 +147,8 @@ class RejectedDevices:
 
 @dataclass(slots=True)
 class _PoolMemory:
+    """What the writer remembers about a pool between two publications."""
+
     validator: PoolValidator
     rejected: RejectedDevices
     minor: int
@@ -201,8 +206,8 @@ class PoolWriter:
         """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
         pool = valid.pool
         validator = PoolValidator(self._writer.driver, self._writer.node)
-        new = _PoolMemory(validator, RejectedDevices(self._clock), minor)
-        memory = self._memory.setdefault(pool.name, new)
+        initial_memory = _PoolMemory(validator, RejectedDevices(self._clock), minor)
+        memory = self._memory.setdefault(pool.name, initial_memory)
         if memory.minor != minor:  # another version may accept the devices
             memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", valid.rejected)
@@ -228,6 +233,7 @@ class PoolWriter:
                     return Outcome.ACCEPTED
 
     def _begin(self, valid: ValidatedPool, memory: _PoolMemory, *, is_withholding: bool) -> Attempt:
+        """Start an attempt, with a draft that is based only on what is already known."""
         facts = steps.Facts(
             validator=memory.validator,
             minor=memory.minor,
@@ -247,7 +253,11 @@ class PoolWriter:
         )
 
     def _try_features(self, pool: Pool) -> Outcome:
-        """Try the pool's features also if no write is due: a stored slice keeps disabled fields."""
+        """Check with dry runs that the API server stores the pool's features.
+
+        This also runs if no write is due, because a stored slice keeps the fields of a feature that
+        was disabled later.
+        """
         for part in layout.split_pool(pool.devices, pool.shared_counters):
             lacks_feature = self._features.probe(
                 part.as_slice("", pool, 1, 1), self._writer.dry_run
@@ -258,7 +268,10 @@ class PoolWriter:
         return Outcome.ACCEPTED
 
     def _look_up_claims(self, attempt: Attempt) -> Attempt:
-        """Draft the pool with the devices in use. Counting one of them may leave out another."""
+        """Look up which missing devices claims still use, and draft the pool again with them.
+
+        A device in use under a former name can displace another device, which is then missing too.
+        """
         names = attempt.looked_up | attempt.missing
         facts = self._retention.look_up_usage(attempt.facts, names)
         draft = steps.run(facts)
@@ -296,6 +309,7 @@ class PoolWriter:
         self._report_published(attempt)
 
     def delete_others(self, wanted: Collection[PoolName] = ()) -> None:
+        """Delete the slices of all pools except the ``wanted`` ones, and clear their reports."""
         for name in self._memory.keys() - wanted:
             del self._memory[name]
             for by in ("validation", "server", "retention"):
@@ -305,7 +319,7 @@ class PoolWriter:
         self._delete(lambda name: name not in wanted)
 
     def _delete(self, unwanted: Callable[[PoolName], bool]) -> None:
-        failed: ApiError | None = None
+        first_error: ApiError | None = None
         for item in self._store.items():
             try:
                 if unwanted(item["spec"]["pool"]["name"]):
@@ -313,9 +327,9 @@ class PoolWriter:
             except ApiUnavailable:
                 raise
             except ApiError as error:
-                failed = failed or error
-        if failed:
-            raise failed
+                first_error = first_error or error
+        if first_error:
+            raise first_error
 
     def _plan(self, pool: Pool) -> planner.Plan:
         published = [self._writer.as_sent(item) for item in self._store.items()]
@@ -331,8 +345,8 @@ class PoolWriter:
 
     def _remember_written(self, pool: Pool, plan: planner.Plan) -> None:
         self._generations[pool.name] = plan.generation
-        mine = (s for s in self.published() if s.pool == pool.name)
-        self._memory[pool.name].times = taint_times.times(d for s in mine for d in s.devices)
+        pool_slices = (s for s in self.published() if s.pool == pool.name)
+        self._memory[pool.name].times = taint_times.times(d for s in pool_slices for d in s.devices)
         self._metrics.pool_devices.labels(pool.name).set(len(pool.devices))
         self._metrics.pool_generation.labels(pool.name).set(plan.generation)
         if plan.writes:
@@ -349,6 +363,7 @@ class PoolWriter:
     def _metadata_updates(
         self, pool: Pool, published: Collection[PublishedSlice], plan: planner.Plan
     ) -> list[planner.Update]:
+        """Returns updates for the otherwise unchanged slices whose owner or annotation is wrong."""
         planned = {w.name if isinstance(w, planner.Delete) else w.slice.name for w in plan.writes}
         return [
             planner.Update(item)
@@ -359,6 +374,7 @@ class PoolWriter:
         ]
 
     def _try_on_server(self, write: planner.Write) -> Outcome:
+        """Send a dry run if the slice has an untested feature, or a device that was rejected."""
         if isinstance(write, planner.Delete):
             return Outcome.ACCEPTED
         rejected = self._memory[write.slice.pool].rejected

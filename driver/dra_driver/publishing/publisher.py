@@ -7,7 +7,7 @@ instances, only the instance that holds the lock writes. The others also receive
 so that they can take over at any time.
 
 A message only changes what is known, and says how soon the next step is due. Each step compares
-everything anew and returns an :class:`.Again`. So a failed write is never repeated as it was, and
+everything again and returns an :class:`.Again`. So a failed write is never repeated as it was, and
 many changes at once cost one step.
 """
 
@@ -64,7 +64,7 @@ Message = Relisted | WatchEvent | DiscoveryResult
 
 
 class _Inbox:
-    """All that other threads tell the publishing thread. They call :meth:`wake` after a change."""
+    """Carries messages and flags to the publishing thread. Call :meth:`wake` after a change."""
 
     def __init__(self, clock: Callable[[], float], *, awaits_registration: bool) -> None:
         self._clock = clock
@@ -84,11 +84,11 @@ class _Inbox:
         """Pass messages to ``handle`` until a step is due, and no message is left."""
         due_at = self._clock() + until.seconds
         while not self.stopping.is_set():
-            left = due_at - self._clock()
-            if left <= 0 and self._messages.empty():
+            seconds_left = due_at - self._clock()
+            if seconds_left <= 0 and self._messages.empty():
                 return
             try:
-                message = self._messages.get(timeout=min(max(0.0, left), _WAIT_MAX))
+                message = self._messages.get(timeout=min(max(0.0, seconds_left), _WAIT_MAX))
             except queue.Empty:
                 continue
             again = Again.now() if message is None else handle(message)
@@ -200,6 +200,7 @@ class Publisher:
         return self._desired.none_valid or ""
 
     def registered(self) -> None:
+        """Allow new pools to be published, now that a kubelet has registered the driver."""
         self._inbox.awaits_registration = False
         self._inbox.wake()
 
@@ -264,6 +265,7 @@ class Publisher:
         return again
 
     def _reconcile(self) -> Again:
+        """Publish or withdraw the pools, if this instance may write and knows its slices."""
         self._follow_lock()
         if self.standby:
             return Again.after(_LOCK_INTERVAL)
@@ -286,17 +288,19 @@ class Publisher:
         return self._publish()
 
     def _follow_lock(self) -> None:
-        before, self.standby = self.standby, not self._holds_lock()
+        """Stand by or become the publisher, depending on who holds the lock."""
+        was_standby, self.standby = self.standby, not self._holds_lock()
         if self.standby:
             self._last_error = ""
-            if not before:
+            if not was_standby:
                 _log.info("another instance is the publisher, standing by")
                 self._metrics.devices_rejected.clear()  # only the publisher keeps it up to date
                 self._census.reset()
-        elif before:
+        elif was_standby:
             _log.info("became the publisher")
 
     def _publish(self) -> Again:
+        """Publish each desired pool, and delete the slices of all other pools."""
         is_withholding = self._inbox.is_withholding  # another thread may change it
         if self._desired.pools is None and not is_withholding:
             self._last_error = "the driver has not reported its devices yet"
@@ -305,31 +309,37 @@ class Publisher:
         self.features.expire()
         self.features.read_version(self._api.minor_version)
         self._desired.follow_version(self.features.minor or NEWEST.minor)
-        valid = self._collect_pools(is_withholding=is_withholding)
+        validated_pools = self._collect_pools(is_withholding=is_withholding)
         self._census.update(
             self._desired.reported_pools,
             self._retention.removed_in_use,
             valid_count=self._desired.valid_device_count,
             is_withholding=is_withholding,
         )
-        if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):
+        if any(validated.pool.nodes is not Nodes.THIS for validated in validated_pools.values()):
             self._store.require(Scope.SHARED)
             self._watch_shared()
             if not self._store.synced:
                 return Again.now()
-        published = {item["spec"]["pool"]["name"] for item in self._store.items()}
-        pools = self._names.without_conflicts([found.pool for found in valid.values()], published)
+        published_names = {item["spec"]["pool"]["name"] for item in self._store.items()}
+        pools = self._names.without_conflicts(
+            [validated.pool for validated in validated_pools.values()], published_names
+        )
         is_complete = True
         # A kubelet deletes only the slices of drivers that it knows.
         if self._inbox.awaits_registration:
-            is_complete = all(pool.name in published for pool in pools)
-            pools = [pool for pool in pools if pool.name in published]
+            is_complete = all(pool.name in published_names for pool in pools)
+            pools = [pool for pool in pools if pool.name in published_names]
         pools.sort(key=lambda pool: pool.name != self._pools.pacing.first)
         minor = self.features.minor or NEWEST.minor
         publish = partial(self._pools.publish, is_withholding=is_withholding)
-        tasks = {str(p.name): partial(publish, valid[p.name], minor) for p in pools}
-        names = {pool.name for pool in pools} | self._desired.never_valid
-        again = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
+        tasks = {
+            str(pool.name): partial(publish, validated_pools[pool.name], minor) for pool in pools
+        }
+        names_to_keep = {pool.name for pool in pools} | self._desired.never_valid
+        again = self._run(
+            tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names_to_keep)}
+        )
         if not again.is_done:
             return again
         return self._finish(len(pools), is_complete=is_complete)
@@ -355,6 +365,7 @@ class Publisher:
         return pools
 
     def _with_removed_pools(self, valid: _Pools) -> _Pools:
+        """Adds the pools that the driver no longer reports, but whose devices are still in use."""
         pools, invalid = {name: v.pool for name, v in valid.items()}, self._desired.never_valid
         removed = self._retention.removed_pools(self._pools.published(), pools, invalid)
         error = self._retention.usage.last_error
@@ -379,13 +390,14 @@ class Publisher:
         self.withdrawn.set()
 
     def _run(self, tasks: Mapping[str, Callable[[], None]]) -> Again:
+        """Run the tasks in order, even after one has failed. Returns when the next step is due."""
         errors: dict[str, Exception] = {}
         again = Again.on_change()
         for name, task in tasks.items():
             if self._inbox.stopping.is_set():
                 again = Again.now()  # not done, but what is written must still be remembered
                 break
-            made = self._writer.writes_made
+            writes_before = self._writer.writes_made
             try:
                 task()
             except NotPublishing:
@@ -397,7 +409,7 @@ class Publisher:
                 continue
             except Exception as error:  # noqa: BLE001 - other pools must be published
                 errors[name] = error
-            if name not in errors or self._writer.writes_made > made:
+            if name not in errors or self._writer.writes_made > writes_before:
                 self._retries.reset(name)  # a half-written pool must not wait for long
         self._retention.remember(self._pools.published())
         self._retries.retain(tasks)

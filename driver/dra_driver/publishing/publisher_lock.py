@@ -52,6 +52,8 @@ class NodeLock(PublisherLock):
 
 
 class LeaseLock(PublisherLock):
+    """A lock that the leader of a Lease holds. A thread keeps renewing the Lease."""
+
     def __init__(self, election: LeaderElection) -> None:
         self.election = election
         self._stopping = threading.Event()

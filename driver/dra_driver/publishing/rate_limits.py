@@ -26,7 +26,7 @@ CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
 
 
 class RetrySchedule:
-    """Has a :class:`.Retry` for each task. A ``Retry-After`` for one task holds for all."""
+    """Schedules the retries of each task. A ``Retry-After`` for one task delays all of them."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -49,10 +49,10 @@ class RetrySchedule:
         for task, error in errors.items():
             retry = self._retries.setdefault(task, Retry())
             again = min(again, retry.fail(now, error, BACKOFF))
-        asked = max(map(retry_after, errors.values()))
-        if asked:
-            self._server_ready_at = now + asked
-        return max(again, Again.after(asked))
+        server_delay = max(map(retry_after, errors.values()))
+        if server_delay:
+            self._server_ready_at = now + server_delay
+        return max(again, Again.after(server_delay))
 
 
 class WriteDelayed(Exception):
@@ -147,6 +147,7 @@ class PoolPacing:
             raise WriteDelayed(0.0, others=True)
 
     def end(self, pool: str) -> None:
+        """Finish a pool update, and start the pause before the next one."""
         now, owed = self._clock(), self._owed.pop(pool, 0.0)
         self._pauses = {name: pause for name, pause in self._pauses.items() if pause[0] > now}
         self._pauses[pool] = now + min(now - self._began + owed, PAUSE_MAX), not owed

@@ -37,7 +37,7 @@ _TAINTS_CURRENT: Final = "taintsCurrent"
 #: Seconds between writes of the file if only attributes have changed.
 _ATTRIBUTES_INTERVAL: Final = 60.0
 
-#: Returns the devices of prepared claims, as their records describe them.
+#: Returns the devices of prepared claims, as their checkpoints describe them.
 Held = Callable[[], Mapping[DeviceId, Hardware]]
 
 
@@ -74,7 +74,7 @@ class PublishedRecord:
         return [removed_devices.merge_published(None, [item]) for item in slices]
 
     def write(self, pools: Sequence[Pool]) -> bool:
-        """Returns whether the file was written."""
+        """Replace the file with these pools. Returns whether that succeeded."""
         slices = [
             wire.slice_to_json(
                 PublishedSlice(
@@ -103,7 +103,7 @@ class PublishedRecord:
 
 
 def _not_evicting(device: Device) -> Device:
-    """A taint that may have been lifted is no reason to evict a pod."""
+    """Returns the device without its NoExecute taints, which may have been lifted since."""
     taints = tuple(t for t in device.taints if t.known_effect is not Effect.NO_EXECUTE)
     return replace(device, taints=taints)
 
@@ -177,22 +177,23 @@ class Retention:
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
     def _remember_held(self) -> None:
-        """Add the devices that only the records of claims know, if file and slices were lost."""
+        """Add the devices that only checkpoints describe, if the file and slices were lost."""
         held = self._held()
         pools = {device.pool for device in held}
-        known = {(pool, device.name) for pool in pools for device in self.last(pool).devices}
+        remembered = {(pool, device.name) for pool in pools for device in self.last(pool).devices}
         for device, hardware in held.items():
-            if (device.pool, device.device) not in known:
+            if (device.pool, device.device) not in remembered:
                 last = self._last.get(device.pool) or Pool(device.pool, (), nodes=hardware.nodes)
                 # What was published since takes precedence.
                 newer = PublishedSlice("", last.name, 1, 1, last.devices, last.shared_counters)
                 older = Pool(last.name, (hardware.device,), hardware.counter_sets)
-                both = removed_devices.merge_published(older, [newer])
+                merged = removed_devices.merge_published(older, [newer])
                 self._last[device.pool] = replace(
-                    last, devices=both.devices, shared_counters=both.shared_counters
+                    last, devices=merged.devices, shared_counters=merged.shared_counters
                 )
 
     def last(self, name: PoolName) -> Pool:
+        """Returns the pool with each device that was ever published, until it is forgotten."""
         return self._last.get(name) or Pool(name, ())
 
     def missing(self, pool: Pool) -> set[DeviceName]:
@@ -206,13 +207,14 @@ class Retention:
         pool = facts.reported.pool.name
         used = self._in_use({DeviceId(self._driver, pool, name) for name in names})
         last = self.last(pool)
-        recent = {d.name: () for d in last.devices if d.name in names}
+        recently_published = {d.name: () for d in last.devices if d.name in names}
         now = self._clock()
         return replace(
             facts,
             last=last,
             in_use={device.device: now - self._removed_at.get(device, now) for device in used},
-            allocations=recent | {device.device: results for device, results in used.items()},
+            allocations=recently_published
+            | {device.device: results for device, results in used.items()},
         )
 
     def _unreported(self, pool: Pool) -> set[DeviceName]:
@@ -227,12 +229,14 @@ class Retention:
         slices = self._published.values()
         published = {DeviceId(self._driver, s.pool, d.name) for s in slices for d in s.devices}
         used = self.usage.in_use(devices, published)
-        names: dict[PoolName, set[DeviceName]] = {}
+        unused_by_pool: dict[PoolName, set[DeviceName]] = {}
         for device in devices:
             if device not in used and self.usage.forget_unused(device):
-                names.setdefault(device.pool, set()).add(device.device)
-        for pool in names.keys() & self._last.keys():
-            self._last[pool] = removed_devices.without_devices(self._last[pool], names[pool])
+                unused_by_pool.setdefault(device.pool, set()).add(device.device)
+        for pool in unused_by_pool.keys() & self._last.keys():
+            self._last[pool] = removed_devices.without_devices(
+                self._last[pool], unused_by_pool[pool]
+            )
             if not self._last[pool].devices:
                 del self._last[pool]
         self._save()
@@ -245,8 +249,8 @@ class Retention:
         if self._recorded is not None and self._record.exists():
             if self._recorded == self._last:
                 return
-            recent = self._clock() < self._recorded_at + _ATTRIBUTES_INTERVAL
-            if recent and _essentials(self._recorded) == _essentials(self._last):
+            was_saved_recently = self._clock() < self._recorded_at + _ATTRIBUTES_INTERVAL
+            if was_saved_recently and _essentials(self._recorded) == _essentials(self._last):
                 return
         written = self._record.write(list(self._last.values()))
         self._recorded, self._recorded_at = dict(self._last) if written else None, self._clock()

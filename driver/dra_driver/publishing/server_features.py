@@ -70,22 +70,22 @@ class ServerFeatures:
         return dict(self._reported)
 
     def read_version(self, minor_version: Callable[[], int]) -> None:
-        """Ask the server at the first call, and at the first after :meth:`forget`."""
+        """Read the server's version, unless it was read since the last :meth:`forget`."""
         if self._is_version_current:
             return
-        before = self.minor
+        previous_minor = self.minor
         try:
             self.minor = minor_version()
         except (ApiForbidden, ApiNotFound):
             self.minor = NEWEST.minor  # dry runs detect the fields that the server lacks
         self._is_version_current = True
-        if self.minor != before:
+        if self.minor != previous_minor:
             _log.info("connected to API server", version=f"1.{self.minor}")
             if notice := newer_notice(self.minor):
                 _log.warning("unknown version of Kubernetes", detail=notice)
 
     def expire(self) -> None:
-        """Forget what is old. A gate can be turned on or off while the driver runs."""
+        """Forget old results, because a gate can be turned on or off while the driver runs."""
         self._events.keep_alive("FeatureUnavailable")  # dra doctor quotes the Event
         now = self._clock()
         if now >= self._node_retry_at:
@@ -139,6 +139,7 @@ class ServerFeatures:
     def _find_rejected(
         self, wanted: PublishedSlice, unknown: Iterable[str], dry_run: DryRun, reason: str
     ) -> bool:
+        """Find the feature for which the server rejects a slice. Returns False if there is none."""
         for gates in _MAY_BE_REJECTED:
             if not set(gates) <= set(unknown):
                 continue
@@ -170,8 +171,8 @@ class ServerFeatures:
     def _set_unavailable(self, gate: str, reason: str, seconds: float) -> None:
         self._available.discard(gate)
         self.unavailable = self.unavailable | {gate: self._clock() + seconds}
-        reported, self._reported[gate] = gate in self._reported, reason
-        if reported:  # reasons may differ each time
+        was_reported, self._reported[gate] = gate in self._reported, reason
+        if was_reported:  # reasons may differ each time
             return
         fields = features.fields_of(gate)
         _log.warning("feature unavailable", feature=gate, fields=fields, reason=reason)

@@ -53,18 +53,23 @@ class SliceClient:
         # An empty value selects slices without nodeName.
         self._queries = {Scope.SHARED: {"fieldSelector": f"spec.driver={driver},spec.nodeName="}}
         if node:
-            own, every = f"spec.driver={driver},spec.nodeName={node}", f"spec.nodeName={node}"
-            self._queries[Scope.NODE] = {"fieldSelector": own if others is None else every}
+            own_slices, node_slices = (
+                f"spec.driver={driver},spec.nodeName={node}",
+                f"spec.nodeName={node}",
+            )
+            self._queries[Scope.NODE] = {
+                "fieldSelector": own_slices if others is None else node_slices
+            }
 
     def owner(self) -> JSON | None:
         """Returns an owner reference to the Node, so that the slices are deleted with the Node."""
         if self._node is None:
             return None
         try:
-            found = self._api.request("GET", f"/api/v1/nodes/{quote(self._node, safe='')}")
+            node = self._api.request("GET", f"/api/v1/nodes/{quote(self._node, safe='')}")
         except ApiNotFound as error:
             raise ApiNotFound(f"Node {self._node!r} does not exist; check --node-name") from error
-        metadata = found.get("metadata") or {}
+        metadata = node.get("metadata") or {}
         if not metadata.get("uid") or not metadata.get("name"):
             raise ApiUnavailable(
                 f"the API server returned Node {self._node!r} without a name or UID"
@@ -81,11 +86,11 @@ class SliceClient:
         return self._api.minor_version()
 
     def list(self, scope: Scope) -> ListResult:
-        found = list_all(self._api, _PATH, self._queries[scope])
-        items = tuple(item for item in found.items if self._is_own(scope, item))
+        listed = list_all(self._api, _PATH, self._queries[scope])
+        items = tuple(item for item in listed.items if self._is_own(scope, item))
         if self._others and scope is Scope.NODE:
-            self._others.replace(item for item in found.items if not self._is_own(scope, item))
-        return ListResult(items, found.resource_version)
+            self._others.replace(item for item in listed.items if not self._is_own(scope, item))
+        return ListResult(items, listed.resource_version)
 
     def watch(self, scope: Scope, resource_version: str) -> Iterator[WatchEvent]:
         for event in watch(self._api, _PATH, self._queries[scope], resource_version):
@@ -104,12 +109,12 @@ class SliceClient:
         """
         terms = [""] if names is None else [f",spec.pool.name={name}" for name in sorted(names)]
         try:
-            found = [item for term in terms for item in self._node_pools(term)]
+            node_pools = [item for term in terms for item in self._node_pools(term)]
         except ApiInvalid:
             if names is None:
                 raise
             return None
-        return names_in_use(found, self._node)
+        return names_in_use(node_pools, self._node)
 
     def _node_pools(self, term: str) -> Iterator[NodePool]:
         query = {"fieldSelector": f"spec.driver={self._driver}{term}"}
@@ -155,6 +160,8 @@ class SliceClient:
 
 @dataclass(frozen=True, slots=True)
 class Relisted:
+    """A complete list of one scope's slices, which replaces the cached ones."""
+
     scope: Scope
     items: tuple[dict[str, object], ...]
 
@@ -183,12 +190,12 @@ class SliceWatch:
             return
         with contextlib.suppress(NotPublishing):
             read = partial(self._api.list, self._scope)
-            for found in list_and_watch(read, self._changes, self._failed):
-                if isinstance(found, WatchEvent):
-                    handle(found)
+            for update in list_and_watch(read, self._changes, self._failed):
+                if isinstance(update, WatchEvent):
+                    handle(update)
                     continue
-                handle(Relisted(self._scope, found.items))
-                if found.items or self._scope is Scope.NODE:
+                handle(Relisted(self._scope, update.items))
+                if update.items or self._scope is Scope.NODE:
                     self.enabled.set()
                 self.enabled.wait()
 

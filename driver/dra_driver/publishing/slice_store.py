@@ -45,13 +45,16 @@ class SliceStore:
         return self._items.get(name)
 
     def replace(self, scope: Scope, items: tuple[Item, ...]) -> bool:
+        """Replace the slices of a scope with a new list. Returns whether anything changed."""
         for item in items:
             _check(item)
-        known = {n: i for n, i in self._items.items() if _scope(i) is scope}
-        fresh = {item["metadata"]["name"]: _unless_changed(item, known) for item in items}
-        changed = scope not in self._listed or fresh != known
-        others = {n: i for n, i in self._items.items() if _scope(i) is not scope}
-        self._items = others | fresh
+        cached = {name: item for name, item in self._items.items() if _scope(item) is scope}
+        listed = {item["metadata"]["name"]: _unless_changed(item, cached) for item in items}
+        changed = scope not in self._listed or listed != cached
+        other_scopes = {
+            name: item for name, item in self._items.items() if _scope(item) is not scope
+        }
+        self._items = other_scopes | listed
         self._listed.add(scope)
         self._deleted.clear()
         return changed
@@ -61,18 +64,18 @@ class SliceStore:
         metadata = event.object["metadata"]
         name, uid = metadata["name"], metadata["uid"]
         _check(event.object)
-        known = self._items.get(name)
+        cached = self._items.get(name)
         if event.kind == "DELETED":
             self._deleted.discard(uid)
-            if known is None or known["metadata"]["uid"] != uid:
+            if cached is None or cached["metadata"]["uid"] != uid:
                 return False
             del self._items[name]
             return True
         # The event may be older than the server's answer to a write of this publisher.
-        if uid in self._deleted or (known is not None and not _newer(event.object, known)):
+        if uid in self._deleted or (cached is not None and not _newer(event.object, cached)):
             return False
         self._items[name] = event.object
-        return known is None or _written_part(known) != _written_part(event.object)
+        return cached is None or _written_part(cached) != _written_part(event.object)
 
     def update(self, item: Item) -> None:
         _check(item)
@@ -84,8 +87,9 @@ class SliceStore:
 
 
 def owners(item: Mapping[str, Any]) -> list[str]:
-    found = item.get("metadata", {}).get("ownerReferences") or []
-    return [str(o.get("name")) for o in found if o.get("kind") == "Node"]
+    """Returns the names of the Nodes that own the slice."""
+    references = item.get("metadata", {}).get("ownerReferences") or []
+    return [str(owner.get("name")) for owner in references if owner.get("kind") == "Node"]
 
 
 def _written_part(item: Item) -> tuple[object, ...]:
@@ -106,8 +110,8 @@ def _unless_changed(item: Item, known: Mapping[str, Item]) -> Item:
 
     Reusing the copy avoids parsing the slice again.
     """
-    before = known.get(item["metadata"]["name"])
-    return item if before is None or _identity(before) != _identity(item) else before
+    cached = known.get(item["metadata"]["name"])
+    return item if cached is None or _identity(cached) != _identity(item) else cached
 
 
 def _identity(item: Mapping[str, Any]) -> tuple[str, str]:

@@ -93,7 +93,7 @@ class SliceWriter:
         return self._owner
 
     def relist_if_uncertain(self) -> None:
-        """If the last write got no answer, list the slices to find out whether it succeeded.
+        """List the slices if the last write got no response, to find out whether it succeeded.
 
         Waiting for a watch event is not enough, since the watch may have lost its connection too.
         With an outdated cache, two different versions of a pool could get the same generation.
@@ -110,6 +110,7 @@ class SliceWriter:
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
+        """Count a successful write, or note that the result of a failed one is unknown."""
         try:
             yield
             self.writes_made += 1
@@ -142,19 +143,19 @@ class SliceWriter:
     def parse(self, item: Mapping[str, Any]) -> PublishedSlice:
         """Parse a ResourceSlice. An invalid slice is logged and returned without devices."""
         name = item["metadata"]["name"]
-        known = self._parsed.get(name)
-        if known is not None and known[0] is item["spec"]:
-            return known[1]
+        cached = self._parsed.get(name)
+        if cached is not None and cached[0] is item["spec"]:
+            return cached[1]
         try:
-            found = wire.published_slice(item)
+            parsed = wire.published_slice(item)
         except InvalidObject as error:
             self._events.log_new("invalid slice, replacing it", {f"slice {name}": str(error)}, name)
             pool = item["spec"]["pool"]
-            found = PublishedSlice(
+            parsed = PublishedSlice(
                 name, pool["name"], pool["generation"], pool["resourceSliceCount"]
             )
-        self._parsed[name] = (item["spec"], found)
-        return found
+        self._parsed[name] = (item["spec"], parsed)
+        return parsed
 
     def as_sent(self, item: Mapping[str, Any]) -> PublishedSlice:
         """Returns the slice as it was sent, including fields that the API server dropped.
@@ -165,8 +166,10 @@ class SliceWriter:
         write, spec = self._writes.get(published.name), item["spec"]
         if write is None or (write.stored is not spec and write.stored != spec):
             return published
-        known = taint_times.times(published.devices)
-        return replace(write.sent, devices=taint_times.with_known_times(write.sent.devices, known))
+        known_times = taint_times.times(published.devices)
+        return replace(
+            write.sent, devices=taint_times.with_known_times(write.sent.devices, known_times)
+        )
 
     def _body(self, wanted: PublishedSlice) -> dict[str, Any]:
         body = wire.slice_to_json(wanted, self.driver, self.node, self._read_owner())
@@ -248,15 +251,20 @@ class SliceWriter:
             raise
 
     def _update(self, name: str, body: dict[str, Any]) -> dict[str, Any]:
-        known = self._store.get(name)
+        cached = self._store.get(name)
         try:
-            if known is None:
+            if cached is None:
                 raise ApiNotFound(name)  # noqa: TRY301 - deleted while the plan was carried out
-            old = known["metadata"]
+            old_metadata = cached["metadata"]
             marks = body["metadata"]["annotations"]
-            body["metadata"] |= {key: old[key] for key in _KEPT_METADATA if key in old}
-            body["metadata"]["annotations"] = {**(old.get("annotations") or {}), **marks}
-            body["metadata"] |= {"resourceVersion": old["resourceVersion"], "uid": old["uid"]}
+            body["metadata"] |= {
+                key: old_metadata[key] for key in _KEPT_METADATA if key in old_metadata
+            }
+            body["metadata"]["annotations"] = {**(old_metadata.get("annotations") or {}), **marks}
+            body["metadata"] |= {
+                "resourceVersion": old_metadata["resourceVersion"],
+                "uid": old_metadata["uid"],
+            }
             return self._api.update(body)
         except (ApiNotFound, ApiConflict):
             self._relist()  # changed a moment ago: do not wait for the watch

@@ -2,7 +2,7 @@
 
 Listing all claims is the only way to learn that no claim has a device. It is expensive, so it is
 done only when a device goes and after its last claim has gone. In between, the claims that have it
-are known: from the node's records if they are prepared, otherwise by reading just these claims.
+are known: from the node's checkpoints if they are prepared, otherwise by reading just these claims.
 """
 
 from __future__ import annotations
@@ -45,18 +45,21 @@ class AllocationClient:
         self._driver = driver
 
     def of_all(self) -> Mapping[ClaimReference, Results]:
-        found: dict[ClaimReference, Results] = {}
+        """List all claims, and return the driver's allocation results in each."""
+        results_by_claim: dict[ClaimReference, Results] = {}
         for page in self._api.pages(f"{_GROUP}/resourceclaims"):
             if "items" not in page:
                 raise ApiUnavailable("invalid response when listing ResourceClaims")
             for item in page["items"] or []:
                 if results := self._results(item):
                     meta = item["metadata"]
-                    found[ClaimReference(meta["namespace"], meta["name"], meta["uid"])] = results
-        return found
+                    results_by_claim[
+                        ClaimReference(meta["namespace"], meta["name"], meta["uid"])
+                    ] = results
+        return results_by_claim
 
     def of(self, claim: ClaimReference) -> Results:
-        """Returns nothing if the claim is deleted or deallocated."""
+        """Returns the driver's allocation results in one claim; none if the claim is deleted."""
         namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
         try:
             item = self._api.request(
@@ -113,6 +116,7 @@ class DeviceUsage:
         return Again.after(CHECK_INTERVAL) if self._removed else Again.on_change()
 
     def start_round(self) -> None:
+        """Stop tracking the devices that nobody has asked about since the last round."""
         self._removed = {d: t for d, t in self._removed.items() if d in self._checked}
         self._checked = set()
         if not self._removed:
@@ -138,13 +142,13 @@ class DeviceUsage:
         prepared = self._prepared()
         if now >= self._next_if_known:
             self._read_again(prepared)
-        found = self._allocations(devices, prepared)
-        if self._must_list(devices, found, now):
+        allocations = self._allocations(devices, prepared)
+        if self._must_list(devices, allocations, now):
             self._list()
-            found = self._allocations(devices, prepared)
-        for device in found:
+            allocations = self._allocations(devices, prepared)
+        for device in allocations:
             self._removed[device].confirmed = False
-        return {d: found.get(d, ()) for d in devices if not self._removed[d].confirmed}
+        return {d: allocations.get(d, ()) for d in devices if not self._removed[d].confirmed}
 
     def forget_unused(self, device: DeviceId) -> bool:
         """Stop tracking an unused device, unless the scheduler may still be allocating it.
@@ -161,19 +165,23 @@ class DeviceUsage:
     ) -> dict[DeviceId, Results]:
         allocated = {claim.uid: results for claim, results in self._allocated.items()}
         # A prepared claim holds its devices also if it was allocated others since.
-        both = {
-            (uid, r.device_id, r.share_id): r
+        distinct_results = {
+            (uid, result.device_id, result.share_id): result
             for source in (prepared, allocated)
             for uid, results in source.items()
-            for r in results
-            if not r.admin_access
+            for result in results
+            if not result.admin_access
         }
-        found: dict[DeviceId, list[AllocationResult]] = {}
-        for result in both.values():
-            found.setdefault(result.device_id, []).append(result)
+        results_by_device: dict[DeviceId, list[AllocationResult]] = {}
+        for result in distinct_results.values():
+            results_by_device.setdefault(result.device_id, []).append(result)
         # A CDI file may name a device without its pool.
-        either = {d: found.get(d) or found.get(d._replace(pool=PoolName(""))) for d in devices}
-        return {device: results for device, results in either.items() if results}
+        matches = {
+            device: results_by_device.get(device)
+            or results_by_device.get(device._replace(pool=PoolName("")))
+            for device in devices
+        }
+        return {device: results for device, results in matches.items() if results}
 
     def _must_list(
         self, devices: Collection[DeviceId], found: Mapping[DeviceId, Results], now: float
@@ -196,34 +204,41 @@ class DeviceUsage:
 
     def _read_again(self, prepared: Collection[ClaimUID]) -> None:
         """Read the claims that had removed devices in the last list and are not prepared."""
-        known = self._allocated.items()
-        claims = [c for c, results in known if c.uid not in prepared and self._has_removed(results)]
+        allocated = self._allocated.items()
+        claims = [
+            claim
+            for claim, results in allocated
+            if claim.uid not in prepared and self._has_removed(results)
+        ]
         if not claims:
             return
-        began = self._clock()
+        started_at = self._clock()
         try:
             for claim in claims:
                 self._allocated[claim] = self._api.of(claim)
             self.last_error = ""
         except ApiError as error:
             self.last_error = str(error)
-        self._pause(began)
+        self._pause(started_at)
 
     def _list(self) -> None:
-        began = self._clock()
+        started_at = self._clock()
         try:
             listed = self._api.of_all().items()
-            self._allocated = {claim: rs for claim, rs in listed if self._has_removed(rs)}
-            self._listed, self.last_error = began, ""
+            self._allocated = {
+                claim: results for claim, results in listed if self._has_removed(results)
+            }
+            self._listed, self.last_error = started_at, ""
             for state in self._removed.values():
                 state.listed = state.confirmed = True
         except ApiError as error:
             self.last_error = str(error)
-        duration = self._pause(began)
+        duration = self._pause(started_at)
         pause = max(CHECK_INTERVAL if self.last_error else 0.0, _PAUSE_UNKNOWN * duration)
         self._next_if_unknown = self._clock() + pause
 
     def _pause(self, began: float) -> float:
+        """Schedule the next routine check, and return how long this one took."""
         duration = self._clock() - began
         self._next_if_known = self._clock() + max(CHECK_INTERVAL, _PAUSE_KNOWN * duration)
         return duration

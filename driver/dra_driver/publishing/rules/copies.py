@@ -23,11 +23,11 @@ def copy_pool(pool: Pool, previous: Pool | None) -> Pool:
 
     Unchanged devices are the same objects as in ``previous``, which makes later comparisons fast.
     """
-    known = {device.name: device for device in previous.devices} if previous else {}
+    previous_devices = {device.name: device for device in previous.devices} if previous else {}
     devices = []
     for device in pool.devices:
-        same = known.get(device.name)
-        devices.append(same if same == device and same is not None else copy_device(device))
+        old = previous_devices.get(device.name)
+        devices.append(old if old == device and old is not None else copy_device(device))
     return replace(
         pool,
         devices=tuple(devices),
@@ -57,12 +57,12 @@ def _value(value: Any) -> Any:
 
 
 def _part(part: Any) -> Any:
-    found = {}
+    copied_fields = {}
     for name in part.__dataclass_fields__:
         value = getattr(part, name)
         if type(value) in _SIMPLE or value is EMPTY or (type(value) is tuple and not value):
             continue
         copy = deepcopy(dict(value)) if name == "unknown" else _value(value)
         if copy is not value:  # parts that cannot change are shared, and so compare quickly
-            found[name] = copy
-    return replace(part, **found) if found else part
+            copied_fields[name] = copy
+    return replace(part, **copied_fields) if copied_fields else part

@@ -30,6 +30,8 @@ NODE_OPERATIONS: Final = "DRAOptionalNodeOperations"
 
 @dataclass(frozen=True, slots=True)
 class Feature:
+    """The device fields behind one feature gate, and how to do without them."""
+
     #: Names of the fields, for messages.
     fields: str
     is_used: Callable[[Device], bool]
@@ -164,13 +166,13 @@ def _users(gate: str, published: PublishedSlice) -> set[str]:
 
     The result includes "" if a field of the slice itself needs the gate.
     """
-    found: set[str] = set()
+    names: set[str] = set()
     if gate in FEATURES:
         is_used = FEATURES[gate].is_used
-        found = {str(d.name) for d in published.devices if is_used(d)}
+        names = {str(d.name) for d in published.devices if is_used(d)}
     if gate in _OF_SLICES and _OF_SLICES[gate][1](published):
-        found.add("")
-    return found
+        names.add("")
+    return names
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +187,7 @@ class AdaptedPool:
 
 
 def adapt(pool: Pool, missing: Collection[str]) -> AdaptedPool:
+    """Returns the pool as it can be published without the ``missing`` feature gates."""
     withheld: dict[str, str] = {}
     stripped: dict[str, int] = {}
     devices = list(pool.devices)
@@ -208,11 +211,11 @@ def adapt(pool: Pool, missing: Collection[str]) -> AdaptedPool:
 def replacements(pool: Pool, device: Device) -> list[Device]:
     """Returns what the pool's fallback functions publish instead of a device, under other names."""
     return [
-        FEATURES[gate].strip(found)
+        FEATURES[gate].strip(replacement)
         for gate, fallback in pool.fallbacks.items()
         if callable(fallback) and gate in FEATURES and FEATURES[gate].is_used(device)
-        for found in _replacements(device, FEATURES[gate], fallback)
-        if found.name != device.name
+        for replacement in _replacements(device, FEATURES[gate], fallback)
+        if replacement.name != device.name
     ]
 
 
@@ -223,25 +226,26 @@ def _adapted(
     withheld: dict[str, str],
     stripped: dict[str, int],
 ) -> Iterable[Device]:
+    """Yields what to publish without one gate, and notes it in ``withheld`` and ``stripped``."""
     feature = FEATURES[gate]
     for device in devices:
         if not feature.is_used(device):
             yield device
             continue
-        instead = _replacements(device, feature, fallback)
-        if not instead:
+        substitutes = _replacements(device, feature, fallback)
+        if not substitutes:
             withheld[device.name] = gate
             continue
         stripped[gate] = stripped.get(gate, 0) + 1
-        for found in instead:
-            yield feature.strip(found) if feature.is_used(found) else found
+        for substitute in substitutes:
+            yield feature.strip(substitute) if feature.is_used(substitute) else substitute
 
 
 def _replacements(device: Device, feature: Feature, fallback: object) -> Sequence[Device]:
     if callable(fallback):
-        found = fallback(copies.copy_device(device))
-        several = (found,) if isinstance(found, Device) else found or ()
-        return [copies.copy_device(one) for one in several]
+        returned = fallback(copies.copy_device(device))
+        substitutes = (returned,) if isinstance(returned, Device) else returned or ()
+        return [copies.copy_device(substitute) for substitute in substitutes]
     if fallback is None:
         return () if feature.changes_meaning(device) else (device,)
     return () if fallback is Fallback.WITHHOLD else (device,)

@@ -42,14 +42,17 @@ def origins(pool: Pool, names: Collection[DeviceName]) -> dict[DeviceName, Origi
     """Returns the reported device that each name stands for. Removed devices are left out."""
     if not names:
         return {}
-    every = [
+    all_origins = [
         Origin(device, {d.name: d for d in features.replacements(pool, device)})
         for device in pool.devices
     ]
-    known = {name: h for h in every for name in h.replacements}
-    known |= {h.device.name: h for h in every}
-    found = {n: known.get(n) or known.get(DeviceName(pool.current_name(n) or "")) for n in names}
-    return {name: origin for name, origin in found.items() if origin}
+    by_name = {name: origin for origin in all_origins for name in origin.replacements}
+    by_name |= {origin.device.name: origin for origin in all_origins}
+    matches = {
+        name: by_name.get(name) or by_name.get(DeviceName(pool.current_name(name) or ""))
+        for name in names
+    }
+    return {name: origin for name, origin in matches.items() if origin}
 
 
 def remaining(
@@ -73,6 +76,7 @@ def remaining(
 
 
 def _taken(origin: Origin, capacity: str, former: Allocations) -> Quantity:
+    """Returns how much of a capacity claims use through the device's former forms."""
     total = Quantity.whole(0)
     for form, results in former.items():
         size = _size(origin, form, capacity)
@@ -91,6 +95,7 @@ def _size(origin: Origin, form: DeviceName, capacity: str) -> Quantity:
 
 
 def _smaller(device: Device, taken: Mapping[str, Quantity], *, used: bool) -> list[Device]:
+    """Returns the device with its remaining capacity, or nothing if it is unused and too small."""
     capacities = dict(device.capacity)
     for name in taken.keys() & capacities.keys():
         whole = capacities[name]
@@ -102,11 +107,12 @@ def _smaller(device: Device, taken: Mapping[str, Quantity], *, used: bool) -> li
 
 
 def _least(policy: RequestPolicy | None) -> Quantity:
-    """The API server refuses a capacity that is below its default request."""
+    """Returns the smallest valid capacity. The API server refuses one below the default request."""
     return Quantity.whole(0) if policy is None or policy.default is None else policy.default
 
 
 def _limited(capacity: Capacity, value: Quantity) -> Capacity:
+    """Returns the capacity with a lower value, and with a request policy that fits that value."""
     policy = capacity.request_policy
     if policy is not None:
         values = tuple(v for v in policy.valid_values if not value < v)
@@ -126,9 +132,11 @@ def former_form(origin: Origin, name: DeviceName, published: Iterable[Device]) -
     """Returns what to publish for a former form: it has the taints that the device has now."""
     if name == origin.device.name:
         return origin.device
-    known = origin.replacements.get(name) or next((d for d in published if d.name == name), None)
-    form = known or replace(origin.device, name=name)
+    last_form = origin.replacements.get(name) or next(
+        (d for d in published if d.name == name), None
+    )
+    form = last_form or replace(origin.device, name=name)
     # A replacement for a cluster without counters must consume them once the cluster has them.
-    whole = not origin.device.allow_multiple_allocations and len(origin.replacements) < 2
-    counters = origin.device.consumes_counters if whole else form.consumes_counters
+    is_whole_device = not origin.device.allow_multiple_allocations and len(origin.replacements) < 2
+    counters = origin.device.consumes_counters if is_whole_device else form.consumes_counters
     return replace(form, taints=origin.device.taints, consumes_counters=counters)

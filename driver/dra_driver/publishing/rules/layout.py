@@ -51,8 +51,8 @@ class SliceContent:
 
 def split_pool(devices: Devices, counters: Counters = ()) -> list[SliceContent]:
     """Splits a pool into as few slices as possible; an empty pool gets one empty slice."""
-    found = [*split_counters(counters), *map(SliceContent, split_devices(devices))]
-    return found or [SliceContent()]
+    contents = [*split_counters(counters), *map(SliceContent, split_devices(devices))]
+    return contents or [SliceContent()]
 
 
 def split_counters(counters: Counters) -> list[SliceContent]:
@@ -61,27 +61,27 @@ def split_counters(counters: Counters) -> list[SliceContent]:
 
 
 def split_devices(devices: Devices) -> list[Devices]:
-    found: list[Devices] = []
-    at = 0
-    while at < len(devices):
-        size = _slice_size(devices, at)
-        found.append(devices[at : at + size])
-        at += size
-    return found
+    slices: list[Devices] = []
+    start = 0
+    while start < len(devices):
+        size = _slice_size(devices, start)
+        slices.append(devices[start : start + size])
+        start += size
+    return slices
 
 
 def distribute(devices: Devices, count: int) -> list[Devices] | None:
     """Splits the devices into exactly ``count`` non-empty slices, or returns None if impossible."""
     if len(devices) < count:
         return None
-    found: list[Devices] = []
-    at = 0
+    slices: list[Devices] = []
+    start = 0
     for slices_left in reversed(range(count)):
         # As many as possible, but leave one device for each slice after this one.
-        size = min(_slice_size(devices, at), len(devices) - at - slices_left)
-        found.append(devices[at : at + size])
-        at += size
-    return found if at == len(devices) else None
+        size = min(_slice_size(devices, start), len(devices) - start - slices_left)
+        slices.append(devices[start : start + size])
+        start += size
+    return slices if start == len(devices) else None
 
 
 def fits_one_slice(devices: Devices) -> bool:
@@ -89,14 +89,15 @@ def fits_one_slice(devices: Devices) -> bool:
 
 
 def _slice_size(devices: Devices, start: int) -> int:
-    limit, selectors = MAX_DEVICES, 0
+    """Returns how many of the devices from ``start`` on fit into one slice."""
+    limit, selector_bytes = MAX_DEVICES, 0
     for size, device in enumerate(devices[start : start + MAX_DEVICES]):
         if limit == MAX_DEVICES and is_advanced(device):
             if size >= MAX_ADVANCED_DEVICES:
                 return size
             limit = MAX_ADVANCED_DEVICES
         if device.node_selector is not None:
-            selectors += len(repr(device.node_selector))  # a little more than its JSON
-        if size == limit or (size and selectors > _SELECTOR_BYTES):
+            selector_bytes += len(repr(device.node_selector))  # a little more than its JSON
+        if size == limit or (size and selector_bytes > _SELECTOR_BYTES):
             return size
     return min(limit, len(devices) - start)

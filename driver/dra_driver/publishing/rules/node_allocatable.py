@@ -54,6 +54,10 @@ class ConvertedPool:
 
 
 def convert(pool: Pool, minor: int) -> ConvertedPool:
+    """Returns the pool with the node-allocatable field of Kubernetes 1.``minor``.
+
+    The result also describes what that version cannot express.
+    """
     if not any(d.node_allocatable or d.node_allocatable_136 for d in pool.devices):
         return ConvertedPool(pool)
     unsupported: dict[str, None] = {}
@@ -62,26 +66,27 @@ def convert(pool: Pool, minor: int) -> ConvertedPool:
 
 
 def _device(device: Device, minor: int, unsupported: dict[str, None]) -> Device:
-    given = {k: to_137(m) for k, m in device.node_allocatable_136.items()}
-    given |= device.node_allocatable
-    if not given:
+    resources = {name: to_137(mapping) for name, mapping in device.node_allocatable_136.items()}
+    resources |= device.node_allocatable
+    if not resources:
         return device
     if minor >= _FIRST_137:
-        return replace(device, node_allocatable=given, node_allocatable_136={})
+        return replace(device, node_allocatable=resources, node_allocatable_136={})
     if minor < _FIRST:
         unsupported[f"Kubernetes 1.{minor} does not count node resources of devices"] = None
         return replace(device, node_allocatable={}, node_allocatable_136={})
-    older = {}
-    for name, resource in given.items():
+    mappings_136 = {}
+    for name, resource in resources.items():
         if resource.overhead is not None:
             unsupported[f"Kubernetes 1.{minor} has no overhead (resource {name!r})"] = None
         mapping = to_136(resource)
         if mapping is not None:
-            older[name] = mapping
-    return replace(device, node_allocatable={}, node_allocatable_136=older)
+            mappings_136[name] = mapping
+    return replace(device, node_allocatable={}, node_allocatable_136=mappings_136)
 
 
 def accounting(minor: int, inactive_reason: str = "") -> str:
+    """Returns a text for ``/readyz`` that says who counts the node resources of devices."""
     if inactive_reason:
         return f"inactive: {inactive_reason}"
     if minor < _FIRST:

@@ -75,20 +75,24 @@ def plan(
     caller passes what it remembers of them: the pool's generation in ``last_generation``, and the
     ``timeAdded`` of taints in ``taint_memory``.
     """
-    mine = sorted((s for s in actual if s.pool == pool.name), key=lambda s: (s.generation, s.name))
-    known = dict(taint_memory or {}) | taint_times.times(d for s in mine for d in s.devices)
-    wanted = replace(pool, devices=taint_times.with_known_times(pool.devices, known))
-    generation = max((s.generation for s in mine), default=last_generation)
-    same = _same_generation(wanted, mine, generation, name, strict=strict)
+    existing_slices = sorted(
+        (s for s in actual if s.pool == pool.name), key=lambda s: (s.generation, s.name)
+    )
+    known_times = dict(taint_memory or {}) | taint_times.times(
+        d for s in existing_slices for d in s.devices
+    )
+    desired_pool = replace(pool, devices=taint_times.with_known_times(pool.devices, known_times))
+    generation = max((s.generation for s in existing_slices), default=last_generation)
+    same = _same_generation(desired_pool, existing_slices, generation, name, strict=strict)
     if same is not None:
         return same
-    fresh = layout.split_pool(wanted.devices, wanted.shared_counters)
+    fresh = layout.split_pool(desired_pool.devices, desired_pool.shared_counters)
     following = max(generation, last_generation) + 1
     if following <= MAX_GENERATION:
-        return _writes(wanted, mine, following, fresh, name)
+        return _writes(desired_pool, existing_slices, following, fresh, name)
     # There is no higher generation: delete all slices and start again with 1.
-    restart = _writes(wanted, [], 1, fresh, name)
-    return Plan(1, (*(Delete(s.name) for s in mine), *restart.writes))
+    restart = _writes(desired_pool, [], 1, fresh, name)
+    return Plan(1, (*(Delete(s.name) for s in existing_slices), *restart.writes))
 
 
 def _same_generation(
@@ -129,17 +133,17 @@ def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout |
 
     Returns the new contents of all slices, or None if one update is not enough.
     """
-    present = _indexed(current)
+    contents_by_index = _indexed(current)
     count = len(current)
-    if not present or list(present) != list(range(count)):
+    if not contents_by_index or list(contents_by_index) != list(range(count)):
         return None
     if any(s.slice_count != count for s in current):
         return None
     counters = layout.split_counters(pool.shared_counters)
-    others = list(present.values())[len(counters) :]
-    if any(part.counters for part in others):
+    device_parts = list(contents_by_index.values())[len(counters) :]
+    if any(part.counters for part in device_parts):
         return None
-    contents = [part.devices for part in others]
+    contents = [part.devices for part in device_parts]
     if not contents and not pool.devices:
         return counters
     devices = _one_replaced(pool.devices, contents, alone=count == 1)
@@ -149,17 +153,18 @@ def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout |
 def _one_replaced(
     wanted: Devices, contents: Sequence[Devices], *, alone: bool
 ) -> list[Devices] | None:
-    before, changed = 0, 0
+    """Distributes the devices so that only one slice changes, or returns None."""
+    devices_before, changed_index = 0, 0
     for devices in contents[:-1]:
-        if wanted[before : before + len(devices)] != devices:
+        if wanted[devices_before : devices_before + len(devices)] != devices:
             break
-        before += len(devices)
-        changed += 1
-    after = sum(len(devices) for devices in contents[changed + 1 :])
-    middle = wanted[before : len(wanted) - after]
-    proposal = [*contents[:changed], middle, *contents[changed + 1 :]]
+        devices_before += len(devices)
+        changed_index += 1
+    devices_after = sum(len(devices) for devices in contents[changed_index + 1 :])
+    changed_devices = wanted[devices_before : len(wanted) - devices_after]
+    proposal = [*contents[:changed_index], changed_devices, *contents[changed_index + 1 :]]
     # Only the single slice of a pool may be empty.
-    if not layout.fits_one_slice(middle) or not (middle or alone):
+    if not layout.fits_one_slice(changed_devices) or not (changed_devices or alone):
         return None
     return proposal if tuple(d for c in proposal for d in c) == wanted else None
 
@@ -169,49 +174,59 @@ def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
 
     Returns the contents of all slices, or None if the existing slices do not match the pool.
     """
-    present = _indexed(current)
+    contents_by_index = _indexed(current)
     counts = {s.slice_count for s in current}
-    if not present or len(counts) != 1:
+    if not contents_by_index or len(counts) != 1:
         return None
     count = counts.pop()
-    if len(present) >= count or max(present) >= count:
+    if len(contents_by_index) >= count or max(contents_by_index) >= count:
         return None
     counters = layout.split_counters(pool.shared_counters)
-    first = len(counters)
-    existing = {index - first: part.devices for index, part in present.items() if index >= first}
+    first_device_slice = len(counters)
+    existing = {
+        index - first_device_slice: part.devices
+        for index, part in contents_by_index.items()
+        if index >= first_device_slice
+    }
     if not all(existing.values()):
         return None
-    devices = _gaps_filled(pool.devices, existing, count - first)
+    devices = _gaps_filled(pool.devices, existing, count - first_device_slice)
     return None if devices is None else [*counters, *map(SliceContent, devices)]
 
 
 def _gaps_filled(
     wanted: Devices, existing: Mapping[int, Devices], count: int
 ) -> list[Devices] | None:
+    """Distributes the devices over ``count`` slices, keeping the existing ones, or returns None."""
     position = {device.name: at for at, device in enumerate(wanted)}
-    found: list[Devices] = []
-    reached = 0  # the next device to place
+    contents: list[Devices] = []
+    next_position = 0  # the next device to place
     for index, devices in sorted(existing.items()):
         start = position.get(devices[0].name, -1)
-        if start < reached or wanted[start : start + len(devices)] != devices:
+        if start < next_position or wanted[start : start + len(devices)] != devices:
             return None
-        gap = layout.distribute(wanted[reached:start], index - len(found))
+        gap = layout.distribute(wanted[next_position:start], index - len(contents))
         if gap is None:
             return None
-        found += [*gap, devices]
-        reached = start + len(devices)
-    rest = layout.distribute(wanted[reached:], count - len(found)) if count >= len(found) else None
-    return None if rest is None else [*found, *rest]
+        contents += [*gap, devices]
+        next_position = start + len(devices)
+    rest = (
+        layout.distribute(wanted[next_position:], count - len(contents))
+        if count >= len(contents)
+        else None
+    )
+    return None if rest is None else [*contents, *rest]
 
 
 def _indexed(slices: Sequence[PublishedSlice]) -> dict[int, SliceContent] | None:
-    found: dict[int, SliceContent] = {}
+    """Returns the contents of the slices by index, or None if an index is invalid or repeated."""
+    contents: dict[int, SliceContent] = {}
     for published in slices:
         index = slice_index(published.name)
-        if index is None or index in found:
+        if index is None or index in contents:
             return None
-        found[index] = SliceContent(published.devices, published.shared_counters)
-    return dict(sorted(found.items()))
+        contents[index] = SliceContent(published.devices, published.shared_counters)
+    return dict(sorted(contents.items()))
 
 
 def _writes(
@@ -221,10 +236,11 @@ def _writes(
     parts: Layout,
     name: Callable[[int], str],
 ) -> Plan:
+    """Returns the writes that turn the existing slices into ``parts`` with this generation."""
     by_index: dict[int | None, PublishedSlice] = {}
     for published in sorted(mine, key=lambda s: s.generation != generation):
         by_index.setdefault(slice_index(published.name), published)
-    kept: set[str] = set()
+    handled_names: set[str] = set()
     writes: list[Write] = []
     for index, part in enumerate(parts):
         existing = by_index.get(index)
@@ -233,14 +249,14 @@ def _writes(
             wanted = replace(wanted, name=name(index))
             if existing is not None:
                 writes.append(Delete(existing.name))
-                kept.add(existing.name)
+                handled_names.add(existing.name)
             writes.append(Create(wanted))
         else:
             wanted = replace(wanted, name=existing.name)
             if existing != wanted:
                 writes.append(Update(wanted))
-        kept.add(wanted.name)
-    writes.extend(Delete(s.name) for s in mine if s.name not in kept)
+        handled_names.add(wanted.name)
+    writes.extend(Delete(s.name) for s in mine if s.name not in handled_names)
     return Plan(generation, tuple(writes))
 
 

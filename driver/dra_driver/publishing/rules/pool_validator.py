@@ -87,18 +87,18 @@ class PoolValidator:
         self._checked[pool.name] = _Checked(bare, self.server, checked)
         valid, rejected, taints, problems = [], {}, {}, dict(pool.problems)
         counters = {s.name: s.counters for s in pool.shared_counters}
-        for name, (given, invalid) in checked.items():
-            device, reason = given, invalid
-            if reason and (mended := self._with_valid_taints(given)) and mended != given:
-                device, reason = mended, self._reason(mended, pool)
-                shown = ", ".join(str(t) for t in mended.taints if t not in given.taints)
+        for name, (reported, original_reason) in checked.items():
+            device, reason = reported, original_reason
+            if reason and (repaired := self._with_valid_taints(reported)) and repaired != reported:
+                device, reason = repaired, self._reason(repaired, pool)
+                shown = ", ".join(str(t) for t in repaired.taints if t not in reported.taints)
                 problems[f"taints of device {pool.name}/{name}"] = (
-                    f"{invalid}; published as {shown or 'those with the strongest effects'}"
+                    f"{original_reason}; published as {shown or 'those with the strongest effects'}"
                 )
-            if found := reason or _unknown_counter(device, counters):
-                rejected[name] = found
-                if mended := self._with_valid_taints(device):
-                    taints[name] = mended.taints
+            if rejection := reason or _unknown_counter(device, counters):
+                rejected[name] = rejection
+                if repaired := self._with_valid_taints(device):
+                    taints[name] = repaired.taints
             else:
                 valid.append(device)
         pool = replace(pool, devices=tuple(valid), problems=problems)
@@ -112,26 +112,29 @@ class PoolValidator:
             return None
 
     def keep_only(self, pools: Collection[str]) -> None:
-        self._checked = {name: found for name, found in self._checked.items() if name in pools}
+        self._checked = {name: checked for name, checked in self._checked.items() if name in pools}
 
     def _check_devices(self, pool: Pool, bare: Pool) -> dict[str, tuple[Device, str]]:
+        """Returns each device by name, with the reason why it is invalid, or ""."""
         last = self._checked.get(pool.name)
-        known = last.devices if last and (last.bare, last.server) == (bare, self.server) else {}
-        found: dict[str, tuple[Device, str]] = {}
+        cached_verdicts = (
+            last.devices if last and (last.bare, last.server) == (bare, self.server) else {}
+        )
+        verdicts: dict[str, tuple[Device, str]] = {}
         references: list[Device] = []
         for device in pool.devices:
             name = str(device.name)
-            before = known.get(name)
-            if before is not None and before[0] == device:
-                found[name] = before
+            cached = cached_verdicts.get(name)
+            if cached is not None and cached[0] == device:
+                verdicts[name] = cached
                 continue
             reason = ""
             if not any(has_same_verdict(device, other) for other in references):
                 reason = self._reason(device, pool)
                 if not reason:
                     references = [device, *references[: _REFERENCES - 1]]
-            found[name] = (device, reason)
-        return found
+            verdicts[name] = (device, reason)
+        return verdicts
 
     def _check_pool(self, pool: Pool) -> None:
         for kind, listed in (

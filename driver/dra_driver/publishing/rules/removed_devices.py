@@ -32,19 +32,21 @@ def merge_published(last: Pool | None, published: Sequence[PublishedSlice]) -> P
     ordered = sorted(published, key=lambda s: s.generation)
     devices = {d.name: d for d in last.devices} if last else {}
     devices |= {d.name: d for s in ordered for d in s.devices}
-    sets = {s.name: s for s in last.shared_counters} if last else {}
+    counter_sets = {s.name: s for s in last.shared_counters} if last else {}
     for counters in (c for s in ordered for c in s.shared_counters):
-        before = sets.get(counters.name, counters)
-        sets[counters.name] = replace(counters, counters={**before.counters, **counters.counters})
+        previous = counter_sets.get(counters.name, counters)
+        counter_sets[counters.name] = replace(
+            counters, counters={**previous.counters, **counters.counters}
+        )
     newest = ordered[-1]
-    found = Pool(
+    merged = Pool(
         newest.pool,
         tuple(devices.values()),
-        tuple(sets.values()),
+        tuple(counter_sets.values()),
         newest.nodes,
         skip_node_operations=newest.skip_node_operations,
     )
-    return without_devices(found, ())
+    return without_devices(merged, ())
 
 
 def without_devices(pool: Pool, names: Collection[str]) -> Pool:
@@ -77,7 +79,7 @@ def retained_devices(
 
 
 def with_taint(device: Device, taint: DeviceTaint) -> Device:
-    """If the device has no room for the taint, its weakest one gives way."""
+    """Returns the device with the taint added. At the limit, its weakest taint is dropped."""
     others = [other for other in device.taints if other.key != taint.key]
     return replace(device, taints=(*strongest(others, TAINTS_MAX - 1), taint))
 
@@ -130,6 +132,7 @@ def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> De
 
 
 def _typed(device: Device, pool: Pool) -> Device:
+    """Gives a removed partition the type attribute that the pool requires, if it lacks one."""
     name = pool.partition_type_attribute
     if name is None or not device.consumes_counters or name in device.attributes:
         return device
@@ -139,14 +142,17 @@ def _typed(device: Device, pool: Pool) -> Device:
 def _counters(
     sets: Iterable[CounterSet], last: Iterable[CounterSet], devices: Iterable[Device]
 ) -> tuple[CounterSet, ...]:
-    found = {s.name: s for s in sets}
-    before = {s.name: s.counters for s in last}
+    """Returns the pool's counter sets, plus the former counters that the devices still consume."""
+    counter_sets = {s.name: s for s in sets}
+    former_sets = {s.name: s.counters for s in last}
     for consumed in (c for device in devices for c in device.consumes_counters):
-        known = before.get(consumed.counter_set, {})
-        present = found.get(consumed.counter_set, CounterSet(consumed.counter_set))
+        former_counters = former_sets.get(consumed.counter_set, {})
+        present = counter_sets.get(consumed.counter_set, CounterSet(consumed.counter_set))
         missing = {
-            n: known[n] for n in consumed.counters if n in known and n not in present.counters
+            name: former_counters[name]
+            for name in consumed.counters
+            if name in former_counters and name not in present.counters
         }
         if missing:
-            found[present.name] = replace(present, counters={**present.counters, **missing})
-    return tuple(found.values())
+            counter_sets[present.name] = replace(present, counters={**present.counters, **missing})
+    return tuple(counter_sets.values())

@@ -43,6 +43,8 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
+    """What is known about the cluster and about a pool's past when the pool is adapted."""
+
     validator: PoolValidator
     minor: int
     now: float
@@ -61,7 +63,11 @@ class Facts:
 
     def rejected(self, pool: Pool) -> dict[str, Rejection]:
         known = self.rejections
-        return {d.name: r for d in pool.devices if (r := known.get(d.name)) and r.matches(d)}
+        return {
+            device.name: rejection
+            for device in pool.devices
+            if (rejection := known.get(device.name)) and rejection.matches(device)
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,20 +99,20 @@ def convert_node_resources(draft: Draft, facts: Facts) -> Draft:
 
 
 def drop_missing_features(draft: Draft, facts: Facts) -> Draft:
-    found = features.adapt(draft.pool, facts.missing_gates)
+    adapted = features.adapt(draft.pool, facts.missing_gates)
     changes = (
         *draft.changes,
-        *(f"device {name} withheld: needs {gate}" for name, gate in found.withheld.items()),
+        *(f"device {name} withheld: needs {gate}" for name, gate in adapted.withheld.items()),
         *(
-            f"{counted(n, 'device')} without {features.fields_of(g)}"
-            for g, n in found.stripped.items()
-            if n
+            f"{counted(count, 'device')} without {features.fields_of(gate)}"
+            for gate, count in adapted.stripped.items()
+            if count
         ),
-        *(() if found.pool else (f"pool withheld: needs {features.PARTITIONS}",)),
+        *(() if adapted.pool else (f"pool withheld: needs {features.PARTITIONS}",)),
     )
-    withheld = {name: f"it needs {gate}" for name, gate in found.withheld.items()}
+    withheld = {name: f"it needs {gate}" for name, gate in adapted.withheld.items()}
     draft = replace(draft, changes=changes, withheld=withheld)
-    return replace(draft, pool=found.pool) if found.pool else replace(draft, publishable=False)
+    return replace(draft, pool=adapted.pool) if adapted.pool else replace(draft, publishable=False)
 
 
 def taint_while_withholding(draft: Draft, facts: Facts) -> Draft:
@@ -129,18 +135,20 @@ def drop_rejected_devices(draft: Draft, facts: Facts) -> Draft:
 
 
 def count_former_forms(draft: Draft, facts: Facts) -> Draft:
-    """Takes from each device what claims use of it under a former name."""
+    """Subtracts from each device what claims use of it under a former name."""
     if not facts.allocations:
         return draft
     devices = {device.name: device for device in draft.pool.devices}
-    found = forms.origins(facts.reported.pool, facts.allocations.keys() - devices.keys())
+    origins = forms.origins(facts.reported.pool, facts.allocations.keys() - devices.keys())
     replaced: list[DeviceName] = []
-    for origin in {h.device.name: h for h in found.values()}.values():
+    for origin in {other.device.name: other for other in origins.values()}.values():
         if current := [d for d in draft.pool.devices if origin.has_form(d.name)]:
-            former = {n: facts.allocations[n] for n, h in found.items() if h is origin}
+            former = {
+                name: facts.allocations[name] for name, other in origins.items() if other is origin
+            }
             left = {d.name: d for d in forms.remaining(origin, current, former, facts.in_use)}
             gone = {d.name for d in current} - left.keys()
-            devices = {n: left.get(n, d) for n, d in devices.items() if n not in gone}
+            devices = {name: left.get(name, d) for name, d in devices.items() if name not in gone}
             replaced += former.keys() & facts.in_use.keys()
     pool = replace(draft.pool, devices=tuple(devices.values()))
     return replace(draft, pool=pool, replaced=tuple(sorted(replaced)))
@@ -153,12 +161,16 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     kept_forms = _retained_forms(draft, facts)
     last = replace(facts.last, devices=tuple(device for device, _ in kept_forms))
     taints = {device.name: taint for device, taint in kept_forms}
-    old = removed_devices.retained_devices(draft.pool, last, taints, facts.validator.node)
-    old = replace(old, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT))
-    old = drop_missing_features(convert_node_resources(Draft(old), facts), facts).pool
-    old = taint_while_withholding(Draft(old), facts).pool
+    retained_pool = removed_devices.retained_devices(draft.pool, last, taints, facts.validator.node)
+    retained_pool = replace(
+        retained_pool, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT)
+    )
+    retained_pool = drop_missing_features(
+        convert_node_resources(Draft(retained_pool), facts), facts
+    ).pool
+    retained_pool = taint_while_withholding(Draft(retained_pool), facts).pool
     try:
-        valid = facts.validator.validate(old)
+        valid = facts.validator.validate(retained_pool)
     except InvalidValue as error:
         return replace(draft, lost=dict.fromkeys(taints, str(error)))
     lost = {name: r.reason for name, r in facts.rejected(valid.pool).items()} | {**valid.rejected}
@@ -177,7 +189,7 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
     driver, reported = facts.validator.driver, facts.reported
     missing = facts.in_use.keys() - {device.name for device in draft.pool.devices}
     origins = forms.origins(reported.pool, missing)
-    found: list[tuple[Device, DeviceTaint | None]] = []
+    retained: list[tuple[Device, DeviceTaint | None]] = []
     for device in facts.last.devices:
         name, grace = device.name, None
         if name not in missing or name in draft.replaced:
@@ -191,14 +203,14 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
         taints = removed_devices.without_retention_taints(taints, driver)
         taint = removed_devices.removed_taint(driver, facts.in_use[name], grace)
         marked = removed_devices.marked(device, removed=features.TAINTS in facts.missing_gates)
-        found.append((replace(marked, taints=taints), taint))
+        retained.append((replace(marked, taints=taints), taint))
     for name in draft.replaced:
         # A copy is counted exactly while it is published, so another claim may get it.
         counted = name in origins[name].replacements
         form = forms.former_form(origins[name], name, facts.last.devices)
         form = removed_devices.marked(form, removed=False)
-        found.append((form, None if counted else removed_devices.replaced_taint(driver)))
-    return found
+        retained.append((form, None if counted else removed_devices.replaced_taint(driver)))
+    return retained
 
 
 def drop_unused_while_withholding(draft: Draft, facts: Facts) -> Draft:

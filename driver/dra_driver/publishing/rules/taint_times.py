@@ -21,6 +21,7 @@ Times = Mapping[tuple[DeviceName, str, str, str], datetime]
 
 
 def times(devices: Iterable[Device]) -> dict[tuple[DeviceName, str, str, str], datetime]:
+    """Returns ``timeAdded`` of each taint that has one."""
     return {
         _identity(device, taint): taint.time_added
         for device in devices
