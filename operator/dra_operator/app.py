@@ -85,6 +85,7 @@ def run(settings: Settings, control: program.Control) -> int:
 
 
 def build(settings: Settings, control: program.Control) -> Manager:
+    """Returns a manager with all controllers set up, but not running yet."""
     own_handlers.warn_of_operators_registry(handlers.REGISTRY)
     manager = Manager(settings, control, handlers.REGISTRY)
     for setup in CONTROLLERS:

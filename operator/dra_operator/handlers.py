@@ -29,60 +29,74 @@ REGISTRY: Final = kopf.OperatorRegistry()
 
 @kopf.on.login(registry=REGISTRY)
 async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
-    """kopf calls this at its start, and after it has closed the session."""
+    """Give kopf its HTTP session, at its start and after it has closed the last one.
+
+    ``cache/session.py`` creates the session.
+    """
     session: kopf.AiohttpSession = await memo.create_session()
     return session
 
 
 @kopf.on.event(watched(PODS), group="", registry=REGISTRY)
 async def on_pod(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """A pod that gets a tainted device is scheduled for eviction.
+    """Store a pod. ``eviction/controller.py`` evicts it if it has a tainted device.
 
-    One that ends makes room for the next eviction, and may finish a rule or a drain. The health of
-    its devices may start a repair.
+    A pod that ends makes room for the next eviction, and may finish a rule or a drain
+    (``maintenance/controller.py``). The health of its devices may start a repair
+    (``repair/controller.py``).
     """
     _store(PODS, event, memo)
 
 
 @kopf.on.event(watched(CLAIMS), group=DRA_GROUP, registry=REGISTRY)
 async def on_claim(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """An allocation tells which pods a taint evicts, and has devices attached if they need that.
+    """Store a ResourceClaim. ``attaching/controller.py`` attaches and detaches its devices.
 
-    A deallocation has them detached, and may finish a drain.
+    Its allocation tells ``eviction/controller.py`` which pods a taint evicts. A deallocation may
+    finish a drain (``maintenance/controller.py``).
     """
     _store(CLAIMS, event, memo)
 
 
 @kopf.on.event(watched(SLICES), group=DRA_GROUP, registry=REGISTRY)
 async def on_slice(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """A driver's NoExecute taint evicts the pods of its device, and a fault may start a repair.
+    """Store a ResourceSlice. ``eviction/controller.py`` evicts pods for its NoExecute taints.
 
-    A new device is tainted if a DeviceMaintenance selects it.
+    A fault may start a repair (``repair/controller.py``). ``maintenance/controller.py`` taints a
+    new device if a DeviceMaintenance selects it.
     """
     _store(SLICES, event, memo)
 
 
 @kopf.on.event(watched(RULES), group=DRA_GROUP, registry=REGISTRY)
 async def on_taint_rule(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """A NoExecute rule evicts the pods of its devices, and gets the condition EvictionInProgress.
+    """Store a DeviceTaintRule. ``eviction/controller.py`` evicts pods if it is NoExecute.
 
-    Deleting it cancels the evictions that have not begun.
+    ``eviction/rule_status.py`` writes the rule's condition EvictionInProgress. Deleting the rule
+    cancels the evictions that have not begun.
     """
     _store(RULES, event, memo)
 
 
 @kopf.on.event(watched(MAINTENANCES), group=OWN_GROUP, registry=REGISTRY)
 async def on_maintenance(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """Its devices are tainted, and their pods are evicted within their budgets."""
+    """Store a DeviceMaintenance. ``maintenance/controller.py`` drains its devices.
+
+    A drain taints the devices, and evicts their pods within their disruption budgets.
+    """
     _store(MAINTENANCES, event, memo)
 
 
 @kopf.on.event(watched(POLICIES), group=OWN_GROUP, registry=REGISTRY)
 async def on_repair_policy(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """Failed devices that it selects are drained, repaired and tested; suspending it stops that."""
+    """Store a DeviceRepairPolicy. ``repair/controller.py`` repairs the devices that it selects.
+
+    Failed devices are drained, repaired and tested, unless the policy is suspended.
+    """
     _store(POLICIES, event, memo)
 
 
 def _store(plural: str, event: kopf.RawEvent, memo: Any) -> None:
+    """Pass an event to ``cache/reflector.py``, which updates ``cache/store.py``."""
     namespace = event["object"]["metadata"].get("namespace", "")
     memo.reflector_of(plural, namespace).deliver(event["type"], event["object"])

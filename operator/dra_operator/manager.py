@@ -73,6 +73,8 @@ class When(enum.Enum):
 
 @dataclass(slots=True)
 class _Loop:
+    """A controller, with the state of the thread that keeps calling it."""
+
     name: str
     controller: Controller
     when: When
@@ -90,6 +92,12 @@ class _Clock:
 
 
 class Manager:
+    """Runs the controllers, and owns what they share: API client, store, watches and Lease.
+
+    Each module in ``controllers/`` has a ``setup`` function that registers its work with
+    :meth:`add`.
+    """
+
     def __init__(self, settings: Settings, control: program.Control, handlers: Handlers) -> None:
         s = self.settings = settings
         self._control = control
@@ -147,7 +155,7 @@ class Manager:
     def add(
         self, name: str, controller: Controller, when: When = When.LEADING, *, vital: bool = False
     ) -> None:
-        """Add a controller. A ``vital`` one never blocks: ``/healthz`` fails if it does."""
+        """Add a controller. With ``checks_liveness``, ``/healthz`` fails if it blocks."""
         self._loops.append(_Loop(name, controller, when, vital))
         self.metrics.controller_run_seconds.labels(controller=name)
         self.metrics.controller_errors_total.labels(controller=name)
@@ -204,46 +212,52 @@ class Manager:
         return None if self._election is None else self._election.expiry
 
     def sleep(self, seconds: float) -> bool:
-        """Returns False as soon as the operator stops."""
+        """Wait for ``seconds``. Returns False, without waiting further, once the operator stops."""
         return not self._stop.wait(seconds)
 
     # -- threads
 
     def run(self) -> None:
         """Run until ``control`` says to stop."""
-        s = self.settings
+        settings = self.settings
         for loop in self._loops:  # a user's startup handlers may have taken their time
             loop.begun_at = time.monotonic()
         with ExitStack() as stack:
-            if s.http_address is not None:
+            if settings.http_address is not None:
                 checks: dict[str, Check] = {"/healthz": self.health, "/readyz": self._readiness}
-                server = ProbeServer(s.http_address, checks, {"/metrics": self.metrics.text})
+                server = ProbeServer(settings.http_address, checks, {"/metrics": self.metrics.text})
                 server.start()
                 stack.callback(server.stop)
             _log.info(
-                "operator starting", mode=s.mode.value, identity=s.identity, namespaces=s.namespaces
+                "operator starting",
+                mode=settings.mode.value,
+                identity=settings.identity,
+                namespaces=settings.namespaces,
             )
-            watching = threads.start("watches", self._watch)
-            running = [threads.start(x.name, partial(self._repeat, x)) for x in self._loops]
+            watch_thread = threads.start("watches", self._watch)
+            controller_threads = [
+                threads.start(loop.name, partial(self._repeat, loop)) for loop in self._loops
+            ]
             try:
                 while not self._control.stopping:
                     self._control.wait(_VITAL_PAUSE)
             finally:
-                self._shut_down(running)
-            watching.join(_STOP_WATCHES)
+                self._shut_down(controller_threads)
+            watch_thread.join(_STOP_WATCHES)
         _log.info("operator stopped")
 
     def _shut_down(self, running: list[threading.Thread]) -> None:
+        """Stop the controllers, give running work a few seconds, and release the Lease."""
         self._stop.set()
         self._wake_all()
         self.watches.stop()
-        end = time.monotonic() + _STOP
+        deadline = time.monotonic() + _STOP
         for pool in self._pools:
             pool.shutdown(wait=False, cancel_futures=True)
         with self._work_ended:
             self._work_ended.wait_for(lambda: not self._working, _STOP_WORK)
         for thread in running:  # a running renewal would acquire the Lease again
-            thread.join(max(0.0, end - time.monotonic()))
+            thread.join(max(0.0, deadline - time.monotonic()))
         if self._election:
             self._election.release()
         for pool in self._pools:
@@ -260,6 +274,7 @@ class Manager:
             self.sleep(_PAUSE)
 
     def _repeat(self, loop: _Loop) -> None:
+        """Keep calling one controller until the operator stops, pausing as it asks."""
         wake, boundary = self._wakes[loop.name], ErrorBoundary(self.metrics, loop.name)
         duration = self.metrics.controller_run_seconds.labels(controller=loop.name)
         while True:
@@ -286,6 +301,7 @@ class Manager:
         return when is When.ALWAYS or (synced and (when is When.SYNCED or self.may_write()))
 
     def _call(self, loop: _Loop) -> Again:
+        """Call a controller once. Returns when to call it again, with backoff for API errors."""
         try:
             result = loop.controller()
         except ApiError as error:
@@ -313,13 +329,17 @@ class Manager:
     def _readiness(self) -> list[CheckResult]:
         status = self.watches.status
         unwatched = status.unwatched
-        required = "; ".join(unwatched[plural] for plural in (PODS, CLAIMS) if plural in unwatched)
-        synced = "caches synced" if status.synced else status.last_error or "not listed yet"
+        missing_watches = "; ".join(
+            unwatched[plural] for plural in (PODS, CLAIMS) if plural in unwatched
+        )
+        sync_message = "caches synced" if status.synced else status.last_error or "not listed yet"
         return [
             CheckResult(
-                "CanListAndWatch", not required, required or "pods and claims can be watched"
+                "CanListAndWatch",
+                not missing_watches,
+                missing_watches or "pods and claims can be watched",
             ),
-            CheckResult("CacheSynced", status.synced, synced),
+            CheckResult("CacheSynced", status.synced, sync_message),
             CheckResult("WatchesCurrent", self.watches.is_current(), self.watches.describe()),
             # The following checks are for information: they never fail.
             CheckResult("UnwatchedResources", True, "; ".join(unwatched.values()) or "none"),

@@ -23,6 +23,8 @@ _log = structlog.get_logger(__name__)
 
 
 class ClaimStatusClient:
+    """Implements :class:`.ClaimApi` with requests to the API server."""
+
     def __init__(self, api: ApiClient, path: PathResolver) -> None:
         self._api = api
         self._path = path
@@ -43,13 +45,13 @@ class ClaimStatusClient:
         path, version = self._locate(claim)
         body = wire.device_conditions_patch(claim, current.version, entries, version)
         try:
-            answer = claim_status.write(self._api, path, body, claim_status.OPERATOR, device)
+            response = claim_status.write(self._api, path, body, claim_status.OPERATOR, device)
         except ApiConflict as error:
             # Any other conflict means that the resourceVersion has changed.
             if "Apply failed" in str(error):
                 raise ConditionConflict(str(error)) from error
             raise
-        return _parse(answer, version)
+        return _parse(response, version)
 
     def _locate(self, claim: ClaimReference) -> tuple[str, str]:
         path = self._path(CLAIMS)
@@ -69,6 +71,8 @@ def _parse(data: JSON, version: str) -> CurrentClaim:
 
 
 class TaintRuleClient:
+    """Implements :class:`.TaintRuleApi` with requests to the API server."""
+
     def __init__(self, api: ApiClient, path: PathResolver) -> None:
         self._api = api
         self._path = path

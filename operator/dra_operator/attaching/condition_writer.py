@@ -65,8 +65,8 @@ class ConditionWriter:
         conditions already report that the device is ready or has failed.
         """
         with self._lock:
-            turn = self._turns.setdefault(target.claim.uid, threading.Lock())
-        with turn:
+            claim_lock = self._turns.setdefault(target.claim.uid, threading.Lock())
+        with claim_lock:
             return self._write(target, report, deadline)
 
     def _write(
@@ -82,8 +82,8 @@ class ConditionWriter:
             allocated = binding.attach_targets(claim, self._external).get(target.device)
             if allocated is None or not allocated.same_allocation(target):
                 raise ClaimChanged(claim)
-            late = deadline is not None and self._now() >= deadline
-            if late or not binding.may_report(report, allocated, claim.devices):
+            is_expired = deadline is not None and self._now() >= deadline
+            if is_expired or not binding.may_report(report, allocated, claim.devices):
                 raise ClaimChanged(claim)
             entries = binding.status_entries(allocated, report, claim.devices, self._now())
             try:

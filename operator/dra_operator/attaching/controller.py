@@ -132,7 +132,7 @@ class AttachmentController:
         self._dependencies.wake()
 
     def note_taints(self, claim_uids: Collection[str]) -> None:
-        """Look again at the devices of these claims; an attached one has no step due."""
+        """Schedule a step for the idle devices of these claims, because their taints changed."""
         with self._lock:
             for record in self._records.records.values():
                 if record.due == NEVER and record.owner.uid in claim_uids:
@@ -150,13 +150,15 @@ class AttachmentController:
                 self._records.stand_by()
                 return Again.on_change()
             self._start_steps(now)
-            for driver, at in self._list_at.items():
-                if at <= now:
+            for driver, due_at in self._list_at.items():
+                if due_at <= now:
                     self._list_at[driver] = NEVER
                     self._dependencies.submit_for(driver, partial(self._list, driver))
             for name, uid in self._taints.expired_rules():
                 self._dependencies.submit(partial(self._delete_rule, name, uid))
-            due = [r.due for r in self._records.records.values() if self._may_start(r)]
+            due = [
+                record.due for record in self._records.records.values() if self._may_start(record)
+            ]
             return Again.after(min(due + list(self._list_at.values()), default=NEVER) - now)
 
     def _start_steps(self, now: float) -> None:
@@ -180,6 +182,7 @@ class AttachmentController:
             self._taints.delete_rule(name, uid)
 
     def _list(self, driver: DriverName) -> None:
+        """List the fabric's attachments for one driver, and compare them with the claims."""
         clock, result = self._dependencies.clock, "listed"
         listed_at = clock.monotonic()
         with self._lock:

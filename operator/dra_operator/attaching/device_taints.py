@@ -120,7 +120,10 @@ class DeviceTaints:
         return f"the next attempt to attach {device} starts in {delay:g} s"
 
     def taint_attached_elsewhere(self, target: AttachTarget) -> str | None:
-        """Returns the text for an Event, or None if no taint keeps the claim from the device."""
+        """Taint a device that is attached to another node, so that the claim gets another one.
+
+        Returns the text for an Event, or None if no taint keeps the claim from the device.
+        """
         device = target.device
         taint = TemporaryTaint(
             device, self._now() + self._attached_elsewhere_duration, is_attached_elsewhere=True
@@ -155,15 +158,15 @@ class DeviceTaints:
 
     def _searching_claims(self, now: datetime) -> set[str]:
         """Returns the UIDs of the claims that have lately met a device attached elsewhere."""
-        found = set()
+        claim_uids = set()
         for taint, _ in self._rules.values():
             if (
                 taint.is_attached_elsewhere
                 and now < taint.until
                 and taint.device in self._tainted_for
             ):
-                found.add(self._tainted_for[taint.device])
-        return found
+                claim_uids.add(self._tainted_for[taint.device])
+        return claim_uids
 
     def expired_rules(self) -> list[tuple[str, str]]:
         """Returns the name and UID of each rule that should be deleted now.
@@ -172,7 +175,7 @@ class DeviceTaints:
         """
         now = self._now()
         searching = self._searching_claims(now)
-        found = []
+        expired = []
         for uid, (taint, name) in self._rules.items():
             # The scheduler tries one device after another, and must not return to the first.
             is_needed = (
@@ -184,10 +187,10 @@ class DeviceTaints:
             if now >= next_at:
                 pause = timedelta(seconds=_DELETION.delay(attempts + 1))
                 self._deletions[uid] = attempts + 1, now + pause
-                found.append((name, uid))
+                expired.append((name, uid))
         devices = {taint.device for taint, _ in self._rules.values()}
         self._metrics.temporary_taints.set(float(len(devices)))
-        return found
+        return expired
 
     def delete_rule(self, name: str, uid: str) -> None:
         try:
@@ -199,8 +202,8 @@ class DeviceTaints:
 
 
 def _is_tolerated(taint: TemporaryTaint, target: AttachTarget) -> bool:
-    placed = taint_rule(taint).spec.taint
+    device_taint = taint_rule(taint).spec.taint
     return all(
-        any(tolerates(toleration, placed) for toleration in result.tolerations)
+        any(tolerates(toleration, device_taint) for toleration in result.tolerations)
         for result in target.results
     )

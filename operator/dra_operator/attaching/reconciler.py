@@ -54,6 +54,8 @@ _OTHER_CLAIM: Final = "AttachedForOtherClaim"
 
 
 class Reconciler:
+    """Carries out what :func:`binding.next_action` decides, and writes the result to the claim."""
+
     def __init__(
         self,
         *,
@@ -97,11 +99,13 @@ class Reconciler:
             return self._retry(record, target, error)
 
     def _run_step(self, record: AttachmentRecord, target: AttachTarget) -> Again:
-        late = self._clock.now() >= self._deadline(record, target)
+        is_expired = self._clock.now() >= self._deadline(record, target)
         failed = record.failure is not None
         taint = self._evicting_taint(target.claim.uid)
         state = record.condition_state
-        action = binding.next_action(target, state, failed, late, would_be_evicted=bool(taint))
+        action = binding.next_action(
+            target, state, failed, is_expired, would_be_evicted=bool(taint)
+        )
         if action is Action.ATTACH:
             return self._attach(record, target)
         if action is Action.KEEP:
@@ -120,6 +124,7 @@ class Reconciler:
         return binding.deadline(target, record.seen, self._limits.deadline)
 
     def _attach(self, record: AttachmentRecord, target: AttachTarget) -> Again:
+        """Call the attacher's ``attach`` and ``verify``, and set the conditions if both pass."""
         now = self._clock.now()
         start = self._taints.delayed_until(record.device)
         if start is not None and now < start:
@@ -194,6 +199,7 @@ class Reconciler:
     def _attachment_to_join(
         self, record: AttachmentRecord, target: AttachTarget
     ) -> Attachment | None:
+        """Returns another claim's attachment on the same node that this claim may share, if any."""
         with self._lock:
             holders = sharing.holders_to_join(target, self._records.others(record))
         for holder in holders:
@@ -231,6 +237,7 @@ class Reconciler:
             return sharing.is_waiting(record, self._records.others(record))
 
     def _reject(self, record: AttachmentRecord, target: AttachTarget, taint: str) -> Again:
+        """Fail the allocation because of a NoExecute taint, without tainting or detaching."""
         failure = StatusReport(ReportedState.FAILED, binding.TAINTED, taint)
         if record.reported != failure:
             self._report(record, target, failure)
@@ -253,10 +260,12 @@ class Reconciler:
     def _limit_to_deadline(
         self, record: AttachmentRecord, target: AttachTarget, again: Again
     ) -> Again:
-        left = (self._deadline(record, target) - self._clock.now()).total_seconds()
-        if left <= 0:  # the scheduler gives up soon, so a long Retry-After would come too late
+        seconds_left = (self._deadline(record, target) - self._clock.now()).total_seconds()
+        if (
+            seconds_left <= 0
+        ):  # the scheduler gives up soon, so a long Retry-After would come too late
             return min(again, Again.after(self._limits.backoff.maximum))
-        return min(again, Again.after(left))
+        return min(again, Again.after(seconds_left))
 
     def _record_success(self, record: AttachmentRecord, target: AttachTarget) -> None:
         started_at = record.started_at
@@ -270,6 +279,7 @@ class Reconciler:
         self._record_event(record, "Normal", "DeviceAttached", note)
 
     def _reattach_if_lost(self, record: AttachmentRecord, target: AttachTarget) -> Again:
+        """Attach a ready device again if the fabric does not show it on its node alone."""
         if not (record.misplaced and target.node):
             return Again.on_change()
         if record.lost and record.is_first(LOST):
@@ -310,6 +320,7 @@ class Reconciler:
         return again
 
     def _timeout(self, record: AttachmentRecord) -> StatusReport:
+        """Returns the failure to report once the deadline has passed, with its likely cause."""
         within = f"within {self._limits.deadline:g} s of the allocation"
         if record.unwritten:
             message = f"attached, but its condition could not be written {within}"
@@ -367,10 +378,15 @@ class Reconciler:
             return bool(sharing.users_of(owner, self._records.others(record)))
 
     def _has_outdated_neighbour(self, record: AttachmentRecord) -> bool:
-        """Asks the API server whether the last leader has let a waiting claim use the device."""
+        """Returns whether another claim of the device is ready, although the cache says pending.
+
+        This asks the API server, because the previous leader may just have set the conditions.
+        """
         with self._lock:
             others = self._records.others(record)
-            pending = [it.target for it in others if it.condition_state is ConditionState.PENDING]
+            pending = [
+                other.target for other in others if other.condition_state is ConditionState.PENDING
+            ]
         for target in filter(None, pending):
             claim = self._conditions.find_claim(target.claim, target.device)
             if claim and binding.condition_state(target, claim.devices) is ConditionState.READY:
@@ -382,8 +398,8 @@ class Reconciler:
         claim = self._conditions.find_claim(record.claim, record.device)
         if claim is not None:
             with self._lock:
-                is_taken = self._records.take_answer(record, claim, self._clock.now())
-                return Again.on_change() if is_taken and record.target is None else Again.now()
+                is_applied = self._records.take_answer(record, claim, self._clock.now())
+                return Again.on_change() if is_applied and record.target is None else Again.now()
         stays_attached = self._is_used_by_others(record, record.attachment_owner)
         again = self._detach(record)
         if not again.is_done:
@@ -403,6 +419,7 @@ class Reconciler:
     # -- conditions, logs and Events
 
     def _report(self, record: AttachmentRecord, target: AttachTarget, report: StatusReport) -> None:
+        """Write the device's conditions, and update the record from the server's response."""
         failed = report.state is ReportedState.FAILED
         deadline = None if failed else self._deadline(record, target)
         claim = self._conditions.write(target, report, deadline)

@@ -24,10 +24,11 @@ from dra_service.process.retries import Retry
 
 #: The UID of a claim, and one of its devices.
 Key = tuple[str, DeviceId]
-#: Monotonic times. A step that is due NEVER runs once the claim or the fabric changes.
+#: Monotonic times in the far future and the far past. A step that is due NEVER waits until the
+#: claim or the fabric changes, and one that is due in the past runs at once.
 NEVER: Final = float("inf")
 NOW: Final = float("-inf")
-#: So many withdrawn allocations of a claim are no accident.
+#: A claim gets a warning once this many of its allocations have been withdrawn.
 _WITHDRAWALS: Final = 2
 
 
@@ -51,7 +52,7 @@ class AttachmentRecord:
     due: float = NOW
     #: Whether a step is running.
     busy: bool = False
-    #: Whether there has been news of the claim since that step began.
+    #: Whether the claim has changed since that step began.
     has_news: bool = False
     #: When the last step ended.
     reconciled_at: float = NOW
@@ -126,7 +127,7 @@ class AttachmentRecord:
         self.reported_reasons.clear()
 
     def is_first(self, reason: str) -> bool:
-        """Returns True once for each reason of an Event."""
+        """Note that an Event with this reason is sent. Returns False if one was sent already."""
         if reason in self.reported_reasons:
             return False
         self.reported_reasons.add(reason)
@@ -185,9 +186,10 @@ class AttachmentRecords:
     def take_answer(
         self, record: AttachmentRecord, claim: ClaimInUse | None, now: datetime
     ) -> bool:
-        """Take the claim that the API server has sent to a step; None if it is deleted.
+        """Update the records from the claim that a step has read, which is None if it is deleted.
 
-        Returns False if the answer is dropped, since it may be older than other news of the claim.
+        Returns False, and ignores the response, if the claim has changed since the step began: the
+        response may be older than that change.
         """
         if record.has_news:
             return False
@@ -204,7 +206,7 @@ class AttachmentRecords:
                 record.has_news = True
 
     def take_withdrawals(self, uid: str) -> int:
-        """Returns their number if it is worth a warning, and then counts anew. Otherwise 0."""
+        """Returns and resets the claim's count of withdrawn allocations, or 0 while it is low."""
         return self._withdrawals.pop(uid) if self._withdrawals[uid] >= _WITHDRAWALS else 0
 
     def _count_withdrawal(self, uid: str, targets: Mapping[DeviceId, AttachTarget]) -> None:
@@ -225,14 +227,14 @@ class AttachmentRecords:
         self._failed_claims.discard(claim.uid)
         if targets and binding.has_failure(claim):
             self._failed_claims.add(claim.uid)
-        before = self._devices_by_claim.pop(claim.uid, frozenset())
-        for device in before - targets.keys():
+        previous_devices = self._devices_by_claim.pop(claim.uid, frozenset())
+        for device in previous_devices - targets.keys():
             self._release(claim.uid, device)
         for device, target in targets.items():
             self._update_target(claim, device, target, now)
         if targets:
             self._devices_by_claim[claim.uid] = frozenset(targets)
-        return bool(targets or before)
+        return bool(targets or previous_devices)
 
     def _update_target(
         self, claim: ClaimInUse, device: DeviceId, target: AttachTarget, now: datetime
@@ -241,13 +243,13 @@ class AttachmentRecords:
         if record is None:
             owner = AttachmentOwner(self._cluster, claim.namespace, claim.name, claim.uid)
             record = self._add(AttachmentRecord(device, owner, now))
-        before, state = record.target, record.condition_state
+        previous_target, previous_state = record.target, record.condition_state
         record.statuses = claim.devices
-        if before is None or not before.same_allocation(target):
+        if previous_target is None or not previous_target.same_allocation(target):
             record.reset(target, now)
             return
         record.target = target
-        if record.condition_state is not state:
+        if record.condition_state is not previous_state:
             record.due = NOW
 
     def remove(self, uid: str) -> None:
@@ -273,21 +275,25 @@ class AttachmentRecords:
         self, driver: str, attachments: Iterable[Attachment], listed_at: float, now: datetime
     ) -> None:
         """Compare the fabric's attachments with the claims, and schedule repairs of differences."""
-        ours = [it for it in attachments if it.device.driver == driver and self._is_ours(it.owner)]
+        own_attachments = [
+            item
+            for item in attachments
+            if item.device.driver == driver and self._is_ours(item.owner)
+        ]
         listed: dict[DeviceId, list[Attachment]] = {}
-        for item in ours:
+        for item in own_attachments:
             listed.setdefault(item.device, []).append(item)
         for record in self.records.values():
             if record.device.driver != driver:
                 continue
-            of_device = listed.get(record.device, [])
+            device_attachments = listed.get(record.device, [])
             is_outdated = record.busy or record.reconciled_at >= listed_at
             if record.attachment is None or not is_outdated:
-                self._adopt(record, _attachment_of(record, of_device))
+                self._adopt(record, _attachment_of(record, device_attachments))
             if not is_outdated:
-                self._compare_record(record, of_device)
+                self._compare_record(record, device_attachments)
         used = {record.attachment for record in self.records.values()}
-        for item in ours:
+        for item in own_attachments:
             if item not in used and (item.owner.uid, item.device) not in self.records:
                 orphan = AttachmentRecord(
                     item.device, item.owner, now, attachment=item, listed=True
@@ -295,6 +301,7 @@ class AttachmentRecords:
                 self._add(orphan)
 
     def _adopt(self, record: AttachmentRecord, attachment: Attachment | None) -> None:
+        """Note that the claim uses an attachment which the fabric has listed."""
         if attachment is None:
             return
         is_pending = record.target is not None and record.condition_state is ConditionState.PENDING
@@ -321,7 +328,10 @@ class AttachmentRecords:
 
 
 def _attachment_of(record: AttachmentRecord, of_device: list[Attachment]) -> Attachment | None:
-    """Returns the claim's own. If it has none, and a pod may run, returns any on its node."""
+    """Returns the listed attachment that the claim uses, preferring one made for this claim.
+
+    If the claim's pod may be running, another claim's attachment on the same node also counts.
+    """
     candidates = [item for item in of_device if item.owner.uid == record.owner.uid]
     if record.condition_state not in (ConditionState.PENDING, ConditionState.FAILED):
         candidates += of_device

@@ -43,17 +43,18 @@ def _can_overlap(first: AttachTarget, second: AttachTarget) -> bool:
 
 def users_of(owner: AttachmentOwner, others: Records) -> list[AttachTarget]:
     """Returns the allocations that use the attachment of this owner, or may do so."""
-    found = []
+    users = []
     for other in others:
         if other.target is None or other.has_failed:
             continue
         if other.has_unknown_attachment or (other.attachment and other.attachment.owner == owner):
-            found.append(other.target)
-    return found
+            users.append(other.target)
+    return users
 
 
 def holders_to_join(target: AttachTarget, others: Records) -> list[Holder]:
-    found = []
+    """Returns the other claims whose attachment on the same node the target may share."""
+    holders = []
     for other in others:
         if other.target is None or other.has_failed or other.attachment is None:
             continue
@@ -63,30 +64,33 @@ def holders_to_join(target: AttachTarget, others: Records) -> list[Holder]:
         if is_guest and binding.is_awaited(other.target, other.statuses):
             continue
         if other.attachment.node == target.node and _can_overlap(target, other.target):
-            found.append(Holder(other.target, other.attachment))
-    return found
+            holders.append(Holder(other.target, other.attachment))
+    return holders
 
 
 def holders_elsewhere(
     record: AttachmentRecord, target: AttachTarget, others: Records
 ) -> list[AttachTarget]:
     """Returns the allocations on other nodes that keep a workload from the device."""
-    is_monitor = all(result.admin_access for result in target.results)
-    if is_monitor or record.attachment is not None:
+    is_admin_only = all(result.admin_access for result in target.results)
+    if is_admin_only or record.attachment is not None:
         return []
-    found = []
+    holders = []
     for other in others:
         if other.target is None or other.has_failed or other.attachment is None:
             continue
         if other.attachment.node != target.node and _can_overlap(target, other.target):
-            found.append(other.target)
-    return found
+            holders.append(other.target)
+    return holders
 
 
 def request(
     record: AttachmentRecord, target: AttachTarget, others: Records
 ) -> AttachRequest | None:
-    """Returns None if ``attach`` could move or continue the attachment of another claim."""
+    """Returns the request for the attacher, with all claims that share the attachment.
+
+    Returns None if ``attach`` could move or continue the attachment of another claim.
+    """
     if record.attachment is None and _must_be_detached_first(record.owner, target, others):
         return None
     owner = record.attachment_owner
@@ -99,7 +103,10 @@ def request(
 
 
 def _must_be_detached_first(owner: AttachmentOwner, target: AttachTarget, others: Records) -> bool:
-    """A claim that is allocated again can find its name on the last tenant's attachment."""
+    """Returns whether an attachment in this claim's name is left from a claim it cannot share with.
+
+    That happens if another claim joined the attachment, and this claim was then allocated again.
+    """
     for other in others:
         if other.attachment is None or other.attachment.owner != owner:
             continue

@@ -56,6 +56,8 @@ class RulePreview:
 
 
 class ClusterCache:
+    """Indexes pods, claims, slices and rules, and answers which taints evict which pods."""
+
     def __init__(
         self, now: Callable[[], datetime], semantics: TolerationSemantics = taints.API_SEMANTICS
     ) -> None:
@@ -209,6 +211,7 @@ class ClusterCache:
         return self._pool_changed((item.driver, item.pool))
 
     def _pool_changed(self, pool: Pool) -> PodUIDs:
+        """Recompute the taints of a pool. Returns the pods on devices whose taints have changed."""
         old = self._taints_by_pool.get(pool)
         if old == {} and pool in self._slices_by_pool and pool not in self._tainted_slices:
             return NO_PODS  # reading thousands of slices for each of them would delay the start
@@ -236,13 +239,14 @@ class ClusterCache:
         return self._selected_by(rule) | self._selected_by(before)
 
     def _unindex_rule(self, uid: str) -> None:
-        if known := self._rule_taints.pop(uid, None):
-            discard(self._rules_by_maintenance, known.taint.value, uid)
-            discard(self._rules_by_taint_key, known.taint.key, uid)
+        if rule_taint := self._rule_taints.pop(uid, None):
+            discard(self._rules_by_maintenance, rule_taint.taint.value, uid)
+            discard(self._rules_by_taint_key, rule_taint.taint.key, uid)
 
     # -- queries
 
     def decide(self, uid: str) -> EvictionDecision | None:
+        """Returns whether and when to evict the pod with this UID, or None if it is not cached."""
         pod = self.pods.get(uid)
         return None if pod is None else self.decide_for(pod)
 
@@ -259,7 +263,10 @@ class ClusterCache:
         ]
 
     def taint_awaiting(self, claim_uid: str) -> eviction.Cause | None:
-        """If the claim's pods all wait to be bound, returns a taint that they could avoid."""
+        """Returns a NoExecute taint that the claim's pods would avoid with another allocation.
+
+        Returns None unless the claim has a pod that waits to be bound, and no bound pod.
+        """
         claim = self._claims.get(claim_uid)
         if claim is None:
             return None
@@ -283,7 +290,7 @@ class ClusterCache:
         return [*in_slice, *(self._rule_taints[uid] for uid in self._rules.selecting(device))]
 
     def eviction_groups(self, pod: Pod) -> frozenset[EvictionGroup]:
-        """For an evicted pod, returns the sources of the taints that caused the eviction.
+        """Returns the sources of the taints for which a pod was evicted.
 
         Each item is a pair: the UID of a DeviceTaintRule or ResourceSlice, and the pool of the
         tainted device. The result is empty if the pod was deleted for another reason.
@@ -331,7 +338,7 @@ class ClusterCache:
         return claim, [pod for pod in pods if eviction.uses(claim, pod)]
 
     def unhealthy_devices(self) -> dict[DeviceId, str]:
-        """Returns the kubelet's message for each device that is certainly the one it means."""
+        """Returns the kubelet's message for each device that a pod's status calls unhealthy."""
         return unhealthy_devices(
             (claim, [pod])
             for pod in map(self.pods.__getitem__, sorted(self._unhealthy_pods))
@@ -341,7 +348,7 @@ class ClusterCache:
 
     def tainted_devices(self, is_wanted: Callable[[str], bool]) -> set[DeviceId]:
         """Returns the published devices that have a taint with a wanted key."""
-        found = {
+        tainted = {
             DeviceId(*pool, name)
             for pool, devices in self._taints_by_pool.items()
             for name, items in devices.items()
@@ -352,8 +359,8 @@ class ClusterCache:
             if selection := taints.selection(self._rules.by_key[uid].spec):
                 for pool in _pools(self._slices_by_pool, selection):
                     names = (name for name in self._names(pool) if selection[2] in (None, name))
-                    found.update(DeviceId(*pool, name) for name in names)
-        return found
+                    tainted.update(DeviceId(*pool, name) for name in names)
+        return tainted
 
     def _names(self, pool: Pool) -> frozenset[DeviceName]:
         return taints.device_names(self._summaries(pool))
@@ -376,7 +383,7 @@ class ClusterCache:
         return self._pools[pool]
 
     def pools(self, driver: str = "", name: str = "") -> list[StoredPool]:
-        """An empty ``driver`` or ``name`` matches all."""
+        """Returns the published pools. An empty ``driver`` or ``name`` matches all."""
         return list(map(self.pool, self.published_pools((driver or None, name or None, None))))
 
     def node_of(self, pool: Pool) -> str:
@@ -395,7 +402,7 @@ class ClusterCache:
         return PoolState(pool, rules, rule_taints, claims, overdue)
 
     def objects_of(self, pool: Pool) -> PoolObjects:
-        """Returns objects that never change, so they can be read without the lock."""
+        """Returns a pool's slices, claims and rules. They never change, so they need no lock."""
         slices = self._summaries(pool)
         rules = (self._rules.by_key[uid] for uid in self._rules.for_pool(*pool))
         return PoolObjects(slices, self.claims_of(*pool), list(rules))
@@ -417,6 +424,7 @@ class ClusterCache:
         return sum(1 for pod in self.pods.values() if pod.node and not pod.finished)
 
     def preview(self, rule: DeviceTaintRule) -> RulePreview:
+        """Counts the devices and pods that the rule would affect with the effect NoExecute."""
         taint = replace(rule.spec.taint, effect=Effect.NO_EXECUTE.value)
         evicting = taints.rule_taint(
             replace(rule, spec=replace(rule.spec, taint=taint)), self._now()
@@ -449,8 +457,8 @@ class ClusterCache:
         name = selection[2]
         for pool in _pools(self._claims_by_device, selection):
             names = self._claims_by_device[pool].keys()
-            for found in names if name is None else names & {name}:
-                yield DeviceId(*pool, DeviceName(found))
+            for device_name in names if name is None else names & {name}:
+                yield DeviceId(*pool, DeviceName(device_name))
 
     def _claims_with(self, devices: Iterable[DeviceId]) -> list[ClaimInUse]:
         index = self._claims_by_device

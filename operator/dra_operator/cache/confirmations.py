@@ -1,8 +1,8 @@
-"""Asks the API server what the store says of some devices, since a watch can be silent.
+"""Checks the store against the API server, because a watch can miss changes without an error.
 
-Claims cannot be selected by their devices, so a read lists all of them, and answers all who have
-asked before it began. It lists the rules last. A rule that the store had before the read, and that
-the server has at its end, has kept new claims off its device all the time.
+Claims cannot be selected by their devices, so a read lists all of them, and answers every caller
+that asked before it began. It lists the rules last. A rule that the store had before the read, and
+that the server has at its end, has kept new claims off its device all the time.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ PageReader = Callable[[str, str], JSON]
 
 @dataclass(frozen=True, slots=True)
 class Drained:
-    """What the store says: no claim has these devices, and these rules keep new ones off."""
+    """States that no claim has these devices, and that these rules keep new claims off them."""
 
     devices: frozenset[DeviceId]
     #: The UID and the device of each rule.
@@ -47,7 +47,7 @@ class Drained:
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What the store says: it has all claims that have the selected devices."""
+    """States that the store has every claim that uses one of the selected devices."""
 
     selection: Selection
 
@@ -97,8 +97,9 @@ class _Read:
 
 
 class Confirmations:
-    """Thread-safe. One caller reads, and no other waits for it: they ask again later.
+    """Confirms statements about the store with a consistent list of claims and rules.
 
+    Thread-safe. One caller reads, and the others ask again later instead of waiting for it.
     ``on_outdated`` gets a resource about which the store was wrong.
     """
 
@@ -114,14 +115,17 @@ class Confirmations:
         #: The last complete read, and when it ended.
         self._latest = _Read(-math.inf)
         self._ended_at = -math.inf
-        #: Its holder reads, and may change the following.
+        #: Held by the one thread that reads from the API server. It guards the fields below.
         self._reading = threading.Lock()
         self._unfinished: _Read | None = None
         self._retry = Retry()
         self._error = ""
 
     def doubt(self, statement: Statement) -> Doubt | None:
-        """Returns None if the server confirms it. Ask once the scheduler knows of the taints."""
+        """Returns why the API server has not confirmed the statement, or None if it has.
+
+        Ask only once the scheduler knows of the taints.
+        """
         question = self._question(statement)
         doubt = self._answer(statement, question)
         if doubt is None:
@@ -183,7 +187,7 @@ class Confirmations:
             self._reading.release()
 
     def _read(self) -> None:
-        """Goes on with the page that failed last time. Raises ApiError."""
+        """List all claims and then all rules, resuming at a failed page. Raises ApiError."""
         read = self._unfinished or _Read(self._clock.monotonic())
         while read.unread:
             plural = read.unread[0]
@@ -230,7 +234,10 @@ class Confirmations:
         return stored is not None and any(item.device_id == device for item in stored.results)
 
     def _is_unknown(self, device: DeviceId) -> bool:
-        """A device of which the store has never heard can be a new partition of a drained card."""
+        """Returns whether the store has neither a claim nor a slice with the device.
+
+        Such a device can be a new partition of a drained card.
+        """
         with self._store.locked() as cluster:
             if cluster.uses({device}):
                 return False
@@ -244,7 +251,10 @@ def _missed_claim(claim: str, device: DeviceId) -> Doubt:
 
 
 def _occupied(page: JSON) -> Iterator[tuple[DeviceId, str]]:
-    """Decoding whole claims would cost several times as much. Admin access does not count."""
+    """Yields each allocated device in a page of claims, with its claim. Admin access is ignored.
+
+    This reads the raw JSON, because decoding whole claims would cost several times as much.
+    """
     for claim in page["items"]:
         allocation = (claim.get("status") or {}).get("allocation") or {}
         for result in (allocation.get("devices") or {}).get("results") or ():

@@ -15,7 +15,7 @@ from dra_operator.cache.discovery import resource_version
 
 @dataclass(frozen=True)
 class CustomObject:
-    """Nobody may change ``data``."""
+    """A DeviceMaintenance or DeviceRepairPolicy. Its ``data`` is shared, so never change it."""
 
     name: str
     uid: str
@@ -28,7 +28,7 @@ class CustomObject:
 
     @cached_property
     def policy(self) -> Policy | None:
-        """None if the policy is being deleted, or its status is damaged."""
+        """The parsed policy, or None if it is being deleted or its status is damaged."""
         if is_deleting(self.data):
             return None
         try:

@@ -95,13 +95,13 @@ class ResourceDiscovery:
             return {}
         versions = {str(item.get("version")) for item in group.get("versions") or []}
         plurals = {version: self._plurals(GROUP, version) for version in versions}
-        found = {}
+        resources = {}
         for plural, kind in _KINDS.items():
             for version in VERSIONS[kind]:
                 if plural in plurals.get(version, ()):
-                    found[plural] = Resource(GROUP, version, plural)
+                    resources[plural] = Resource(GROUP, version, plural)
                     break
-        return found
+        return resources
 
     def _plurals(self, group: str, version: str) -> set[str]:
         try:
@@ -111,6 +111,7 @@ class ResourceDiscovery:
         return {str(item.get("name")) for item in listed.get("resources") or []}
 
     def _denied(self, resource: Resource) -> str:
+        """Returns the first permission that the operator lacks to watch the resource, or ""."""
         for namespace in self.scopes(resource):
             for verb in ("list", "watch"):
                 if not self._is_allowed(resource, verb, namespace):
@@ -119,8 +120,10 @@ class ResourceDiscovery:
         return ""
 
     def _is_allowed(self, resource: Resource, verb: str, namespace: str) -> bool:
-        asked = {"group": resource.group, "resource": resource.plural, "namespace": namespace}
-        return bool(self._repeat(partial(installation.is_allowed, self._api, verb=verb, **asked)))
+        attributes = {"group": resource.group, "resource": resource.plural, "namespace": namespace}
+        return bool(
+            self._repeat(partial(installation.is_allowed, self._api, verb=verb, **attributes))
+        )
 
     def scopes(self, resource: Resource) -> tuple[str, ...]:
         """Returns the namespaces that have a watch each; "" is the whole cluster."""

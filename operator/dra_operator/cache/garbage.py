@@ -12,7 +12,7 @@ from typing import Final
 
 #: Bytes of JSON between two collections of young objects, which take about a millisecond.
 _YOUNG_BYTES: Final = 2 * 2**20
-#: Every so many collections, one is complete. It frees what was in use during the others, and
+#: One in this many collections is a full one. It frees what was in use during the others, and
 #: takes as long as the store is large.
 _COMPLETE: Final = 128
 #: Bytes of the handlers' JSON between two collections of what has survived a young collection.
@@ -23,14 +23,14 @@ _BYTES_PER_BLOCK: Final = 24
 
 
 class Garbage:
-    """Not thread-safe."""
+    """Runs the garbage collector at the rate at which the watches receive JSON. Not thread-safe."""
 
     def __init__(self) -> None:
         self._bytes = 0
         self._collections = 0
 
     def expect(self, size: int) -> None:
-        """kopf is about to get so many bytes of JSON."""
+        """Count ``size`` bytes of JSON that kopf is about to get, and collect garbage if due."""
         self._bytes += size
         if self._bytes >= _YOUNG_BYTES:
             self._bytes = 0
@@ -39,7 +39,7 @@ class Garbage:
 
 
 class HandlerGarbage:
-    """Does the same for a user's handlers. Not thread-safe.
+    """Runs the garbage collector for the watches of a user's handlers. Not thread-safe.
 
     Handlers can still be working on many objects during a collection. Those objects move to an
     older generation, so the older generations are collected sooner than for the operator's watches.
@@ -51,7 +51,7 @@ class HandlerGarbage:
         self._collected_at = [0, 0, 0]
 
     def expect(self, size: int) -> None:
-        """kopf is about to get so many bytes of JSON."""
+        """Count ``size`` bytes of JSON that kopf is about to get, and collect garbage if due."""
         self._bytes += size
         if self._bytes_since(0) < _YOUNG_BYTES:
             return

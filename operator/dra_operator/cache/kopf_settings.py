@@ -38,7 +38,7 @@ class _NoDiffBase(kopf.DiffBaseStorage):
     """Keeps kopf from reading and writing an annotation with the last handled state."""
 
     def build(self, **_: Any) -> kopf.BodyEssence:
-        """The default copies the whole object, and fails for an odd one."""
+        """Returns an empty state. kopf's default copies the whole object, and fails on odd ones."""
         return {}
 
     def fetch(self, **_: Any) -> None: ...

@@ -20,7 +20,7 @@ class Match(NamedTuple):
 
 
 class Matcher:
-    """Evaluates each version of a slice once. The answer goes when the store drops that version."""
+    """Matches selectors against slices, and caches each result until the store drops the slice."""
 
     def __init__(self, selectors: Sequence[Selector]) -> None:
         self._selectors = selectors
@@ -43,7 +43,7 @@ def _may_match(selector: Selector, stored: StoredSlice) -> bool:
 def _match(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
     if any(selector.expression for selector in selectors):
         return _evaluate(selectors, stored)
-    found = {
+    by_selector = {
         selector: [
             device
             for device, traits in stored.traits.items()
@@ -51,19 +51,19 @@ def _match(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
         ]
         for selector in selectors
     }
-    return Match(frozenset().union(*found.values()), found)
+    return Match(frozenset().union(*by_selector.values()), by_selector)
 
 
 def _evaluate(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
-    found: dict[Selector, list[DeviceId]] = {}
+    by_selector: dict[Selector, list[DeviceId]] = {}
     errors: dict[DeviceId, str] = {}
     for device in stored.devices():
         for selector in selectors:
             try:
                 if selector.selects(device):
-                    found.setdefault(selector, []).append(device.id)
+                    by_selector.setdefault(selector, []).append(device.id)
             except CelError as error:
                 text = f"the expression fails for {device.id}: {error}; set driver or use has()"
                 errors[device.id] = text
-    devices: frozenset[DeviceId] = frozenset().union(*found.values())
-    return Match(devices, found, next((errors[d] for d in errors if d not in devices), ""))
+    devices: frozenset[DeviceId] = frozenset().union(*by_selector.values())
+    return Match(devices, by_selector, next((errors[d] for d in errors if d not in devices), ""))

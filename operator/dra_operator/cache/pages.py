@@ -14,7 +14,10 @@ _METADATA: Final = 500
 
 
 def read_page(api: ApiClient, path: str, token: str, *, metadata_only: bool = False) -> JSON:
-    """The list is consistent, since it names no resourceVersion. Raises ApiError."""
+    """Returns one page of a list. Raises ApiError.
+
+    The list is consistent, because the request names no resourceVersion.
+    """
     query = {"limit": str(_METADATA if metadata_only else _WHOLE_OBJECTS)}
     if token:
         query["continue"] = token
@@ -24,7 +27,10 @@ def read_page(api: ApiClient, path: str, token: str, *, metadata_only: bool = Fa
 
 
 def checked_page(path: str, answer: JSON) -> JSON:
-    """Raises ApiUnavailable for any other JSON, which would pass for a list without objects."""
+    """Returns the response as a page of a list, or raises ApiUnavailable if it is not one.
+
+    Any other JSON would otherwise pass for a list without objects.
+    """
     if not (answer.get("metadata") or {}).get("resourceVersion"):
         raise ApiUnavailable(f"GET {path}: the answer is not a list: it has no resourceVersion")
     return answer | {"items": answer.get("items") or []}

@@ -39,7 +39,10 @@ def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:
 
 @dataclass(frozen=True, eq=False)
 class StoredSlice:
-    """Attributes are large and rarely needed, so they stay compressed until somebody asks."""
+    """A cached ResourceSlice: a summary, and the compressed spec.
+
+    Attributes are large and rarely needed, so the spec stays compressed until somebody asks.
+    """
 
     summary: SliceTaints
     packed: bytes
@@ -53,7 +56,7 @@ class StoredSlice:
         return spec
 
     def devices(self) -> Sequence[PublishedDevice]:
-        """Decodes them anew, which is slow."""
+        """Returns the devices with their attributes. Each call decodes the spec, which is slow."""
         return devices_of({**_KIND, "metadata": {"name": self.summary.name}, "spec": self.spec()})
 
     @cached_property
@@ -63,7 +66,10 @@ class StoredSlice:
 
 @dataclass(frozen=True, eq=False)
 class StoredPool:
-    """Each change of a slice gives a new instance. A pool that is not published has no slices."""
+    """The cached slices of a pool. A pool that is not published has none.
+
+    Each change of a slice gives a new instance.
+    """
 
     id: Pool
     slices: tuple[StoredSlice, ...] = ()
@@ -72,7 +78,7 @@ class StoredPool:
 
     @cached_property
     def current(self) -> Sequence[StoredSlice]:
-        """The newest generation. In an older one, a name can be that of another card."""
+        """The slices of the newest generation. In older ones, a name can mean another card."""
         newest = max((item.summary.generation for item in self.slices), default=0)
         return [item for item in self.slices if item.summary.generation == newest]
 
@@ -113,7 +119,7 @@ class PoolState:
     #: By the name of the device that they select; None stands for all.
     rule_taints: Mapping[str | None, Sequence[EffectiveTaint]]
     claims: Sequence[Use]
-    #: Those that take longer to terminate than their grace period allows.
+    #: The pods that take longer to terminate than their grace period allows.
     overdue_pods: frozenset[Pod]
 
     def taints_of(self, device: DeviceId) -> list[EffectiveTaint]:
@@ -137,12 +143,15 @@ class PoolState:
 
 
 def occupies(claim: ClaimInUse, devices: Collection[DeviceId]) -> bool:
-    """Admin access does not count."""
+    """Returns whether the claim has one of the devices. Admin access does not count."""
     return any(item.device_id in devices and not item.admin_access for item in claim.results)
 
 
 def unhealthy_devices(uses: Iterable[Use]) -> dict[DeviceId, str]:
-    """Returns the kubelet's message for each device that is certainly the one it means."""
+    """Returns the kubelet's message for each device that a pod's status calls unhealthy.
+
+    A report that could refer to several devices of its claim is ignored.
+    """
     messages = {}
     for claim, pods in uses:
         for report in (report for pod in pods for report in pod.unhealthy):

@@ -26,7 +26,7 @@ from dra_operator.process.resources import PODS
 
 _log = structlog.get_logger(__name__)
 
-#: In place of the version of an object that the store may not have.
+#: Stands for the resourceVersion of an object that has to be delivered to the store.
 _UNHANDLED: Final = -1
 #: Seconds that a watch gets to deliver what a comparison has seen.
 GRACE: Final = 4.0
@@ -51,7 +51,10 @@ class _Comparison:
 
 
 class Reflector:
-    """Thread-safe. It outlives the runs of kopf. ``namespace`` is "" for the whole cluster."""
+    """Applies the lists and watch events of one resource to the store, and notices missed changes.
+
+    Thread-safe. A reflector outlives the runs of kopf. ``namespace`` is "" for the whole cluster.
+    """
 
     def __init__(self, plural: str, namespace: str, store: Store, metrics: Metrics) -> None:
         self.plural = plural
@@ -77,7 +80,7 @@ class Reflector:
 
     @property
     def is_following(self) -> bool:
-        """Whether it is the watch that keeps the store up to date now, and no list."""
+        """Whether the watch alone keeps the store up to date: no list is running or needed."""
         return self.is_synced and self._list is None and not self.needs_list
 
     # -- from the server
@@ -123,7 +126,11 @@ class Reflector:
             return kind != "BOOKMARK" and self._admit(kind, item)
 
     def _admit(self, kind: str | None, item: JSON) -> bool:
-        """kopf makes a task for each object, which costs far more than parsing it."""
+        """Returns whether to pass the object to kopf.
+
+        Pods that have never needed a device are dropped. kopf creates a task for each object, which
+        costs far more than parsing it.
+        """
         uid = item["metadata"]["uid"]
         self._versions.setdefault(uid, _UNHANDLED)
         if self.plural != PODS:
@@ -137,7 +144,10 @@ class Reflector:
     # -- from kopf
 
     def deliver(self, kind: str | None, item: Mapping[str, Any]) -> None:
-        """``kind`` is the type of a watch event, or None for a listed object."""
+        """Store an object that a kopf handler has received.
+
+        ``kind`` is the type of a watch event, or None for a listed object.
+        """
         uid = item["metadata"]["uid"]
         with self._lock:
             try:
@@ -164,7 +174,10 @@ class Reflector:
         self._wanted_pods.discard(uid)
 
     def _replace_if_finished(self) -> None:
-        """Removals come last, so that a pool whose slices were replaced is never empty."""
+        """Remove the objects that a list lacked, once kopf has delivered the whole list.
+
+        Removals come last, so that a pool whose slices were replaced is never empty.
+        """
         if self._list is None or self._list.undelivered or not self._list.has_last_page:
             return
         if count := self._remove(self._list.missing):
@@ -187,7 +200,10 @@ class Reflector:
     # -- comparisons
 
     def compare(self, pages: Iterable[JSON]) -> None:
-        """``pages`` reads a consistent list of metadata, while the watch goes on."""
+        """Note which objects have another resourceVersion on the server than in the store.
+
+        ``pages`` reads a consistent list of metadata, while the watch goes on.
+        """
         comparison = _Comparison()
         with self._lock:
             self._comparison = comparison
@@ -211,7 +227,10 @@ class Reflector:
                 self._distrust_versions(comparison.server_version)
 
     def conclude_comparison(self) -> bool:
-        """Ask for a list if the watch has missed something. Returns False while that is open."""
+        """Request a new list if the watch has not delivered the differences of a comparison.
+
+        Returns False while the watch still has time to deliver them.
+        """
         with self._lock:
             comparison = self._comparison
             if comparison is None:
@@ -233,7 +252,10 @@ class Reflector:
             return True
 
     def _distrust_versions(self, server_version: int) -> None:
-        """After a restore of etcd, a version that the store has can mean other content."""
+        """Forget all resourceVersions, and request a new list.
+
+        After a restore of etcd, a version that the store has can mean other content.
+        """
         _log.warning(
             "resourceVersion of the API server has gone backwards, listing again",
             resource=self.plural,

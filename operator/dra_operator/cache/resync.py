@@ -28,7 +28,10 @@ _TRIES: Final = 5
 
 
 class Resync:
-    """``reflectors`` returns those that are watched now, by URL path."""
+    """Compares each watched resource with the API server, regularly and on request.
+
+    ``reflectors`` returns the reflectors of the watched resources, by URL path.
+    """
 
     def __init__(
         self,

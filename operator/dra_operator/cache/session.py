@@ -30,7 +30,10 @@ def create_session(
     transports: weakref.WeakSet[asyncio.Transport],
     observer: aiohttp.ClientMiddlewareType,
 ) -> aiohttp.ClientSession:
-    """``transports`` gets each connection, so that they can be closed when kopf stops."""
+    """Returns an HTTP session for kopf that uses the credentials and the proxy of ``api``.
+
+    ``transports`` gets each connection, so that they can be closed when kopf stops.
+    """
     credentials = api.credentials
     socks = credentials.proxy.startswith("socks5:")
     tls = _CurrentTls.of(credentials)
@@ -77,6 +80,8 @@ def create_session(
 
 
 class Response(aiohttp.ClientResponse):
+    """A response whose list page can be replaced before kopf reads it."""
+
     #: The page of a list, with only those objects that kopf is to deliver.
     page: JSON | None = None
     _transport: asyncio.Transport | None = None
@@ -86,19 +91,21 @@ class Response(aiohttp.ClientResponse):
         return await super().start(connection)
 
     def hang_up(self) -> None:
-        """Unlike ``close``, this also works once the connection is back in the pool."""
+        """Abort the connection. Unlike ``close``, this also works once it is back in the pool."""
         if self._transport is not None:
             self._transport.abort()
 
     async def json(self, **_: Any) -> Any:
-        """kopf reads lists with this."""
+        """Returns the filtered page if there is one, or the body. kopf reads lists this way."""
         page = self.page
         self.page = None  # kopf keeps a response for longer than its page
         return page or json_text.loads(await self.read())
 
 
 class _CurrentTls(ssl.SSLContext):
-    """A connector keeps its context, but authority and client certificate can change.
+    """A TLS context that delegates each new connection to the current credentials.
+
+    A connector keeps its context, but authority and client certificate can change.
 
     This also gives asyncio the ``tls-server-name``, which connectors for proxies do not pass on.
     """
@@ -108,9 +115,9 @@ class _CurrentTls(ssl.SSLContext):
 
     @classmethod
     def of(cls, credentials: Credentials) -> _CurrentTls:
-        made, name = cls(ssl.PROTOCOL_TLS_CLIENT), credentials.server_name
-        made.names = {urlsplit(credentials.url).hostname: name} if name else {}
-        return made
+        context, name = cls(ssl.PROTOCOL_TLS_CLIENT), credentials.server_name
+        context.names = {urlsplit(credentials.url).hostname: name} if name else {}
+        return context
 
     def wrap_bio(
         self,

@@ -62,7 +62,10 @@ Subscriber = Callable[[Change], None]
 
 
 class Store:
-    """Hold ``lock`` to read ``cluster``, ``maintenances`` or ``policies``."""
+    """Keeps the watched objects, and notifies the controllers of each change.
+
+    Hold ``lock`` to read ``cluster``, ``maintenances`` or ``policies``.
+    """
 
     def __init__(self, cluster: ClusterCache, metrics: Metrics) -> None:
         self.lock = threading.RLock()
@@ -133,7 +136,7 @@ class Store:
             self._notify(Change(plural, uid, item, self.cluster.update(stored), listed, before))
 
     def remove(self, plural: str, uids: Iterable[str]) -> None:
-        """For objects that were deleted."""
+        """Remove objects that were deleted, and notify the subscribers."""
         with self.lock:
             for uid in uids:
                 if plural in self._custom:

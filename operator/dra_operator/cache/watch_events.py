@@ -23,18 +23,19 @@ from dra_service.kube.api_errors import api_error
 
 #: After this event kopf lists the one resource again.
 _EXPIRED: Final = {"type": "ERROR", "object": {"code": HTTPStatus.GONE}}
-#: A watch has failed if it ends within so many seconds, and has brought no change.
+#: A watch has failed if it ends within this many seconds, and has brought no change.
 _SHORT: Final = 1.0
-#: After so many bytes of events, reading waits for kopf.
+#: After this many bytes of events, reading waits for kopf.
 _QUEUED_BYTES: Final = 2**20
-#: kopf has nothing to do if it delivers no object within so many turns of the event loop.
+#: kopf has nothing to do if it delivers no object within this many turns of the event loop.
 _TURNS: Final = 16
 
 
 class WatchEvents:
-    """Stands in for ``response.content``.
+    """Filters the events of a watch before kopf reads them. It replaces ``response.content``.
 
-    ``on_working`` is called if the watch has been of use, and then ``on_error`` if it has failed.
+    When the watch ends, ``on_working`` is called if it has brought a change or lasted a second, and
+    then ``on_error`` if it has failed.
     """
 
     def __init__(
@@ -60,13 +61,16 @@ class WatchEvents:
         return getattr(self._content, name)
 
     async def iter_chunked(self, size: int) -> AsyncIterator[bytes]:
-        """A line that the end of the watch has cut off is dropped. The next watch repeats it."""
+        """Yields one event per line, and finally a 410 event if kopf has to list again.
+
+        A line that the end of the watch has cut off is dropped. The next watch repeats it.
+        """
         opened_at = time.monotonic()
         failure: ApiError | None = None
-        rest = b""
+        partial_line = b""
         try:
             while not self._reflector.needs_list and (chunk := await self._read(size)):
-                *lines, rest = (rest + chunk).split(b"\n")
+                *lines, partial_line = (partial_line + chunk).split(b"\n")
                 for line in filter(bytes.strip, lines):
                     yield self._filtered(line) + b"\n"
                 await self._let_kopf_catch_up()
@@ -84,7 +88,10 @@ class WatchEvents:
             yield json.dumps(_EXPIRED).encode() + b"\n"
 
     async def _let_kopf_catch_up(self) -> None:
-        """kopf's queue has no limit, and fills faster than the events of one object are handled."""
+        """Pause reading after a megabyte of events, until kopf has delivered them.
+
+        kopf's queue has no limit, and fills faster than the events of one object are handled.
+        """
         await asyncio.sleep(0)  # the other watches run in this loop, too
         if self._queued_bytes < _QUEUED_BYTES:
             return
@@ -103,7 +110,7 @@ class WatchEvents:
             return b""
 
     def _filtered(self, line: bytes) -> bytes:
-        """In place of an unwanted event kopf gets a bookmark, from which it resumes the watch."""
+        """Returns the event, or a bookmark if it is unwanted. kopf can resume from either."""
         line = json_text.readable(line)
         try:
             event = json.loads(line)

@@ -54,7 +54,7 @@ class _Stream:
     listed_at: float = -math.inf
     running: int = 0
     watch: aiohttp.ClientResponse | None = None
-    #: They are counted apart, or a list that works would end the backoff of a watch that does not.
+    #: Separate backoffs, because a list that works must not reset that of a watch that fails.
     list_retry: Retry = field(default_factory=Retry)
     watch_retry: Retry = field(default_factory=Retry)
     #: Why the last request failed, if it did.
@@ -66,9 +66,10 @@ class _Stream:
 
 
 class WatchRequests:
-    """A middleware for aiohttp, for one run of kopf. Not thread-safe.
+    """Intercepts kopf's lists and watches, as an aiohttp middleware for one run of kopf.
 
-    ``reflectors`` has one for each URL path: with several namespaces a resource has several.
+    Not thread-safe. ``reflectors`` has one for each URL path: with several namespaces a resource
+    has several.
     """
 
     def __init__(self, reflectors: Mapping[str, Reflector]) -> None:
@@ -76,7 +77,7 @@ class WatchRequests:
         self._streams = {
             path: _Stream(item, garbage, time.monotonic()) for path, item in reflectors.items()
         }
-        #: Of kopf's own discovery, which comes before the first list.
+        #: The backoff of each discovery request that kopf sends before its first list.
         self._discovery_retries: defaultdict[str, Retry] = defaultdict(Retry)
         self._discovering = 0
 
@@ -101,7 +102,7 @@ class WatchRequests:
             retry.fail(time.monotonic(), error)
             if not isinstance(error, ApiBusy):  # the server may come back from a backup
                 stream.reflector.needs_comparison = True
-            if isinstance(error, ApiExpired):  # after this error kopf begins the list anew
+            if isinstance(error, ApiExpired):  # after this error kopf restarts the list
                 raise aiohttp.ClientPayloadError(str(error)) from error
             raise aiohttp.ClientConnectionError(str(error)) from error
         finally:
@@ -123,13 +124,13 @@ class WatchRequests:
             self._discovering -= 1
 
     def end_outdated_watches(self) -> None:
-        """kopf then lists their resources again."""
+        """Close the watches whose reflector needs a new list, which makes kopf list again."""
         for stream in self._streams.values():
             if stream.watch is not None and stream.reflector.needs_list:
                 stream.watch.close()
 
     def postpone(self, seconds: float) -> None:
-        """The event loop has stood still for so long, and with it kopf."""
+        """Extend the time that kopf may be silent, after the event loop has stalled."""
         for stream in self._streams.values():
             stream.active_at += seconds
 
@@ -168,6 +169,7 @@ class WatchRequests:
 async def _list(
     stream: _Stream, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
+    """Request a page of a list, and keep only the objects that kopf has to deliver."""
     response = await _send(request, handler)
     path = request.url.path
     content = await response.read()
@@ -185,6 +187,7 @@ async def _list(
 async def _watch(
     stream: _Stream, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
+    """Open a watch, and wrap its body in :class:`.WatchEvents`."""
     response = await _send(request, handler, *_UNWATCHABLE)
     if response.status in _UNWATCHABLE:  # only an event can make kopf list again
         stream.reflector.needs_list = True
@@ -211,7 +214,7 @@ def _note_failed_watch(stream: _Stream, error: ApiError) -> None:
 async def _send(
     request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType, *expected: HTTPStatus
 ) -> aiohttp.ClientResponse:
-    """Raises ApiError, except for the ``expected`` statuses."""
+    """Send a request. Raises ApiError for any failure except the ``expected`` statuses."""
     what = f"GET {request.url.path}"
     try:
         response = await handler(request)

@@ -95,7 +95,7 @@ class WatchStatus:
     last_seen: dict[str, float] = field(default_factory=dict)
     #: When it was last open, or its list or backlog advanced.
     alive_at: dict[str, float] = field(default_factory=dict)
-    #: Those of the watched resources, by URL path.
+    #: The reflectors of the watched resources, by URL path.
     reflectors: Mapping[str, Reflector] = field(default_factory=dict)
     #: The resources whose watch did not work at the last check.
     down: frozenset[str] = frozenset()
@@ -117,8 +117,9 @@ class WatchStatus:
         return self.served.unwatched if self.served else {}
 
     def path(self, plural: str) -> str | None:
-        found = None if self.served is None else self.served.watched.get(plural)
-        return None if found is None else found.path()
+        """Returns the URL path of a resource, or None if it is not watched."""
+        resource = None if self.served is None else self.served.watched.get(plural)
+        return None if resource is None else resource.path()
 
 
 class Watches:
@@ -157,7 +158,7 @@ class Watches:
         self._unauthorized_since: float | None = None
         #: Why the last discovery found the API server unavailable, and when it was last so.
         self._outage, self._outage_at = "", float("-inf")
-        #: Since when it has been unavailable, and not just too busy for a request.
+        #: Since when the API server has been down, and not just too busy for a request.
         self._down_since: float | None = None
         self._transports: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
         self.status = WatchStatus()
@@ -192,12 +193,12 @@ class Watches:
                 self._note_failure(error)
                 raise
 
-        answer = retries.repeat(attempt, lambda seconds: not self._stop.wait(seconds))
+        response = retries.repeat(attempt, lambda seconds: not self._stop.wait(seconds))
         if self._outage:
             self._failing_since = None
         self._outage = ""
         self._down_since = None
-        return answer
+        return response
 
     def find_fault(self) -> str:
         """Returns an error message if watches have been failing for over a minute, otherwise "".
@@ -209,8 +210,8 @@ class Watches:
         now = time.monotonic()
         served = self.status.served
         if served is None:
-            late = self._failing_since is not None and now - self._failing_since > LIMIT
-            return f"no resource can be watched: {self.status.last_error}" if late else ""
+            is_overdue = self._failing_since is not None and now - self._failing_since > LIMIT
+            return f"no resource can be watched: {self.status.last_error}" if is_overdue else ""
         since = self._unauthorized_since
         if since is not None and now - since > LIMIT:
             return f"the API server has rejected the credentials for more than {LIMIT:g} s"
@@ -259,7 +260,10 @@ class Watches:
         return [plural for plural in watched if now - status.last_seen[plural] > seconds]
 
     def _note_failure(self, error: ApiError) -> None:
-        """Only the discovery shows expired credentials: open watches keep working with them."""
+        """Record a failed discovery request for the health checks, and log it.
+
+        Only the discovery shows expired credentials: open watches keep working with them.
+        """
         now = time.monotonic()
         self._failing_since = self._failing_since or now
         self._outage = str(error) if isinstance(error, ApiUnavailable) else ""
@@ -291,6 +295,7 @@ class Watches:
         self._reported = dict(served.unwatched)
 
     def _choose_reflectors(self, served: ServedResources) -> None:
+        """Give each watched resource its reflectors, reusing those of earlier runs of kopf."""
         watched = {}
         for plural, resource in served.watched.items():
             for namespace in self._discovery.scopes(resource):
@@ -308,10 +313,13 @@ class Watches:
         return self._reflectors.get((plural, namespace)) or self._reflectors[plural, ""]
 
     async def _watch(self, served: ServedResources) -> None:
+        """Run kopf once, until it has to be restarted or the operator stops."""
         asyncio.get_running_loop().set_exception_handler(_report_loop_error)
         stop = asyncio.Event()
-        known = self.status.served.watched if self.status.served else {}
-        self.status.last_seen |= dict.fromkeys(served.watched.keys() - known, time.monotonic())
+        watched_before = self.status.served.watched if self.status.served else {}
+        self.status.last_seen |= dict.fromkeys(
+            served.watched.keys() - watched_before, time.monotonic()
+        )
         self._set_down(served, set(served.watched))
         self._choose_reflectors(served)
         self.status.served = served
@@ -331,7 +339,7 @@ class Watches:
             reflector_of=self._reflector_of,
             create_session=partial(self._create_session, requests),
         )
-        operator = asyncio.create_task(
+        kopf_task = asyncio.create_task(
             kopf.operator(
                 registry=self._handlers,
                 memo=memo,
@@ -341,13 +349,13 @@ class Watches:
             )
         )
         try:
-            await self._supervise(operator, served, requests)
+            await self._supervise(kopf_task, served, requests)
         finally:
             self._set_down(served, set(served.watched))
             stop.set()
-            await asyncio.wait({operator}, timeout=_STOP)
-            operator.cancel()
-            result = (await asyncio.gather(operator, return_exceptions=True))[0]
+            await asyncio.wait({kopf_task}, timeout=_STOP)
+            kopf_task.cancel()
+            result = (await asyncio.gather(kopf_task, return_exceptions=True))[0]
             if isinstance(result, Exception):
                 self.status.last_error = f"the watches have stopped: {result}"
                 _log.warning("watches stopped", error=f"{type(result).__name__}: {result}")
@@ -359,6 +367,7 @@ class Watches:
     async def _supervise(
         self, operator: asyncio.Task[None], served: ServedResources, requests: WatchRequests
     ) -> None:
+        """Update the status of the watches every second. Returns when kopf has to stop."""
         changes = asyncio.create_task(self._wait_for_changes(served))
         try:
             while not self._stop.is_set():
@@ -414,9 +423,12 @@ class Watches:
                 self._note_failure(error)
 
     def _has_changed(self, served: ServedResources) -> bool:
-        """Raises ApiError."""
-        is_well = self._discovery.has_all(served) and not self.status.down
-        if is_well and time.monotonic() < self._discovered_at + _REDISCOVERY:
+        """Returns whether the server's version, resources or permissions have changed.
+
+        While all watches work, most calls check only the version. Raises ApiError.
+        """
+        all_watches_work = self._discovery.has_all(served) and not self.status.down
+        if all_watches_work and time.monotonic() < self._discovered_at + _REDISCOVERY:
             minor = self._repeat(self._api.minor_version)
             if self._outage_at <= self._discovered_at:  # or it may have restarted with other flags
                 return minor != served.minor
@@ -432,9 +444,9 @@ class Watches:
         self.status.down = frozenset(down)
 
     async def _create_session(self, requests: WatchRequests) -> kopf.AiohttpSession:
-        """kopf calls this at its start, and after it has closed the session."""
-        since = time.monotonic() - self._logged_in_at
-        await asyncio.sleep(max(0.0, _RESTART - since))
+        """Returns a new session for kopf's login, at most once every few seconds."""
+        since_last_login = time.monotonic() - self._logged_in_at
+        await asyncio.sleep(max(0.0, _RESTART - since_last_login))
         self._logged_in_at = time.monotonic()
         session = create_session(self._api, self._transports, requests)
         return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)

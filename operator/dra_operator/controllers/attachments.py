@@ -26,12 +26,12 @@ _TRIES: Final = 6
 
 
 def setup(manager: Manager) -> None:
-    s, api = manager.settings, manager.api
-    attachers = attacher_loader.load(s.attachers, s.attacher_options)
-    for driver, name in s.attachers.items():
+    settings, api = manager.settings, manager.api
+    attachers = attacher_loader.load(settings.attachers, settings.attacher_options)
+    for driver, name in settings.attachers.items():
         # The options are left out, because they may contain credentials.
         _log.info("attacher loaded", driver=driver, attacher=name)
-    # Each driver has its own, so that a slow attacher delays no other.
+    # Each driver has its own threads, so that a slow attacher delays no other.
     workers = {driver: manager.workers(NAME, "attach", STEPS, growing=True) for driver in attachers}
     cluster_id = ""
     if attachers:
@@ -55,9 +55,9 @@ def setup(manager: Manager) -> None:
             may_write=manager.may_write,
             wake=manager.waker(NAME),
         ),
-        Limits(deadline=s.attach_deadline),
+        Limits(deadline=settings.attach_deadline),
         cluster_id,
-        s.namespaces,
+        settings.namespaces,
     )
 
     def changed(change: Change) -> None:

@@ -56,7 +56,7 @@ def setup(manager: Manager) -> None:
     )
 
     def report() -> float:
-        """Pauses long enough to use at most 5% of a CPU core."""
+        """Update the metrics. Returns a pause that limits this work to 5% of a CPU core."""
         begun = time.thread_time()
         counts.report(export=manager.watches.status.synced and manager.may_write())
         return 1.0 + 19 * (time.thread_time() - begun)
@@ -77,8 +77,8 @@ class _Classes:
             self._due = self._clock.monotonic() + _CLASSES_INTERVAL
             path = f"{snapshots.RESOURCES}/deviceclasses"
             try:
-                found = map(wire.read, snapshots.list_objects(self._api, path, "DeviceClass"))
-                self._known = [item for item in found if isinstance(item, DeviceClass)]
+                objects = map(wire.read, snapshots.list_objects(self._api, path, "DeviceClass"))
+                self._known = [item for item in objects if isinstance(item, DeviceClass)]
             except DraError as error:
                 effect = "pods that wait for extended resources may not be counted"
                 _log.warning("failed to list DeviceClasses", error=str(error), effect=effect)
@@ -86,6 +86,8 @@ class _Classes:
 
 
 class DeviceCounts:
+    """Keeps the metrics of devices and waiting claims up to date, on the leader alone."""
+
     def __init__(
         self,
         store: Store,
@@ -148,8 +150,10 @@ class DeviceCounts:
         self._report_pending()
         states = self._total.states
         drivers = {driver for driver, _ in states}
-        known = [(d, state.value) for d in drivers for state in State if state is not State.UNKNOWN]
-        self._replace(self._metrics.devices, {labels: states[labels] for labels in known})
+        state_labels = [
+            (d, state.value) for d in drivers for state in State if state is not State.UNKNOWN
+        ]
+        self._replace(self._metrics.devices, {labels: states[labels] for labels in state_labels})
         self._replace(self._metrics.devices_in_use, _largest(self._total.in_use))
         zeros = {(driver,): 0 for driver in drivers}
         self._replace(self._metrics.devices_unhealthy, zeros | unhealthy)
@@ -213,7 +217,7 @@ class DeviceCounts:
         return waits
 
     def _replace(self, gauge: Gauge, values: Mapping[Any, int]) -> None:
-        """Not with ``clear()``: a scrape would miss time series that stay."""
+        """Set a gauge's series to ``values``. With ``clear()``, a scrape could miss some."""
         before = self._series.get(gauge, {})
         for labels in before.keys() - values.keys():
             gauge.remove(*labels)
@@ -223,7 +227,7 @@ class DeviceCounts:
 
 
 def _subtract(total: Counter[tuple[str, str]], part: Counter[tuple[str, str]]) -> None:
-    """Unlike ``-=``, this takes no longer for a large ``total``."""
+    """Subtract ``part`` in place. Unlike ``-=``, this takes no longer for a large ``total``."""
     total.subtract(part)
     for labels in part:
         if not total[labels]:
@@ -236,6 +240,7 @@ def _notable_waits(waits: Mapping[tuple[str, str], int]) -> dict[tuple[str, str]
 
 
 def _largest(found: Counter[tuple[str, str]]) -> Mapping[tuple[str, str], int]:
+    """Limits the number of series, by summing up the smallest counts under :data:`OTHERS`."""
     if len(found) <= SERIES_MAX:
         return found
     ordered = sorted(found.items(), key=lambda item: (-item[1], item[0]))

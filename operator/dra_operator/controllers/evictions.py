@@ -23,8 +23,8 @@ _EVENT_THREADS: Final = 4
 
 
 def setup(manager: Manager) -> None:
-    s, api, status = manager.settings, manager.api, manager.watches.status
-    mode, events = _setup_mode(manager), manager.events("Evict")
+    settings, api, status = manager.settings, manager.api, manager.watches.status
+    mode_selector, events = _setup_mode(manager), manager.events("Evict")
     dependencies = Dependencies(
         pods=PodClient(api),
         taints=TaintClient(api, manager.path),
@@ -33,17 +33,17 @@ def setup(manager: Manager) -> None:
         clock=manager.clock,
         submit=manager.workers(NAME, "event", _EVENT_THREADS),
         start=manager.workers(NAME, "attempt", ATTEMPTS, growing=True),
-        mode=lambda: mode.mode,
+        mode=lambda: mode_selector.mode,
         may_write=manager.may_write,
         wake=manager.waker(NAME),
         request_resync=manager.resync.request,
     )
     limits = Limits(
-        pods_per_second=s.pods_per_second,
-        pool_share=s.pool_share,
-        hold_share=s.hold_share,
-        delete_after=s.delete_after,
-        report_pending_after=s.report_pending_after,
+        pods_per_second=settings.pods_per_second,
+        pool_share=settings.pool_share,
+        hold_share=settings.hold_share,
+        delete_after=settings.delete_after,
+        report_pending_after=settings.report_pending_after,
     )
     evictions = EvictionController(manager.store, dependencies, limits)
     manager.add(NAME, evictions.run_due, When.SYNCED, vital=True)
@@ -51,7 +51,7 @@ def setup(manager: Manager) -> None:
     def update_mode() -> None:
         if served := status.served:
             obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
-            mode.update(obstacle, manager.sleep, is_overdue=evictions.is_overdue())
+            mode_selector.update(obstacle, manager.sleep, is_overdue=evictions.is_overdue())
 
     manager.add("mode", update_mode, When.ALWAYS)
 
@@ -61,19 +61,19 @@ def setup(manager: Manager) -> None:
         client,
         manager.clock,
         manager.metrics,
-        mode,
+        mode_selector,
         events=events,
         is_current=partial(_is_current, manager),
     )
 
     def write_conditions() -> None:
-        writer.write_due(status.synced and mode.mode is Mode.EVICT and manager.may_write())
+        writer.write_due(status.synced and mode_selector.mode is Mode.EVICT and manager.may_write())
 
     manager.add("rule conditions", write_conditions, When.ALWAYS)
 
-    rights = DeletionRights(api, s.namespaces)
+    rights = DeletionRights(api, settings.namespaces)
     manager.details["MissingPermissions"] = lambda: rights.missing or "none"
-    if s.delete_after is not None:
+    if settings.delete_after is not None:
         manager.add("permissions", rights.report, When.ALWAYS)
 
 

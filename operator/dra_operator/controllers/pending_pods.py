@@ -47,14 +47,17 @@ class _TooLarge(DraError):
 
 
 class _BoundedSnapshot(ClusterSnapshot):
-    """Gives up before the kernel would kill the operator, and with it evictions and repairs."""
+    """A snapshot of the cluster that stops growing near the operator's memory limit.
+
+    Otherwise the kernel would kill the operator, which would also stop evictions and repairs.
+    """
 
     def __init__(self) -> None:
         super().__init__(whole=True)
         self._limit: int | None = None
 
     def read(self, api: ApiClient) -> None:
-        """Raises ApiError and _TooLarge. What explanations add later is not checked."""
+        """Read the cluster. Raises ApiError and _TooLarge. Objects added later are not checked."""
         self._limit = memory.limit()
         self.unlisted.add("ResourceClaimTemplate")
         snapshots.read(api, self, "", _warn)
@@ -119,8 +122,8 @@ class PendingPods:
     def _find_due(self) -> list[JSON]:
         pods = {pod["metadata"]["uid"]: pod for pod in self._overdue()}
         self._explained = {uid: at for uid, at in self._explained.items() if uid in pods}
-        before = self._clock.monotonic() - _REPEAT
-        due = [pod for uid, pod in pods.items() if self._explained.get(uid, before) <= before]
+        cutoff = self._clock.monotonic() - _REPEAT
+        due = [pod for uid, pod in pods.items() if self._explained.get(uid, cutoff) <= cutoff]
         return due[:_PODS_MAX]
 
     def _overdue(self) -> Iterator[JSON]:
@@ -138,11 +141,11 @@ class PendingPods:
     def _explain(self, pod: JSON, cluster: ClusterSnapshot) -> None:
         subject = reduced.pod(pod)
         try:
-            found = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
+            explanation = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
         except DraError as error:
             _log.warning("failed to explain pod", pod=str(subject), error=str(error))
             return
-        reasons = [item for item in found.details if item.code not in _OTHER_REASONS]
+        reasons = [item for item in explanation.details if item.code not in _OTHER_REASONS]
         if reasons:
             note = "; ".join(text for reason in reasons for text in _texts(reason))
             self._events.record(subject, "Warning", DEVICES_UNAVAILABLE, note)

@@ -62,11 +62,11 @@ def setup(manager: Manager) -> None:
 
 
 def _prometheus(manager: Manager) -> prometheus.Prometheus | None:
-    s = manager.settings
-    if not s.prometheus_url:
+    settings = manager.settings
+    if not settings.prometheus_url:
         return None
-    files = s.prometheus_token_file, s.prometheus_ca_file
-    return prometheus.Prometheus(s.prometheus_url, *files, manager.clock)
+    files = settings.prometheus_token_file, settings.prometheus_ca_file
+    return prometheus.Prometheus(settings.prometheus_url, *files, manager.clock)
 
 
 def _poll(manager: Manager, source: prometheus.Prometheus, controller: RepairController) -> None:

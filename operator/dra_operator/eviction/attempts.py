@@ -122,6 +122,7 @@ class EvictionAttempts:
             raise ApiForbidden(f"{error}; for --delete-after, {DELETING_HINT}") from error
 
     def _must_delete(self, plan: PlannedEviction) -> bool:
+        """Returns whether ``--delete-after`` has passed. The first call starts that period."""
         if self._delete_after is None:
             return False
         # Not from ``plan.due``: a taint can be much older than the first attempt.
@@ -142,6 +143,7 @@ class EvictionAttempts:
         return AttemptResult(BLOCKED if refused else "failed", error=error)
 
     def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
+        """Count the error, and send an Event at the given number of ``failures`` of its type."""
         plan.errors[type(error)] += 1
         if plan.errors[type(error)] % _REPEAT == failures:
             note = _failure_note(plan, error)

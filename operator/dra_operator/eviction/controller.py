@@ -75,6 +75,8 @@ class Limits:
 
 
 class EvictionController:
+    """Plans an eviction for each pod on a tainted device, and starts it when the limits allow."""
+
     def __init__(self, store: Store, dependencies: Dependencies, limits: Limits) -> None:
         self._lock = store.lock
         cluster = self._cluster = store.cluster
@@ -118,6 +120,7 @@ class EvictionController:
                 self._schedule(uid)
 
     def _schedule(self, uid: str) -> None:
+        """Plan, change, cancel or complete a pod's eviction, according to the store."""
         decision = self._cluster.decide(uid)
         self._rule_pods.update(uid, decision)
         plan = self._queue.plans.get(uid)
@@ -176,16 +179,16 @@ class EvictionController:
             (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
         ]
         rules = evicting_rules(decision)
-        allowed = (
+        unheld_causes = (
             item for item in causes if not self._held_rules.is_held(item[1].taint.source.uid)
         )
-        due, cause = next(allowed, causes[0])
-        same = plan is not None and plan.due == due and plan.cause == cause
-        if plan is not None and same and plan.rules == rules:
+        due, cause = next(unheld_causes, causes[0])
+        is_unchanged = plan is not None and plan.due == due and plan.cause == cause
+        if plan is not None and is_unchanged and plan.rules == rules:
             plan.pod = decision.pod
             return
         pod = decision.pod
-        if not same:
+        if not is_unchanged:
             _log.info(
                 "eviction scheduled", pod=str(pod), uid=pod.uid, due=str(due), reason=str(cause)
             )
@@ -237,8 +240,8 @@ class EvictionController:
         with self._lock:
             clock = self._dependencies.clock
             now, monotonic = clock.now(), clock.monotonic()
-            before, self._mode = self._mode, self._dependencies.mode()
-            if self._mode is not Mode.OBSERVE and before is Mode.OBSERVE:
+            previous_mode, self._mode = self._mode, self._dependencies.mode()
+            if self._mode is not Mode.OBSERVE and previous_mode is Mode.OBSERVE:
                 self._queue.retry_observed(monotonic)
             self._queue.promote_due(now, monotonic)
             wait = float("inf")
@@ -280,6 +283,7 @@ class EvictionController:
                 )
 
     def _start_due(self, now: float) -> float:
+        """Start the due evictions that the limits allow. Returns the seconds until the next try."""
         while True:
             due = list(self._queue.next_due())
             if not due:
@@ -312,18 +316,22 @@ class EvictionController:
             self._dependencies.start(self._running.counted(plan.pod.namespace, attempt, wake))
 
     def _order(self, plan: PlannedEviction) -> tuple[bool, int, int, Order]:
-        """An unanswered request counts for the share of its pool, so namespaces take turns."""
+        """Returns the sort key of a due eviction: slow namespaces last, then low priority first.
+
+        Among equal priorities, namespaces take turns, because an unanswered request uses up the
+        share of its pool.
+        """
         namespace = plan.pod.namespace
         is_slow = self._running.is_slow(namespace)
         return is_slow, plan.pod.priority, self._running.count(namespace), plan.order
 
     def _spare(self, plan: PlannedEviction, now: float) -> bool:
-        """Put off the eviction if the next pod would get the same device. Returns whether so."""
-        reported, plan.advice = plan.advice, self._replacements.advice(plan.pod)
+        """Postpone the eviction and return True if a replacement pod would get the same device."""
+        previous_advice, plan.advice = plan.advice, self._replacements.advice(plan.pod)
         if not plan.advice:
             return False
         self._queue.retry(plan, now + _MAX_PAUSE)
-        if not reported:
+        if not previous_advice:
             _log.warning("pod not evicted", pod=str(plan.pod), uid=plan.uid, reason=plan.advice)
             self._dependencies.metrics.pods_not_evicted_total.inc()
             note = f"{plan.cause.when_due()}, but evicting the pod would not help: {plan.advice}"
@@ -366,7 +374,7 @@ class EvictionController:
         self._dependencies.metrics.eviction_overdue_seconds.set(self._seconds_overdue())
 
     def _seconds_overdue(self) -> float:
-        """Whoever is to evict the pod, and whatever keeps it from that."""
+        """Returns how long the oldest due eviction has waited, in any mode and for any reason."""
         now = self._dependencies.clock.now()
         plans = self._queue.plans.values()
         due = (plan.due for plan in plans if plan.state is not EvictionState.TERMINATING)
@@ -374,7 +382,7 @@ class EvictionController:
 
 
 def _is_deletion_undone(change: Change) -> bool:
-    """A restore of etcd can bring a terminating pod back as it was before its eviction."""
+    """Returns whether a terminating pod is running again, as it can be after a restore of etcd."""
     if not (isinstance(change.before, Pod) and isinstance(change.item, Pod)):
         return False
     return change.before.deleting and not change.item.deleting

@@ -110,11 +110,12 @@ class EvictionQueue:
                 self.retry(plan, at)
 
     def remove(self, plan: PlannedEviction) -> None:
-        before = self.plans.pop(plan.uid, None)
-        for uid in before.rules if before else ():
+        removed = self.plans.pop(plan.uid, None)
+        for uid in removed.rules if removed else ():
             discard(self._pods_by_rule, uid, plan.uid)
 
     def promote_due(self, now: datetime, monotonic: float) -> None:
+        """Mark the scheduled evictions and retries whose time has come as due."""
         while self._scheduled and self._scheduled[0][0] <= now:
             _, entry, uid = heapq.heappop(self._scheduled)
             self._promote(uid, entry)

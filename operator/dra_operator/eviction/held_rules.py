@@ -52,7 +52,7 @@ class HeldRules:
         #: How many pods a rule would evict when it was last checked and not held.
         self._allowed: dict[Version, int] = {}
         self._total = float("-inf"), 0
-        #: By UID of a rule that was last seen without "true": its generation.
+        #: By UID of a rule whose annotation was not "true" when last seen: its generation then.
         self._without_true: dict[str, int | None] = {}
         #: By UID of a rule: the generation that "true" confirms.
         self._true_for: dict[str, int | None] = {}
@@ -64,9 +64,9 @@ class HeldRules:
             self._without_true[uid] = generation
             self._true_for.pop(uid, None)
             return
-        appeared = uid in self._without_true
+        annotation_appeared = uid in self._without_true
         if (
-            (appeared and (self._without_true.pop(uid) == generation or not listed))
+            (annotation_appeared and (self._without_true.pop(uid) == generation or not listed))
             or generation in (None, 1)
             or any(item.message == CONFIRMED_TRUE for item in _conditions(rule))
         ):
@@ -87,13 +87,14 @@ class HeldRules:
         if rule is None:
             return False
         generation = rule.metadata.generation
-        by_true = uid in self._true_for and self._true_for[uid] == generation
-        return by_true or rule.metadata.annotations.get(CONFIRMED) == str(generation)
+        is_confirmed_by_true = uid in self._true_for and self._true_for[uid] == generation
+        return is_confirmed_by_true or rule.metadata.annotations.get(CONFIRMED) == str(generation)
 
     def is_held(self, uid: str) -> bool:
         """Returns whether a DeviceTaintRule waits for a user's confirmation before it evicts pods.
 
-        Returns False if ``uid`` is not the UID of a rule, but for example of a ResourceSlice.
+        If the rule's condition says so, this call also remembers it. Returns False if ``uid`` is
+        not the UID of a rule, but for example of a ResourceSlice.
         """
         rule = self._cluster.find_rule(uid)
         if rule is None or self._share >= 1.0 or self.is_confirmed(uid):

@@ -54,6 +54,8 @@ Pause = Callable[[float], bool]
 
 
 class InTreeEvictorProbe:
+    """Detects the device taint eviction controller by creating test rules for it."""
+
     def __init__(self, probes: ProbeApi, monotonic: Callable[[], float], metrics: Metrics) -> None:
         self._probes = probes
         self.monotonic = monotonic
@@ -112,16 +114,17 @@ class InTreeEvictorProbe:
         return Decision(Mode.EVICT, reason)
 
     def _probe(self, pause: Pause) -> bool | None:
+        """Returns whether one test rule gets a condition in time, or None if the wait is ended."""
         name = self._probes.create()
         try:
             deadline = self.monotonic() + _TIMEOUT
             while True:
                 if self._probes.has_condition(name):
                     return True
-                left = deadline - self.monotonic()
-                if left <= 0:
+                seconds_left = deadline - self.monotonic()
+                if seconds_left <= 0:
                     return False
-                if not pause(min(_INTERVAL, left)):
+                if not pause(min(_INTERVAL, seconds_left)):
                     return None
         finally:
             self._delete(name)
@@ -229,8 +232,8 @@ class ModeSelector:
             self._on_change()
 
     def _export(self, mode: Mode | None) -> None:
-        for each in (Mode.EVICT, Mode.OBSERVE):
-            self._probe.metrics.mode.labels(mode=each.value).set(mode is each)
+        for candidate in (Mode.EVICT, Mode.OBSERVE):
+            self._probe.metrics.mode.labels(mode=candidate.value).set(mode is candidate)
 
     def _is_due(self, term: int, obstacle: str, *, is_overdue: bool) -> bool:
         if self._decided is None or self._decided[:2] != (term, obstacle):

@@ -43,12 +43,13 @@ class PoolShares:
         self._counts: dict[Pool, _PoolCount] = {}
 
     def has_room(self, group: EvictionGroup, now: float) -> bool:
+        """Returns whether the rule or slice may evict another pod from the pool now."""
         source, pool = group
         count = self._counts.get(pool)
         if count is None or now >= count.at + _COUNT_AGE:
             count = self._counts[pool] = self._count(pool, now)
-        busy = self._attempted.get(group, NO_PODS) | count.terminating.get(source, NO_PODS)
-        return len(busy - count.ignored) < max(1, math.floor(self._share * count.pods))
+        leaving = self._attempted.get(group, NO_PODS) | count.terminating.get(source, NO_PODS)
+        return len(leaving - count.ignored) < max(1, math.floor(self._share * count.pods))
 
     def _count(self, pool: Pool, now: float) -> _PoolCount:
         pods = self._cluster.pods_using(pool)
@@ -80,7 +81,7 @@ class PoolShares:
         self._attempted_pods.add(uid)
 
     def remove(self, group: EvictionGroup, uid: str) -> None:
-        """Stop counting a pod as being evicted. Call this after each failed eviction attempt."""
+        """Stop counting a pod as being evicted, because its eviction failed or was cancelled."""
         discard(self._attempted, group, uid)
         self._attempted_pods.discard(uid)
         if count := self._counts.get(group[1]):

@@ -40,6 +40,7 @@ class Replacements:
         self._originals: dict[_Key, PodUIDs] = {}
 
     def record_eviction(self, pod: Pod) -> None:
+        """Remember which pods have the tainted devices now, to tell them from replacements."""
         for cause in self._due_causes(pod):
             key = _key(cause.device, cause.taint)
             if key not in self._originals:
@@ -47,8 +48,8 @@ class Replacements:
 
     def advice(self, pod: Pod) -> str:
         """Returns what to do instead if evicting the pod would not help, otherwise ""."""
-        found = [self._advice(pod, cause) for cause in self._due_causes(pod)]
-        return found[0] if found and all(found) else ""
+        advice_by_cause = [self._advice(pod, cause) for cause in self._due_causes(pod)]
+        return advice_by_cause[0] if advice_by_cause and all(advice_by_cause) else ""
 
     def forget_lifted_taints(self) -> None:
         self._originals = {

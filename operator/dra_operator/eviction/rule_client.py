@@ -38,6 +38,8 @@ class _RuleClient:
 
 
 class ProbeRuleClient(_RuleClient):
+    """Creates, reads and deletes the test rules of ``--mode=auto``."""
+
     def create(self) -> str:
         name = f"{PROBE_PREFIX}{os.urandom(6).hex()}"
         spec = {
@@ -62,16 +64,18 @@ class ProbeRuleClient(_RuleClient):
 
 
 class RuleStatusClient(_RuleClient):
+    """Reads and writes the condition EvictionInProgress."""
+
     FIELD_MANAGER: ClassVar[str] = "dragoman-operator"
 
     def read(self, name: str) -> RuleCondition:
         data = self._api.request("GET", self._path(name))
-        metadata, found = data["metadata"], _condition(data)
+        metadata, condition = data["metadata"], _condition(data)
         return RuleCondition(
             uid=str(metadata["uid"]),
             generation=int(metadata.get("generation") or 0),
-            condition=None if found is None else tables.CONDITION.read(found, TYPE),
-            manager="" if found is None else _field_manager(metadata),
+            condition=None if condition is None else tables.CONDITION.read(condition, TYPE),
+            manager="" if condition is None else _field_manager(metadata),
         )
 
     def apply(self, name: str, uid: str, condition: Condition, *, force: bool) -> None:

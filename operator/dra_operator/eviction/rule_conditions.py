@@ -48,10 +48,11 @@ class EvictionProgress:
 
 
 def in_progress(progress: EvictionProgress, generation: int, before: Condition | None) -> Condition:
-    left = progress.pending + progress.terminating
-    if left or progress.held:
+    """Returns the condition of a NoExecute rule. ``before`` is the condition that it has now."""
+    pods_left = progress.pending + progress.terminating
+    if pods_left or progress.held:
         reason = HELD if progress.held else _PENDING
-        return _condition("True" if left else "False", reason, _describe(progress), generation)
+        return _condition("True" if pods_left else "False", reason, _describe(progress), generation)
     if progress.terminated and progress.taken_over:
         return _condition("False", COMPLETED, _NONE_PENDING, generation)
     if progress.terminated:
@@ -75,10 +76,10 @@ def may_have_evicted(condition: Condition | None) -> bool:
 
 
 def _describe(progress: EvictionProgress) -> str:
-    left = progress.pending + progress.terminating
-    where = f" in {counted(progress.namespaces, 'namespace')}" if left else ""
+    pods_left = progress.pending + progress.terminating
+    where = f" in {counted(progress.namespaces, 'namespace')}" if pods_left else ""
     annotation = f'the annotation {CONFIRMED}: "{progress.confirmation}"'
-    parts = [f"{counted(left, 'pod')}{where} pending eviction"]
+    parts = [f"{counted(pods_left, 'pod')}{where} pending eviction"]
     if progress.terminating:
         parts.append(f"terminating: {progress.terminating}")
     if progress.held:

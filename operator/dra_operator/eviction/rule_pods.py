@@ -20,7 +20,7 @@ def evicting_rules(decision: EvictionDecision) -> frozenset[str]:
 
 
 class RulePods:
-    """Not thread-safe."""
+    """Indexes the pods that each DeviceTaintRule evicts. Not thread-safe."""
 
     def __init__(self, cluster: ClusterCache) -> None:
         self._cluster = cluster
@@ -28,7 +28,7 @@ class RulePods:
         self._pods_by_rule: dict[str, set[str]] = {}
 
     def update(self, uid: str, decision: EvictionDecision | None) -> None:
-        """``decision`` is the store's for the pod with this UID; None if the pod is gone."""
+        """Index a pod under the rules that evict it. ``decision`` is None if the pod is gone."""
         for rule in self._rules_by_pod.pop(uid, ()):
             discard(self._pods_by_rule, rule, uid)
         if decision is None or not decision.tainted:

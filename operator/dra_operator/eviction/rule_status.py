@@ -131,15 +131,15 @@ class RuleStatusWriter:
             self._write_if_due(rule)
 
     def _report_unsupported(self, rules: Iterable[DeviceTaintRule], may_write: bool) -> None:
-        before, self._unsupported = self._unsupported, {}
+        previous, self._unsupported = self._unsupported, {}
         for rule in rules:
             metadata, fields = rule.metadata, unsupported_fields(rule.spec)
             if not fields:
                 continue
-            known, recorded = before.get(metadata.uid, ([], False))
-            recorded = recorded and known == fields
-            self._unsupported[metadata.uid] = fields, recorded or may_write
-            if known == fields and (recorded or not may_write):
+            logged_fields, has_event = previous.get(metadata.uid, ([], False))
+            has_event = has_event and logged_fields == fields
+            self._unsupported[metadata.uid] = fields, has_event or may_write
+            if logged_fields == fields and (has_event or not may_write):
                 continue
             note = rule_conditions.explain_unsupported(fields)
             _log.warning("rule not supported", rule=metadata.name, reason=note)
@@ -180,25 +180,28 @@ class RuleStatusWriter:
 
     def _write(self, rule: DeviceTaintRule, progress: EvictionProgress | None) -> None:
         name, uid = rule.metadata.name, rule.metadata.uid
-        found = self._status.read(name)
-        if (found.uid, found.generation) != (uid, rule.metadata.generation or 0):
+        stored = self._status.read(name)
+        if (stored.uid, stored.generation) != (uid, rule.metadata.generation or 0):
             return  # the cache will be updated soon
-        foreign = found.condition is not None and found.manager != self._status.FIELD_MANAGER
-        if foreign and not self._may_overwrite(rule, found):
+        has_other_manager = (
+            stored.condition is not None and stored.manager != self._status.FIELD_MANAGER
+        )
+        if has_other_manager and not self._may_overwrite(rule, stored):
             return
         self._skipped.discard(uid)
-        self._taken_over.setdefault(uid, rule_conditions.may_have_evicted(found.condition))
-        wanted = self._condition(rule, found, progress)
-        if rule_conditions.is_same(found.condition, wanted):
+        self._taken_over.setdefault(uid, rule_conditions.may_have_evicted(stored.condition))
+        wanted = self._condition(rule, stored, progress)
+        if rule_conditions.is_same(stored.condition, wanted):
             return
         if rule_conditions.rests_on_absence(wanted) and not self._is_still_so(rule, progress):
             raise _StoreOutdated
-        at = transition_time(found.condition, wanted.status, self._clock.now())
-        wanted = replace(wanted, last_transition_time=at)
-        self._status.apply(name, uid, wanted, force=foreign)
+        transitioned_at = transition_time(stored.condition, wanted.status, self._clock.now())
+        wanted = replace(wanted, last_transition_time=transitioned_at)
+        self._status.apply(name, uid, wanted, force=has_other_manager)
         self._metrics.rule_condition_writes_total.inc()
 
     def _is_still_so(self, rule: DeviceTaintRule, progress: EvictionProgress | None) -> bool:
+        """Returns whether the store is current, and still shows this progress for the rule."""
         if not self._is_current(rule):
             return False
         return progress is None or progress == self._evictions.progress(rule.metadata.uid)
@@ -220,8 +223,8 @@ class RuleStatusWriter:
             owner = found.manager or "an unknown field manager"
             self._skip(rule, f"the condition belongs to {owner}")
             return False
-        at = found.condition.last_transition_time if found.condition else None
-        if at is not None and at > self._writing_since:
+        transitioned_at = found.condition.last_transition_time if found.condition else None
+        if transitioned_at is not None and transitioned_at > self._writing_since:
             self._skip(
                 rule,
                 "the device taint eviction controller of kube-controller-manager is running: it "

@@ -47,9 +47,9 @@ class ResponseCache(Generic[V]):
         with self._lock:
             now = self._monotonic()
             self._entries = {k: v for k, v in self._entries.items() if now < v[0] + self._seconds}
-            first = key not in self._entries
+            is_first = key not in self._entries
             _, response = self._entries.setdefault(key, (now, Future()))
-        if first:
+        if is_first:
             self._request(key, response, request)
         return response.result()
 
@@ -64,6 +64,8 @@ class ResponseCache(Generic[V]):
 
 
 class TaintClient:
+    """Confirms with the API server, just before an eviction, that its taint still exists."""
+
     def __init__(self, api: ApiClient, path: PathResolver) -> None:
         self._api = api
         self._path = path
@@ -94,10 +96,10 @@ class TaintClient:
     def _in_slice(self, cause: Cause) -> bool:
         source = cause.taint.source
         read = partial(self._read, SLICES, source.name, reduced.resource_slice)
-        found: SliceTaints | None = self._cache.get((SLICES, source.name), read)
-        if found is None or found.uid != source.uid:
+        resource_slice: SliceTaints | None = self._cache.get((SLICES, source.name), read)
+        if resource_slice is None or resource_slice.uid != source.uid:
             return self._is_missing_in_incomplete_pool(cause.device)
-        return cause.taint.taint in found.taints.get(cause.device.device, ())
+        return cause.taint.taint in resource_slice.taints.get(cause.device.device, ())
 
     def _is_missing_in_incomplete_pool(self, device: DeviceId) -> bool:
         """Returns whether the device is missing from a pool that the driver is still updating."""

@@ -1,8 +1,12 @@
 """Takes one repair through the phases of :mod:`dra_core.repair.repair_states`.
 
-Each step does only what the *stored* repair stands for, and can be repeated. So another instance
-can continue at any moment, and nothing is done that the brake has not counted. This module
-finds what is to be done; :mod:`dra_core.repair.repair_steps` says which phase follows.
+A repair drains a card with a DeviceMaintenance, runs a pod that resets it, restarts its driver,
+tests it, and returns it to service. Each step first reacts to changes of the node, the card and its
+faults (the ``_follow`` methods), and only then continues the current phase.
+
+A step acts only on the *stored* repair, and can be repeated. So another instance can continue at
+any moment, and nothing happens that the policy's limits (:mod:`.brake`) have not counted. This
+module finds what is to be done; :mod:`dra_core.repair.repair_steps` says which phase follows.
 """
 
 from __future__ import annotations
@@ -54,6 +58,7 @@ class RepairReconciler:
         self._run = PodRun(observed, self._card)
 
     def decide(self) -> Step:
+        """Returns the repair's next state, and the API requests that the caller has to send."""
         try:
             step = self._pauses.wind_down() if self._is_paused else self._step()
         except (ApiError, InvalidValue) as error:
@@ -82,12 +87,17 @@ class RepairReconciler:
         return replace(result, message=truncate(result.message))
 
     def _wait(self, wait: Wait) -> Repair | None:
+        """Returns the repair after it has waited, or None if it timed out without a maintenance.
+
+        The timeout is paused while the repair is paused or waits for another one. A timeout blames
+        the card only if its driver is ready.
+        """
         repair = self._repair
-        is_held = self._is_paused or self._card.other_holder() is not None
+        is_blocked = self._is_paused or self._card.other_holder() is not None
         if self._is_handover_stuck:  # the two repairs would wait for each other
             wait = _UNPUBLISHED
-            is_held = False
-        if is_held:
+            is_blocked = False
+        if is_blocked:
             wait = wait._replace(pauses_timeout=True)
         elif self._is_node_stuck:  # the pods of other repairs may never end there
             waits_for_workloads = wait.pauses_timeout and repair.phase is Phase.DRAINING
@@ -96,11 +106,11 @@ class RepairReconciler:
             wait = wait._replace(pauses_timeout=True)
         if wait.blames_card and not self._is_driver_ready:
             wait = wait._replace(blames_card=False)
-        after = repair_steps.after_wait(repair, self._spec, wait, self._now)
-        has_timed_out = after.phase is not repair.phase
+        updated = repair_steps.after_wait(repair, self._spec, wait, self._now)
+        has_timed_out = updated.phase is not repair.phase
         if has_timed_out and repair.maintenance_uid and not self._has_maintenance:
             return None
-        return after
+        return updated
 
     @property
     def _node(self) -> NodeState:
@@ -117,7 +127,7 @@ class RepairReconciler:
 
     @property
     def _is_driver_ready(self) -> bool:
-        """Whether it has had the time to publish the card as it is."""
+        """Whether the driver has had enough time to publish the card's current state."""
         if not self._node.is_steady(self._now, self._repair.since):
             return False
         if self._card.is_driver_withholding():
@@ -133,10 +143,12 @@ class RepairReconciler:
 
     @property
     def _takes_over(self) -> bool:
+        """Whether this repair is the successor of another repair, whose card it takes over."""
         return any(other.successor == self._repair.name for other in self._observed.policy.repairs)
 
     @property
     def _is_handover_stuck(self) -> bool:
+        """Whether a handover between two repairs waits for a card that is not published."""
         if self._card.published or self._is_paused:
             return False
         return bool(self._repair.successor) or self._takes_over
@@ -158,6 +170,7 @@ class RepairReconciler:
         return self._follow_changes() or self._pauses.resume() or self._step_of_phase()
 
     def _follow_changes(self) -> Step | None:
+        """Returns the step for the first change of the card, boot or faults, if there is one."""
         if step := self._follow_card():
             return step
         for follow in (
@@ -191,6 +204,7 @@ class RepairReconciler:
     # -- the beginning, and ends without a return
 
     def _begin(self) -> Step:
+        """Create the repair's DeviceMaintenance, or adopt it if it already exists."""
         repair = self._repair
         if maintenance := self._observed.maintenances.get(repair.name):
             return Step(replace(repair, maintenance_uid=maintenance["metadata"]["uid"]))
@@ -200,7 +214,10 @@ class RepairReconciler:
         return Step(repair, [CreateMaintenance(body)])
 
     def _cancel(self) -> Step:
-        """A cancelled repair counts for the brake until its pods and its taints are gone."""
+        """Clean up after a repair whose maintenance is gone.
+
+        The repair counts towards the policy's limits until its pods and its taints are gone too.
+        """
         repair = self._repair
         deletions = [*self._delete_maintenances(), *self._stop_pods()]
         pods = self._observed.live_pods(repair)
@@ -216,15 +233,15 @@ class RepairReconciler:
         return Step(replace(repair, message=text, waiting_since=since), deletions)
 
     def _hand_over(self) -> Step:
-        """Let go of the card only once the successor's taints keep pods off it."""
+        """Pass the card to the successor, but only once its taints keep pods off the card."""
         repair = self._repair
         successors = [r for r in self._observed.policy.repairs if r.name == repair.successor]
         if not successors or not successors[0].is_open:
             return Step(replace(repair, successor=""))
         has_pods = bool(self._observed.live_pods(repair))
         card = self._observed.card_of(successors[0])
-        is_held = card.own_maintenances() and not card.untainted()
-        if is_held and card.published and not has_pods:
+        is_tainted_by_successor = card.own_maintenances() and not card.untainted()
+        if is_tainted_by_successor and card.published and not has_pods:
             return Step(repair, self._delete_maintenances())
         if successors[0].phase is Phase.FAILED and not card.own_maintenances():
             return Step(replace(repair, successor=""), self._stop_pods())
@@ -235,12 +252,16 @@ class RepairReconciler:
         return [DeletePod(name) for name, pod in pods.items() if not is_deleting(pod)]
 
     def _delete_maintenances(self) -> list[Action]:
-        """The first owns the others, except after a restore."""
+        """Returns a deletion for each of the repair's maintenances.
+
+        Deleting the first is not enough: it owns the others, but not after a restore from a backup.
+        """
         return [DeleteMaintenance(name) for name in sorted(self._card.own_maintenances())]
 
     # -- what can change in any phase
 
     def _follow_node(self) -> Step | None:
+        """Note that the Node was deleted or is back, and clean up if it stays deleted."""
         repair = self._repair
         exists = self._observed.nodes[repair.node].exists
         if exists:
@@ -261,7 +282,10 @@ class RepairReconciler:
         return Step(replace(repair, node_deleted=self._now, waiting_since=None, revocable=False))
 
     def _follow_card(self) -> Step | None:
-        """Hold what has come to belong to the card. Names stay as a pod was told them."""
+        """Note a replaced card, and extend the drain to devices that now belong to the card.
+
+        The stored device names stay unchanged while a pod that was given those names exists.
+        """
         repair = self._repair
         card = self._card
         if card.is_hidden_by_pause():
@@ -271,16 +295,21 @@ class RepairReconciler:
         holds = self._observed.fleet.widened(repair, card.own)
         if holds != repair.holds:
             return Step(replace(repair, holds=holds, revocable=False))
-        own = card.own_maintenances().values()
-        held = {Selector.read(item) for data in own for item in data["spec"]["devices"]}
-        if missing := [item for item in repair.selectors if item not in held]:
+        maintenances = card.own_maintenances().values()
+        drained_selectors = {
+            Selector.read(item) for data in maintenances for item in data["spec"]["devices"]
+        }
+        if missing := [item for item in repair.selectors if item not in drained_selectors]:
             body = supplement_of(repair, self._observed.policy.name, self._spec, missing)
             return Step(repair, [CreateMaintenance(body)])
         published = repair if self._run.has_pod else card.as_published()
         return None if published == repair else Step(published)
 
     def _follow_boot(self) -> Repair:
-        """Until the node has slices, it may be a new machine with other cards."""
+        """Update the repair after a reboot of the node.
+
+        This waits for the node's slices, because it may now be a new machine with other cards.
+        """
         repair = self._repair
         boot_id = self._node.boot_id
         has_booted = bool(repair.reboot.boot_id) and boot_id not in ("", repair.reboot.boot_id)
@@ -291,10 +320,10 @@ class RepairReconciler:
             if self._now < times.add_seconds(since, self._spec.wait_timeout):
                 text = f"node {repair.node} has rebooted, and publishes no card yet"
                 return replace(repair, message=text, waiting_since=since)
-        after = repair_steps.after_boot(repair, self._spec, boot_id, self._now)
-        if after.phase is not repair.phase and self._has_forgone_reset():
-            return replace(after, mode=Mode.TEST_FIRST)
-        return after
+        updated = repair_steps.after_boot(repair, self._spec, boot_id, self._now)
+        if updated.phase is not repair.phase and self._has_forgone_reset():
+            return replace(updated, mode=Mode.TEST_FIRST)
+        return updated
 
     def _has_forgone_reset(self) -> bool:
         """Returns whether the card has a further fault, whose reset gave way to the reboot."""
@@ -304,6 +333,10 @@ class RepairReconciler:
         return needs_reset(list(self._symptoms()))
 
     def _follow_reset(self) -> Repair:
+        """Escalate to a reboot if the reset pod or a client of the card cannot be killed.
+
+        A postponed repair also takes the result of a pod that has finished late.
+        """
         repair = self._repair
         awaits_reset = repair.phase is Phase.REPAIRING or repair.is_postponed
         if awaits_reset and pod_runs.hanging_reset(self._observed, repair):
@@ -318,7 +351,7 @@ class RepairReconciler:
         return retries.with_late_result(self._observed, repair) if repair.is_postponed else repair
 
     def _follow_reboot_need(self) -> Repair:
-        """Notes it while only a reboot of the node lets the retry begin."""
+        """Note whether a postponed repair can be retried only after a reboot of the node."""
         repair = self._repair
         if not repair.is_postponed or self._node.boot_id != repair.reboot.boot_id:
             return repair
@@ -327,7 +360,10 @@ class RepairReconciler:
         return repair.with_retry(awaits_reboot=is_blocked and may_evict)
 
     def _is_left_with_fault_of_node(self) -> bool:
-        """A card that is missing beside its neighbours has a fault of its own."""
+        """Returns whether all remaining faults are those of the node, and not of this card.
+
+        A card that is missing while the node's other cards are published has a fault of its own.
+        """
         if not self._card.own:
             return self._repair.fault.is_of_node and not self._card.cards
         symptoms = list(self._symptoms())
@@ -335,7 +371,10 @@ class RepairReconciler:
         return bool(present) and all(item.is_of_node for item in present)
 
     def _give_up(self) -> Repair:
-        """A verdict waits for the drain and for a pod, but not for clients that may never start."""
+        """Fail a repair that is marked to be given up, once its drain and its pod have ended.
+
+        It does not wait for the card's paused clients, because they may never start.
+        """
         repair = self._repair
         is_due = repair.phase not in (Phase.DRAINING, Phase.FAILED) and not self._run.has_pod
         if repair.give_up_message and is_due:
@@ -343,6 +382,7 @@ class RepairReconciler:
         return repair
 
     def _follow_faults(self) -> Repair:
+        """Escalate if a fault needs a stronger remedy, and note faults after the reset."""
         repair = self._repair
         symptoms = list(self._symptoms())
         if repair.reason is not Reason.NEEDS_REBOOT and has_had_reboot(
@@ -378,6 +418,7 @@ class RepairReconciler:
     # -- the phases without a pod
 
     def _drain(self) -> Step:
+        """Wait until the card is drained, and then enter the next phase."""
         repair = self._repair
         if repair.revocable and (step := self._call_off()):
             return step
@@ -389,11 +430,13 @@ class RepairReconciler:
         is_tainted = bool(card.fault_taints(self._spec))
         if repair.mode is Mode.TEST_ONLY and self._has_lost_card:
             is_tainted = False  # no restart may lift the taint, so the test goes ahead with it
-        after = repair_steps.after_drain(repair, self._spec, self._now, has_fault_taint=is_tainted)
-        return Step(after)
+        updated = repair_steps.after_drain(
+            repair, self._spec, self._now, has_fault_taint=is_tainted
+        )
+        return Step(updated)
 
     def _call_off(self) -> Step | None:
-        """Only if no pod has been evicted, and the source of the fault says that it has gone."""
+        """Cancel the repair if no pod has been evicted, and the fault's source says it has gone."""
         repair = self._repair
         drain = Maintenance.read(self._observed.maintenances[repair.name])
         has_begun = drain.status.get("evicted") or drain.status.get("evicting")
@@ -428,6 +471,7 @@ class RepairReconciler:
         return Step(repair_steps.after_restart(repair, self._spec, self._now))
 
     def _recover(self) -> Repair | Wait:
+        """Wait until the card is tested and has no fault, and then begin to return it."""
         repair = self._repair
         if self._lacks_test:  # the policy or the node was changed
             return repair.rerun(Phase.TESTING, self._now)
@@ -447,6 +491,7 @@ class RepairReconciler:
         return self._spec.test is not None and not self._repair.attempt.is_tested
 
     def _broken(self) -> Wait | None:
+        """Returns why the card does not count as healthy yet, or None if it does."""
         repair = self._repair
         if wait := self._card.broken(self._spec):
             return wait
@@ -458,6 +503,7 @@ class RepairReconciler:
         return self._observed.alerts.obstacle(self._card.published, since)
 
     def _return(self) -> Step:
+        """Delete the maintenance, unless a new fault or a missing test sends the repair back."""
         repair = self._repair
         if is_deleting(self._observed.maintenances[repair.name]):
             return Step(Wait(f"DeviceMaintenance {repair.name} is being deleted"))
@@ -466,6 +512,7 @@ class RepairReconciler:
         return Step(repair, [DeleteMaintenance(repair.name)])
 
     def _finish(self) -> Step:
+        """Mark the repair as Returned once its maintenance and its taints are gone."""
         repair = self._repair
         if repair.successor or repair.node_deleted:
             return self._cancel()
