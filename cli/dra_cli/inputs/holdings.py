@@ -1,4 +1,9 @@
-"""Which DeviceMaintenances keep which devices out of service."""
+"""Tells ``dra undrain`` which DeviceMaintenances keep which devices out of service.
+
+A maintenance *holds* a device if one of its DeviceTaintRules taints the device, or if an item of
+its ``spec.devices`` selects it. A rule can outlive its item, its maintenance and the device's
+slice, so both sources are needed.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +33,17 @@ _BLOCKING_EFFECTS: Final = (Effect.NO_SCHEDULE, Effect.NO_EXECUTE)
 
 
 class Holdings:
+    """The maintenances of a cluster, and the devices that each of them holds."""
+
     def __init__(self, stored: Sequence[JSON], snapshot: ClusterSnapshot) -> None:
-        self.maintenances = {item.name: item for item in map(Maintenance.read, stored)}
+        self.maintenances = {
+            maintenance.name: maintenance for maintenance in map(Maintenance.read, stored)
+        }
         #: By name of the maintenance: the tool that manages its items, or "".
-        self.owners = {item["metadata"]["name"]: owner_of(item, "devices") for item in stored}
+        self.owners = {
+            maintenance["metadata"]["name"]: owner_of(maintenance, "devices")
+            for maintenance in stored
+        }
         self.devices = NamedDevices(snapshot, "", "")
         self._snapshot = snapshot
         #: By name of the maintenance, which may be deleted: what it has tainted, or is to taint.
@@ -41,10 +53,12 @@ class Holdings:
         for rule in snapshot.devices.rules.by_key.values():
             if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec)):
                 self._hold(rule.spec.taint.value, [device], selected_by(rule))
-        for item in self.maintenances.values():
-            if not item.dry_run and item.status.get("phase") != Phase.REFUSED.value:
-                for selector in item.selectors:
-                    self._hold(item.name, self.devices.selected([selector]), {selector.digest})
+        for maintenance in self.maintenances.values():
+            if not maintenance.dry_run and maintenance.status.get("phase") != Phase.REFUSED.value:
+                for selector in maintenance.selectors:
+                    self._hold(
+                        maintenance.name, self.devices.selected([selector]), {selector.digest}
+                    )
 
     def _hold(self, name: str, devices: Collection[DeviceId], reasons: set[str]) -> None:
         self.held[name].update(devices)
@@ -52,28 +66,35 @@ class Holdings:
             self._reasons[name, device] |= reasons
 
     def released(self, name: str, removed: Collection[Selector]) -> set[DeviceId]:
-        """Returns the devices whose rules go if the maintenance is without these items."""
+        """Returns the devices that a maintenance lets go if the ``removed`` items are taken out."""
         held = self.held_by([name])
         if name not in self.maintenances:
             return held
-        rest = [item for item in self.maintenances[name].selectors if item not in removed]
+        remaining_items = [
+            item for item in self.maintenances[name].selectors if item not in removed
+        ]
         cards = self.devices.cards(held)
         return {
             device
-            for device in held - self.devices.selected(rest)
-            if not stays_out(device, cards.get(device), self._reasons[name, device], rest)
+            for device in held - self.devices.selected(remaining_items)
+            if not stays_out(
+                device, cards.get(device), self._reasons[name, device], remaining_items
+            )
         }
 
     def held_by(self, names: Collection[str]) -> set[DeviceId]:
         return {device for name in names for device in self.held.get(name, ())}
 
     def selected(self, selectors: Collection[Selector]) -> set[DeviceId]:
-        """The node of a device that is not published is known from the item that holds it."""
-        found = self.devices.selected(selectors)
+        """Returns the devices that the selectors match.
+
+        A selector of a node also matches the unpublished devices that an item for that node holds.
+        """
+        devices = self.devices.selected(selectors)
         for selector in selectors:
             if selector.node and selector == Selector(selector.driver, node=selector.node):
-                found.update(filter(selector.has_names_of, self._held_on(selector.node)))
-        return found
+                devices.update(filter(selector.has_names_of, self._held_on(selector.node)))
+        return devices
 
     def other_taints(self, devices: Collection[DeviceId]) -> dict[str, set[DeviceId]]:
         """Returns the devices that a taint other than a maintenance's keeps out, by its source."""
@@ -100,11 +121,12 @@ class Holdings:
         }
 
     def _held_on(self, node: str) -> set[DeviceId]:
-        found: set[DeviceId] = set()
+        """Returns the devices that a maintenance holds only through its items for this node."""
+        devices: set[DeviceId] = set()
         for name, maintenance in self.maintenances.items():
             if items := [item for item in maintenance.selectors if item.node == node]:
-                found |= self.released(name, items)
-        return found
+                devices |= self.released(name, items)
+        return devices
 
     def named(
         self, names: Sequence[str], node: str, driver: str
@@ -113,30 +135,31 @@ class Holdings:
 
         Of several devices with a name, that under maintenance is meant. Raises InvalidValue.
         """
-        known = NamedDevices(self._snapshot, node, driver)
-        every = [selector for item in self.maintenances.values() for selector in item.selectors]
-        stored = [selector for selector in every if driver in ("", selector.driver)]
+        candidates = NamedDevices(self._snapshot, node, driver)
+        all_items = [selector for item in self.maintenances.values() for selector in item.selectors]
+        driver_items = [selector for selector in all_items if driver in ("", selector.driver)]
         if not names:
-            whole = Selector(driver, node=node)
-            if not self.selected([whole]) and whole not in stored:
-                raise known.unknown_flags()
-            return {whole}, []
+            flag_selector = Selector(driver, node=node)
+            if not self.selected([flag_selector]) and flag_selector not in driver_items:
+                raise candidates.unknown_flags()
+            return {flag_selector}, []
         # A card that was drained may not be published now.
-        found, others = stored_cards(names, node, stored)
-        out = known.among(self.held_by(self.held))
+        wanted, other_names = stored_cards(names, node, driver_items)
+        out_of_service = candidates.among(self.held_by(self.held))
         in_service = []
-        for name in others:
-            if selectors := out.find(name):
-                found.update(selectors)
-            elif known.has(name):
+        for name in other_names:
+            if selectors := out_of_service.find(name):
+                wanted.update(selectors)
+            elif candidates.has(name):
                 in_service.append(name)
             else:
-                raise self._mistaken_maintenance(name) or known.unknown_name(name)
-        devices = known.selected(found)
-        found.update(item for item in every if self._is_other_name(item, devices))
-        return found, in_service
+                raise self._mistaken_maintenance(name) or candidates.unknown_name(name)
+        devices = candidates.selected(wanted)
+        wanted.update(item for item in all_items if self._is_other_name(item, devices))
+        return wanted, in_service
 
     def _mistaken_maintenance(self, text: str) -> InvalidValue | None:
+        """Returns an error if the user gave the name of a maintenance instead of a device."""
         name = re.sub(r"(?i)^devicemaintenances?(\.[^/]+)?/", "", text)
         if name == text and name not in self.maintenances:
             return None
@@ -145,7 +168,10 @@ class Holdings:
         )
 
     def _is_other_name(self, selector: Selector, devices: set[DeviceId]) -> bool:
-        """A selector of a node or an expression never is: it also stands for future devices."""
+        """Returns whether the selector names only these devices.
+
+        This is False for selectors of nodes and CEL expressions, which can match future devices.
+        """
         if selector.expression or not (selector.device or selector.is_card):
             return False
         if not any(map(selector.has_names_of, devices)):

@@ -1,8 +1,8 @@
 """The file format in which a driver records each prepared claim, to survive crashes and reboots.
 
-A record has two lines. The first holds the format version and a checksum of the second. The second
-holds the data as JSON. The checksum covers the stored bytes, so verifying it does not depend on
-which fields a release knows. Unknown fields are kept.
+A checkpoint has two lines. The first holds the format version and a checksum of the second. The
+second holds the data as JSON. The checksum covers the stored bytes, so verifying it does not depend
+on which fields a release knows. Unknown fields are kept.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class ClaimRecord:
 
     ``boot_id`` is the node's boot ID at the time of preparation. ``cdi`` is the claim's CDI
     document, which is empty until the claim is prepared. ``hardware`` says what the claim's devices
-    consume, as far as that is known. A record is ``unconfirmed`` while no container can have its
-    devices, after a reboot for example, and the API server has not said whether the claim exists.
-    ``details`` are what ``prepare`` has returned for the claim's status and metadata files.
+    consume, as far as that is known. A checkpoint is ``unconfirmed`` while no container can have
+    its devices, after a reboot for example, and the API server has not said whether the claim
+    exists. ``details`` are what ``prepare`` has returned for the claim's status and metadata files.
     """
 
     claim: Claim
@@ -50,9 +50,10 @@ class ClaimRecord:
     unconfirmed: bool = False
     details: Details = NO_DETAILS
     #: :func:`allocated_at` at the kubelet's last call. The timestamp in ``claim`` can be older than
-    #: the running pod's, in the record of a release that lacks this field.
+    #: the running pod's, in the checkpoint of a release that lacks this field.
     allocated_at: str = ""
-    #: Fields with their JSON. Copies of a record share it, so that two writes convert them once.
+    #: Fields with their JSON. Copies of a checkpoint share it, so that two writes convert them
+    #: once.
     converted: dict[str, tuple[object, str]] = field(
         default_factory=dict, compare=False, repr=False
     )
@@ -67,7 +68,7 @@ def skips_unprepare(claim: Claim, driver: DriverName) -> bool:
 
 
 def has_allocation(record: ClaimRecord, claim: Claim, driver: DriverName) -> bool:
-    """Whether the claim's devices, configuration and node are still those of the record."""
+    """Whether the claim's devices, configuration and node are still those of the checkpoint."""
     return _allocation(record.claim, driver) == _allocation(claim, driver)
 
 
@@ -85,7 +86,7 @@ def allocated_at(claim: Claim, driver: DriverName) -> str:
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
-    """Returns the record to write to disk before the driver prepares a claim.
+    """Returns the checkpoint to write to disk before the driver prepares a claim.
 
     If the claim was prepared before, the unknown fields of its ``old`` record are kept.
     """
@@ -127,7 +128,7 @@ def _all_hardware_to_json(found: Mapping[DeviceId, Hardware]) -> list[JSON]:
 
 
 def decode(content: bytes) -> ClaimRecord:
-    """Parses a claim record. Raises InvalidObject if it is damaged or of an unknown version."""
+    """Parses a claim checkpoint. Raises InvalidObject if it is damaged or of an unknown version."""
     first, _, rest = content.partition(b"\n")
     try:
         header = json.loads(first)

@@ -35,6 +35,8 @@ TAINTED: Final = "NoExecuteTaint"
 
 @dataclass(frozen=True, slots=True)
 class AttachTarget:
+    """One allocated device of a claim that the operator has to attach."""
+
     claim: ClaimReference
     device: DeviceId
     #: The share IDs of the device, or one None if the device is not shared.
@@ -73,7 +75,7 @@ _NOT_FAILED: Final = (ConditionState.PENDING, ConditionState.READY)
 
 class Action(enum.Enum):
     ATTACH = "attach"
-    #: A pod may be using the device: nothing to do.
+    #: A pod may be using the device, so keep it attached.
     KEEP = "keep"
     #: Taint the device, report the failure, then detach.
     FAIL = "fail"
@@ -81,7 +83,8 @@ class Action(enum.Enum):
     REJECT = "reject"
     #: The failure is reported already: detach the device.
     ROLL_BACK = "roll back"
-    #: Do nothing until the claim is deallocated.
+    #: Another component has reported a failure. Taint the device, unless it is attached for another
+    #: claim, and wait until the claim is deallocated.
     WAIT = "wait"
     #: The device is no longer allocated: detach it.
     DETACH = "detach"
@@ -99,7 +102,7 @@ def attach_targets(
     Leaves out devices whose binding conditions all belong to other components.
     """
     reference = ClaimReference(claim.namespace, claim.name, claim.uid)
-    found: dict[DeviceId, AttachTarget] = {}
+    targets: dict[DeviceId, AttachTarget] = {}
     for result in claim.results:
         device, external = result.device_id, external_conditions.get(result.driver)
         if external is None:
@@ -107,12 +110,12 @@ def attach_targets(
         conditions = tuple(c for c in result.binding_conditions if c not in external)
         if not conditions:
             continue
-        if (known := found.get(device)) is not None:
-            shares = tuple(dict.fromkeys((*known.shares, result.share_id)))
-            found[device] = replace(known, shares=shares, results=(*known.results, result))
+        if (existing := targets.get(device)) is not None:
+            shares = tuple(dict.fromkeys((*existing.shares, result.share_id)))
+            targets[device] = replace(existing, shares=shares, results=(*existing.results, result))
             continue
         failures = result.binding_failure_conditions
-        found[device] = AttachTarget(
+        targets[device] = AttachTarget(
             claim=reference,
             device=device,
             shares=(result.share_id,),
@@ -123,10 +126,11 @@ def attach_targets(
             allocated_at=claim.allocated_at,
             results=(result,),
         )
-    return found
+    return targets
 
 
 def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> ConditionState:
+    """Returns what the claim's conditions say about the device. A failure takes precedence."""
     entries = [_conditions(target.device, share, devices) for share in target.shares]
 
     def is_true(name: str, entry: Mapping[str, Condition]) -> bool:
@@ -147,8 +151,8 @@ def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> Co
 def is_awaited(target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
     """Whether the pod still waits for a binding condition, whoever has to set it."""
     conditions = tuple(name for result in target.results for name in result.binding_conditions)
-    whole = replace(target, binding_conditions=conditions)
-    return condition_state(whole, devices) is ConditionState.PENDING
+    with_all_conditions = replace(target, binding_conditions=conditions)
+    return condition_state(with_all_conditions, devices) is ConditionState.PENDING
 
 
 def has_failure(claim: ClaimInUse) -> bool:
@@ -164,9 +168,9 @@ def awaited_drivers(claim: ClaimInUse) -> set[DriverName]:
     """Returns the drivers of the devices whose binding conditions the claim still waits for."""
     drivers = set()
     for result in claim.results:
-        found = _conditions(result.device_id, result.share_id, claim.devices)
+        conditions = _conditions(result.device_id, result.share_id, claim.devices)
         for name in result.binding_conditions:
-            if name not in found or found[name].status != "True":
+            if name not in conditions or conditions[name].status != "True":
                 drivers.add(result.driver)
     if drivers and has_failure(claim):
         return set()
@@ -223,7 +227,7 @@ class StatusReport:
 
 
 def may_report(report: StatusReport, target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
-    """Ready and failed are final. Only a taint undoes ready."""
+    """Returns whether the report may be written: only while pending, or for a taint once ready."""
     if report.reason == TAINTED:
         return condition_state(target, devices) in _NOT_FAILED
     return condition_state(target, devices) is ConditionState.PENDING
@@ -249,14 +253,14 @@ def status_entries(
         statuses = {target.failure_conditions[0]: "True"}
     entries = []
     for share in target.shares:
-        before = _conditions(target.device, share, devices)
+        existing = _conditions(target.device, share, devices)
         conditions = tuple(
             Condition(
                 type=name,
                 status=status,
                 reason=valid_reason(report.reason),
                 message=printable(report.message, _MESSAGE_MAX),
-                last_transition_time=transition_time(before.get(name), status, now),
+                last_transition_time=transition_time(existing.get(name), status, now),
             )
             for name, status in statuses.items()
         )
@@ -287,11 +291,18 @@ def binding_state(
 
     The second value is the device's first failure condition that is True, or None.
     """
-    listed = claim.status.devices if claim.status else ()
-    found = _conditions(result.device_id, result.share_id, listed)
-    true = {name: item for name, item in found.items() if item.status == "True"}
-    failed = next((true[name] for name in result.binding_failure_conditions if name in true), None)
-    return tuple(name for name in result.binding_conditions if name not in true), failed
+    statuses = claim.status.devices if claim.status else ()
+    conditions = _conditions(result.device_id, result.share_id, statuses)
+    true_conditions = {name: item for name, item in conditions.items() if item.status == "True"}
+    failed = next(
+        (
+            true_conditions[name]
+            for name in result.binding_failure_conditions
+            if name in true_conditions
+        ),
+        None,
+    )
+    return tuple(name for name in result.binding_conditions if name not in true_conditions), failed
 
 
 def condition_update(
@@ -303,11 +314,11 @@ def condition_update(
     type is in neither ``bindingConditions`` nor ``bindingFailureConditions`` of the device.
     """
     results = [r for r in claim.results or () if r.device_id == device]
-    known = {c for r in results for c in (*r.binding_conditions, *r.binding_failure_conditions)}
-    if condition.type not in known:
+    declared = {c for r in results for c in (*r.binding_conditions, *r.binding_failure_conditions)}
+    if condition.type not in declared:
         raise InvalidValue(
             f"the allocation of claim {claim.reference} has no condition {condition.type!r} for "
-            f"device {device}; its conditions: {', '.join(sorted(known)) or 'none'}"
+            f"device {device}; its conditions: {', '.join(sorted(declared)) or 'none'}"
         )
     now = now.astimezone(UTC).replace(microsecond=0)
     devices = claim.status.devices if claim.status else ()
@@ -315,9 +326,9 @@ def condition_update(
     condition = replace(condition, reason=reason, message=message)
     entries, unchanged = [], True
     for share in dict.fromkeys(r.share_id for r in results):
-        before = _conditions(device, share, devices).get(condition.type)
-        unchanged = unchanged and before is not None and before.status == condition.status
-        changed = transition_time(before, condition.status, now)
-        conditions = (replace(condition, last_transition_time=changed),)
+        existing = _conditions(device, share, devices).get(condition.type)
+        unchanged = unchanged and existing is not None and existing.status == condition.status
+        transitioned_at = transition_time(existing, condition.status, now)
+        conditions = (replace(condition, last_transition_time=transitioned_at),)
         entries.append(DeviceStatus(*device, share_id=share, conditions=conditions))
     return () if unchanged else tuple(entries)

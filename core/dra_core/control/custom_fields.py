@@ -25,7 +25,7 @@ class Field:
     default: Any = None
     #: The most items or characters.
     limit: int = 0
-    #: Those of its value, or of its items.
+    #: The fields of its value, or of its items.
     fields: Mapping[str, Field] = field(default_factory=dict)
 
     def __getitem__(self, name: str) -> Field:
@@ -43,7 +43,7 @@ _Entry = tuple[str, str, Any, Mapping[str, Field]]
 def mistakes(
     data: Mapping[str, Any], spec: Field, may_be_empty: Collection[str] = ()
 ) -> Iterator[InvalidField]:
-    """``may_be_empty`` has paths."""
+    """Yields an error for each unknown or empty field, except at the paths ``may_be_empty``."""
     for path, name, value, known in _to_check(data, spec, may_be_empty):
         if name not in known:
             yield InvalidField(path, f"is not a known field; use one of: {', '.join(known)}")

@@ -46,6 +46,8 @@ TAINT_IGNORED: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Cause:
+    """A NoExecute taint on a claim's device, and how long the claim tolerates it."""
+
     claim: str
     device: DeviceId
     taint: EffectiveTaint
@@ -102,7 +104,7 @@ def causes(
     claim: ClaimInUse, taints: TaintsOf, semantics: TolerationSemantics = API_SEMANTICS
 ) -> tuple[Cause, ...]:
     """Returns the NoExecute taints on a claim's devices; the one that evicts first comes first."""
-    found = [
+    unordered = [
         Cause(
             claim.name,
             result.device_id,
@@ -113,7 +115,7 @@ def causes(
         for taint in taints(result.device_id)
         if is_no_execute(taint)
     ]
-    return tuple(sorted(found, key=_order))
+    return tuple(sorted(unordered, key=_order))
 
 
 def avoidable_cause(claim: ClaimInUse, taints: TaintsOf) -> Cause | None:
@@ -129,8 +131,8 @@ def avoidable_cause(claim: ClaimInUse, taints: TaintsOf) -> Cause | None:
 
 
 def _order(cause: Cause) -> tuple[bool, float, str]:
-    at = cause.evict_at
-    return at is None, at.timestamp() if at else 0.0, str(cause.taint.source)
+    evict_at = cause.evict_at
+    return evict_at is None, evict_at.timestamp() if evict_at else 0.0, str(cause.taint.source)
 
 
 def reason_not_evicted(claim: ClaimInUse, pod: Pod) -> str:
@@ -231,8 +233,9 @@ def decide(
     taints: TaintsOf,
     semantics: TolerationSemantics = API_SEMANTICS,
 ) -> list[EvictionDecision]:
-    found = causes(claim, taints, semantics)
-    return [_decision(claim, pod, found) for pod in pods]
+    """Decides for each pod whether and when the taints on one claim's devices evict it."""
+    claim_causes = causes(claim, taints, semantics)
+    return [_decision(claim, pod, claim_causes) for pod in pods]
 
 
 def _decision(claim: ClaimInUse, pod: Pod, found: tuple[Cause, ...]) -> EvictionDecision:
@@ -244,9 +247,12 @@ def _decision(claim: ClaimInUse, pod: Pod, found: tuple[Cause, ...]) -> Eviction
 
 
 def combine(pod: Pod, decisions: Sequence[EvictionDecision]) -> EvictionDecision:
-    found = sorted((cause for decision in decisions for cause in decision.causes), key=_order)
-    if found:
-        return EvictionDecision(pod, found[0].evict_at, str(found[0]), tuple(found), tainted=True)
+    """Merges the decisions for each claim of a pod. The earliest eviction wins."""
+    all_causes = sorted((cause for decision in decisions for cause in decision.causes), key=_order)
+    if all_causes:
+        return EvictionDecision(
+            pod, all_causes[0].evict_at, str(all_causes[0]), tuple(all_causes), tainted=True
+        )
     tainted = (decision for decision in decisions if decision.tainted)
-    none = EvictionDecision(pod, None, "pod uses no allocated claim")
-    return next(tainted, next(iter(decisions), none))
+    without_claim = EvictionDecision(pod, None, "pod uses no allocated claim")
+    return next(tainted, next(iter(decisions), without_claim))

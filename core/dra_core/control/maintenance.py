@@ -87,11 +87,11 @@ class Selector:
 
     @classmethod
     def of_card(cls, card: cards.Card) -> Self | None:
-        """Returns None if the card has neither a UUID nor an address."""
+        """Returns the selector of a card, or None if it has neither a UUID nor an address."""
         driver, pool, _ = min(card.devices)
         node = "" if card.node == pool else card.node
-        found = cls(driver, pool, node=node, uuid=card.uuid, address=card.address)
-        return found if found.is_card else None
+        selector = cls(driver, pool, node=node, uuid=card.uuid, address=card.address)
+        return selector if selector.is_card else None
 
     def to_json(self) -> JSON:
         pairs = zip(_SELECTOR_FIELDS, astuple(self), strict=True)
@@ -103,17 +103,19 @@ class Selector:
 
     @property
     def digest(self) -> str:
-        """Rules store it, so it must not change when this class gets another field."""
+        """A short hash of the selector. Rules store it, so a new field must not change it."""
         return _digest(f"{name}={value}" for name, value in sorted(self.to_json().items()))
 
     def among(self, pool: Mapping[DeviceId, cards.Card]) -> frozenset[DeviceId]:
         """Returns what the selector matches of a pool, if it has no expression."""
-        found = {d: card for d, card in pool.items() if self.has_names_of(d)}
-        found = {d: card for d, card in found.items() if self.node in ("", card.node)}
+        candidates = {device: card for device, card in pool.items() if self.has_names_of(device)}
+        candidates = {
+            device: card for device, card in candidates.items() if self.node in ("", card.node)
+        }
         if not self.is_card:
-            return frozenset(found)
-        held = cards.find(found.values(), self.uuid, self.address)
-        return frozenset().union(*(card.devices for card in held))
+            return frozenset(candidates)
+        matching_cards = cards.find(candidates.values(), self.uuid, self.address)
+        return frozenset().union(*(card.devices for card in matching_cards))
 
     def selects(self, published: PublishedDevice) -> bool:
         """Returns whether the selector matches the device. Raises CelError if evaluation fails.
@@ -127,7 +129,7 @@ class Selector:
         )
 
     def has_names_of(self, device: DeviceId) -> bool:
-        """The name of a shared device also stands for its copies."""
+        """Returns whether driver, pool and name match. A shared device's name covers its copies."""
         return (
             self.driver in ("", device.driver)
             and self.pool in ("", device.pool)
@@ -167,11 +169,11 @@ def stays_out(
 
 
 def _mistake(data: Mapping[str, Any]) -> str:
-    found = [*custom_fields.mistakes(data, MAINTENANCE, _MAY_BE_EMPTY)]
+    mistakes = [*custom_fields.mistakes(data, MAINTENANCE, _MAY_BE_EMPTY)]
     if (data.get("status") or {}).get("phase") in (None, Phase.REFUSED.value):  # it has not begun
-        found += custom_fields.applied_nulls(data, MAINTENANCE, _MAY_BE_EMPTY)
-    found += card_mistakes(data["spec"])
-    return str(found[0]) if found else ""
+        mistakes += custom_fields.applied_nulls(data, MAINTENANCE, _MAY_BE_EMPTY)
+    mistakes += card_mistakes(data["spec"])
+    return str(mistakes[0]) if mistakes else ""
 
 
 def card_mistakes(spec: Mapping[str, Any]) -> Iterator[InvalidField]:
@@ -185,6 +187,8 @@ def card_mistakes(spec: Mapping[str, Any]) -> Iterator[InvalidField]:
 
 @dataclass(frozen=True, slots=True)
 class Maintenance:
+    """The fields of a DeviceMaintenance that the operator and the CLI use."""
+
     name: str
     uid: str
     generation: int
@@ -321,8 +325,10 @@ def groups(uses: Iterable[Use]) -> list[Group]:
         members = {*pods, *(pod for group in joined for pod in group.pods)}
         group = Group(tuple(sorted(claims.values(), key=str)), tuple(sorted(members, key=str)))
         by_member |= dict.fromkeys([*claims, *(pod.uid for pod in members)], group)
-    found = {group.claims[0].uid: group for group in by_member.values()}.values()
-    return sorted(found, key=lambda g: (max((p.priority for p in g.pods), default=0), str(g)))
+    distinct_groups = {group.claims[0].uid: group for group in by_member.values()}.values()
+    return sorted(
+        distinct_groups, key=lambda g: (max((p.priority for p in g.pods), default=0), str(g))
+    )
 
 
 def obstacle(
@@ -344,9 +350,11 @@ def obstacle(
     taint = DeviceTaint(TAINT_KEY, Effect.NO_SCHEDULE.value, maintenance.name)
     if any(tolerates(item, taint) for result in results for item in result.tolerations):
         return "the claim tolerates the taint, so a new pod could get the same device; stop the pod"
-    own = (rules.get((result.device_id, Effect.NO_SCHEDULE)) for result in results)
-    tainted = max((rule and rule.metadata.creation_timestamp) or times.LAST for rule in own)
-    if reason := _reason_returned(group, times.add_seconds(tainted, SCHEDULER_DELAY)):
+    device_rules = (rules.get((result.device_id, Effect.NO_SCHEDULE)) for result in results)
+    tainted_at = max(
+        (rule and rule.metadata.creation_timestamp) or times.LAST for rule in device_rules
+    )
+    if reason := _reason_returned(group, times.add_seconds(tainted_at, SCHEDULER_DELAY)):
         return reason
     if len(group.pods) > maintenance.max_terminating:
         return (
@@ -362,13 +370,13 @@ def _reason_returned(group: Group, since: datetime) -> str:
     Returns "" otherwise. ``since`` is the time of the taint. Evicting such a pod would not help,
     because its replacement could get the device again.
     """
-    late = [pod for pod in group.running if pod.created and pod.created >= since]
-    if not late:
+    newer_pods = [pod for pod in group.running if pod.created and pod.created >= since]
+    if not newer_pods:
         return ""
     if advice := held_by_group(group.claims):
         return advice
-    joined = len(group.pods) > 1 or any(outlasts(claim, late[0]) for claim in group.claims)
-    return JOINED_CLAIM if joined else ignored_taint_advice(late[0])
+    joined = len(group.pods) > 1 or any(outlasts(claim, newer_pods[0]) for claim in group.claims)
+    return JOINED_CLAIM if joined else ignored_taint_advice(newer_pods[0])
 
 
 def how_to_enable_rules(minor: int) -> str:

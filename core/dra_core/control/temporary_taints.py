@@ -57,6 +57,7 @@ def taint_rule(taint: TemporaryTaint) -> DeviceTaintRule:
 
 
 def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
+    """Parses a rule that :func:`taint_rule` has made. Returns None for any other rule."""
     device, taint = single_device(rule.spec), rule.spec.taint
     if taint.key != _TAINT_KEY or device is None:
         return None
@@ -64,7 +65,7 @@ def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
         until = datetime.strptime(taint.value, _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:
         return None
-    found = TemporaryTaint(
+    parsed = TemporaryTaint(
         device, until, is_attached_elsewhere=rule.metadata.name.startswith(HELD_RULE_PREFIX)
     )
-    return found if rule.metadata.name == found.name else None
+    return parsed if rule.metadata.name == parsed.name else None

@@ -1,4 +1,8 @@
-"""Tells which requests for cpu, memory and storage come to the same in a cluster."""
+"""Groups pending pods by their requests for CPU, memory and storage.
+
+``dra explain -A`` explains each group once. Two pods with different requests can share an
+explanation if the same nodes are too small for both.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +15,8 @@ from dra_core.wire import JSON
 
 
 class PodSizes:
+    """Compares the requests of pods with what the nodes of a cluster have free."""
+
     def __init__(self, cluster: ClusterSnapshot) -> None:
         self._cluster = cluster
         #: By resource: what each node has left, in ascending order.
@@ -19,12 +25,16 @@ class PodSizes:
         self._devices_take_room = any(map(needs_resources, devices))
 
     def size_of(self, pod: JSON) -> str:
-        """Returns a text that is the same for pods that lack the same on the same nodes."""
+        """Returns a grouping key. Pods with equal keys lack the same resources on the same nodes.
+
+        If devices use node resources too, only equal requests give equal keys.
+        """
         if self._devices_take_room:
             return exact_size(pod)
         return str(self._too_small(pod))
 
     def exceeds_all_nodes(self, pod: JSON) -> bool:
+        """Returns whether the pod requests more of some resource than any node has free."""
         fleet = self._cluster.fleet()
         return fleet.known and len(fleet.nodes) in self._too_small(pod).values()
 
@@ -44,6 +54,7 @@ class PodSizes:
 
 
 def exact_size(pod: JSON) -> str:
+    """Returns a grouping key that is equal only for the same requests and limits."""
     spec = pod["spec"]
     parts = (spec, *spec["containers"], *(spec.get("initContainers") or ()))
     resources = (part.get("resources") or {} for part in parts)

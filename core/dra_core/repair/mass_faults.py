@@ -22,16 +22,27 @@ _CONFIRMS_FIRST: Final = "true"
 
 
 def together(failures: Collection[datetime], cards: int, percent: int) -> int:
-    """Returns how many cards have failed within one window if these are too many, otherwise 0."""
+    """Returns the most cards that failed within one window, or 0 if that is no mass fault.
+
+    A mass fault affects more than :data:`FEW` cards, and more than ``threshold_percent`` of all.
+    """
     ordered = sorted(failures)
-    ends = (bisect_right(ordered, times.add_seconds(first, WINDOW)) for first in ordered)
-    most = max((end - number for number, end in enumerate(ends)), default=0)
-    return most if most > FEW and most * 100 > max(cards, most) * percent else 0
+    window_ends = (bisect_right(ordered, times.add_seconds(first, WINDOW)) for first in ordered)
+    most_failures = max((end - start for start, end in enumerate(window_ends)), default=0)
+    return (
+        most_failures
+        if most_failures > FEW and most_failures * 100 > max(cards, most_failures) * percent
+        else 0
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class MassFault:
-    """``status.massFault``. Each has a ``number``, so that a confirmation counts only once."""
+    """The latest mass fault of a policy, as stored in ``status.massFault``.
+
+    It is Held until a person confirms it, and Over once its faults have ended. Each mass fault has
+    a new ``number``, so that a confirmation counts only once.
+    """
 
     number: int = 0
     state: Literal["Held", "Confirmed", "Over"] = "Over"
@@ -48,21 +59,27 @@ class MassFault:
 
     @property
     def holds(self) -> bool:
+        """Whether repairs wait for a person's confirmation."""
         return self.state == "Held"
 
     def concerns(self, driver: str) -> bool:
         return self.state != "Over" and driver in self.drivers
 
     def next(self, struck: Mapping[str, str], faulty: Collection[str], confirmed: str) -> Self:
-        """``struck`` has a message for each driver with too many faults, ``faulty`` any driver
-        whose cards have a fault now. ``confirmed`` is the annotation.
+        """Returns the next state: a new mass fault, the end of this one, or its confirmation.
+
+        ``over_threshold`` has a message for each driver with too many faults. ``faulty_drivers``
+        are those whose cards have a fault now. ``annotation`` is the value of the policy's
+        confirmation.
         """
         known = () if self.state == "Over" else self.drivers
-        if new := sorted(name for name in struck if name in faulty and name not in known):
-            drivers = (*(name for name in known if self.holds or name in struck), *new)
+        if newly_affected := sorted(
+            name for name in struck if name in faulty and name not in known
+        ):
+            drivers = (*(name for name in known if self.holds or name in struck), *newly_affected)
             # A restored policy has lost the number, and kept the annotation.
             number = max(self.number, _confirmed_number(confirmed)) + 1
-            return type(self)(number, "Held", drivers, struck[new[0]])
+            return type(self)(number, "Held", drivers, struck[newly_affected[0]])
         if not any(name in struck or (self.holds and name in faulty) for name in known):
             return replace(self, state="Over")
         if _confirmed_number(confirmed) == self.number:
@@ -71,6 +88,7 @@ class MassFault:
 
 
 def _confirmed_number(annotation: str) -> int:
+    """Returns the number of the mass fault that an annotation confirms, or 0."""
     if annotation == _CONFIRMS_FIRST:
         return 1
     return int(annotation) if re.fullmatch("[0-9]{1,15}", annotation) else 0
