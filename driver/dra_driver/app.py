@@ -28,6 +28,7 @@ from urllib.parse import quote
 import structlog
 
 from dra_core.errors import InvalidValue
+from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, NodeName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.conditions import BindingConditions
@@ -51,7 +52,7 @@ from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.controller import SliceController
 from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher_lock import NodeLock
-from dra_driver.publishing.retention import PublishedRecord
+from dra_driver.publishing.retention import PublishedFile
 from dra_service.kube.client import ApiClient
 from dra_service.process import logs, program
 from dra_service.process.probes import CheckResult
@@ -60,8 +61,9 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds that ``prepare`` and ``unprepare`` have to end when the driver stops. Its pod has 40.
 _CLAIM_GRACE: Final = 25.0
-#: Seconds that the calls of a socket have to end when it is stopped or replaced.
-_REGISTRATION_GRACE, _SERVICE_GRACE = 1.0, 3.0
+#: Seconds that the calls of each socket have to end when it is stopped or replaced.
+_REGISTRATION_GRACE: Final = 1.0
+_SERVICE_GRACE: Final = 3.0
 #: Seconds that the driver keeps running after deleting its slices, for pods already scheduled.
 _AFTER_WITHDRAWING: Final = 3.0
 
@@ -117,16 +119,17 @@ class _KubeletPlugin:
         self._metrics.info.labels(settings.driver_name, node.name).set(1)
         self._edits_changed = threading.Event()
         self._health: HealthMonitor | None = None
-        self._others: OtherDrivers | None = None
+        self._other_drivers: OtherDrivers | None = None
         self._claims: ClaimController | None = None
 
     def run(self) -> int:
-        settings, node = self._settings, self._node
+        settings = self._settings
+        node = self._node
         socket_paths = sockets.paths(
             node.plugin_dir, node.registry_dir, settings.driver_name, settings.pod_uid
         )
         api = ApiClient.connect(settings.kubeconfig, "dragoman-driver")
-        sockets.make_folders(socket_paths)
+        sockets.make_directories(socket_paths)
         events = EventSender(api, settings.driver_name, settings.pod_uid or node.name)
         # The kubelet, too, uses the name of the Node as the UID in its Events.
         subject = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.name}
@@ -138,7 +141,7 @@ class _KubeletPlugin:
             ClaimClient(api),
             node.plugin_dir,
             node=node.name,
-            cdi_folder=node.cdi_dir,
+            cdi_directory=node.cdi_dir,
             timeout=node.claim_timeout,
             orphans=OrphanPolicy(node.orphan_interval, node.on_orphan == "unprepare"),
             edits_changed=self._edits_changed,
@@ -211,13 +214,14 @@ class _KubeletPlugin:
         return self._claims is None or self._claims.prepared.is_known(ClaimUID(uid))
 
     def _watch_other_drivers(self, api: ApiClient) -> FindDevices:
-        self._others = self._others or OtherDrivers(api, self._lifetime.refresh)
-        return self._others.find
+        self._other_drivers = self._other_drivers or OtherDrivers(api, self._lifetime.refresh)
+        return self._other_drivers.find
 
     def _create_monitor(
         self, claims: ClaimController, report: Callable[[str, str], None]
     ) -> HealthMonitor | None:
-        driver, node = claims.driver, self._node
+        driver = claims.driver
+        node = self._node
         if not (isinstance(driver, HealthSource) and callable(driver.health)):
             return None
         return HealthMonitor(
@@ -225,7 +229,7 @@ class _KubeletPlugin:
             driver,
             Faults(node.plugin_dir / "health.json", node.health_recovery),
             interval=node.health_interval,
-            prepared=lambda: [r.device_id for of in claims.prepared.results().values() for r in of],
+            prepared=partial(_prepared_devices, claims),
             pools_changed=self._lifetime.refresh,
             report=report,
             metrics=self._metrics,
@@ -246,10 +250,12 @@ class _KubeletPlugin:
         report: Callable[[str, str], None],
     ) -> None:
         """Start serving, publishing and registration, in that order, and wait until the stop."""
-        settings, node, socket_paths = self._settings, self._node, lock.sockets
-        # It runs once: as the first step of a stop, or as the last after a failed start.
-        end_claims = cache(partial(self._end_claims, claims))
-        stack.callback(end_claims)
+        settings = self._settings
+        node = self._node
+        socket_paths = lock.sockets
+        # The cache makes this run only once: first in a normal stop, or last after a failed start.
+        stop_claims_once = cache(partial(self._stop_claims, claims))
+        stack.callback(stop_claims_once)
         loop = EventLoop()
         stack.callback(loop.stop)
         monitor = self._health
@@ -269,7 +275,7 @@ class _KubeletPlugin:
             stack.callback(monitor.stop)  # before the service, which waits for open streams
             self._lifetime.thread("health", monitor.run)
 
-        controller = SliceController(
+        slice_controller = SliceController(
             settings,
             node.name,
             monitor or claims.driver,
@@ -282,28 +288,30 @@ class _KubeletPlugin:
             on_pools=claims.hardware.set_pools,
             on_failure=claims.hardware.scanned.set,
             with_taints=monitor.with_taints if monitor else lambda pool: pool,
-            prepared=claims.prepared.results,
-            held=claims.prepared.hardware,
+            prepared_results=claims.prepared.results,
+            prepared_hardware=claims.prepared.hardware,
             pod_interfaces=claims.prepared.pod_interfaces,
-            record=PublishedRecord(
+            published_file=PublishedFile(
                 node.plugin_dir / "published.json", settings.driver_name, node.name
             ),
-            others=self._others,
+            others=self._other_drivers,
             awaits_registration=node.registration_timeout > 0,
         )
-        stack.callback(controller.stop)
-        self._lifetime.refresh_pools = controller.refresh
+        stack.callback(slice_controller.stop)
+        self._lifetime.refresh_pools = slice_controller.refresh
         storage = StorageCheck(
-            claims.folders,
-            withhold=partial(controller.withhold, "the files of claims can be written"),
+            claims.directories,
+            limit_to_devices_in_use=partial(
+                slice_controller.limit_to_devices_in_use, "the files of claims can be written"
+            ),
             report=report,
         )
         storage.check()
-        controller.start()
+        slice_controller.start()
 
         def registered() -> None:
             claims.preparer.registered()
-            controller.registered()
+            slice_controller.registered()
 
         registration = services.Registration(
             settings.driver_name,
@@ -316,11 +324,13 @@ class _KubeletPlugin:
         )
         stack.callback(registry.stop)
         registry.start()
-        waiting = RegistrationWait(
+        registration_wait = RegistrationWait(
             registration.once_registered,
             node.registry_dir.parent,
             node.registration_timeout,
-            withhold=partial(controller.withhold, "a kubelet registers the driver"),
+            limit_to_devices_in_use=partial(
+                slice_controller.limit_to_devices_in_use, "a kubelet registers the driver"
+            ),
             report=report,
         )
 
@@ -330,11 +340,13 @@ class _KubeletPlugin:
                 registration.registered.clear()
             service.repair()
             registry.repair()
-            waiting.check()
+            registration_wait.check()
             storage.check()
-            controller.update_taints()
+            slice_controller.update_taints()
 
-        checks = _Checks(node, service, registry, controller, registration, claims, storage)
+        checks = _ProbeChecks(
+            node, service, registry, slice_controller, registration, claims, storage
+        )
         self._lifetime.serve_probes(stack, self._metrics, alive=checks.alive, ready=checks.ready)
         _log.info(
             "serving",
@@ -346,17 +358,26 @@ class _KubeletPlugin:
             registration=str(socket_paths.registration),
         )
         self._lifetime.wait(repair)
-        if waiting.must_delete_slices():
-            controller.withdraw()
-        elif settings.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
+        if registration_wait.must_delete_slices():
+            slice_controller.withdraw()
+        elif (
+            settings.on_stop == "withdraw"
+            and not self._lifetime.failed
+            and slice_controller.withdraw()
+        ):
             time.sleep(_AFTER_WITHDRAWING)
-        end_claims()
+        stop_claims_once()
 
-    def _end_claims(self, claims: ClaimController) -> None:
+    def _stop_claims(self, claims: ClaimController) -> None:
         if not claims.stop(_CLAIM_GRACE):
             self._lifetime.control.threads_left = True
             self._metrics.calls.log_slow()
             _log.warning("stopping although prepare() or unprepare() is still running")
+
+
+def _prepared_devices(claims: ClaimController) -> list[DeviceId]:
+    results_by_claim = claims.prepared.results()
+    return [result.device_id for results in results_by_claim.values() for result in results]
 
 
 def _capacity(api: ApiClient, node: NodeName) -> Mapping[str, str]:
@@ -365,7 +386,7 @@ def _capacity(api: ApiClient, node: NodeName) -> Mapping[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Checks:
+class _ProbeChecks:
     """Runs the checks of the liveness and readiness probes."""
 
     node: NodeSettings

@@ -45,14 +45,18 @@ from dra_service.process.retries import Again, Retry
 _log = structlog.get_logger(__name__)
 
 #: Seconds: the pause of a controller that names none, and after an error.
-_PAUSE: Final = 1.0
-#: Seconds: the longest pause of a vital controller, and how long ago its last run may have begun.
-_VITAL_PAUSE, _STALLED = 2.0, 30.0
+_DEFAULT_PAUSE: Final = 1.0
+#: The longest pause in seconds of a controller whose liveness is checked.
+_LIVENESS_PAUSE_MAX: Final = 2.0
+#: Seconds since the start of such a controller's last run after which ``/healthz`` fails.
+_STALLED_AFTER: Final = 30.0
 #: Seconds. The API server gives a write 34 s, as for a webhook that is down and may be ignored. It
 #: drops the write of a client that hangs up.
 _WRITE_TIMEOUT: Final = 40.0
-#: Seconds to wait for controllers to stop, and for the watches.
-_STOP, _STOP_WATCHES = 3.0, 20.0
+#: Seconds to wait for the controllers to stop.
+_STOP_CONTROLLERS: Final = 3.0
+#: Seconds to wait for the watches to stop.
+_STOP_WATCHES: Final = 20.0
 #: Seconds for which running work puts off the release of the Lease, which is no longer renewed.
 _STOP_WORK: Final = 5.0
 _THREADS_MAX: Final = 1024
@@ -78,7 +82,7 @@ class _Loop:
     name: str
     controller: Controller
     when: When
-    vital: bool
+    checks_liveness: bool
     begun_at: float = field(default_factory=time.monotonic)
     retry: Retry = field(default_factory=Retry)
 
@@ -99,12 +103,12 @@ class Manager:
     """
 
     def __init__(self, settings: Settings, control: program.Control, handlers: Handlers) -> None:
-        s = self.settings = settings
+        self.settings = settings
         self._control = control
         self._stop = threading.Event()
         self._loops: list[_Loop] = []
         self._wakes: defaultdict[str, threading.Event] = defaultdict(threading.Event)
-        self._pools: list[ThreadPoolExecutor] = []
+        self._thread_pools: list[ThreadPoolExecutor] = []
         #: How many threads of the pools are busy.
         self._working = 0
         self._work_ended = threading.Condition()
@@ -114,26 +118,26 @@ class Manager:
         self.health_checks: list[Callable[[], CheckResult]] = []
         self.clock = _Clock()
         self.metrics = Metrics()
-        self.api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
+        self.api = ApiClient.connect(settings.kubeconfig, "dragoman-operator")
         self.api.write_timeout = _WRITE_TIMEOUT
-        semantics = TolerationSemantics(s.empty_effect == "matches-all")
+        semantics = TolerationSemantics(settings.empty_effect == "matches-all")
         self.store = Store(ClusterCache(self.clock.now, semantics), self.metrics)
         self.queue = WorkQueue(self.clock, self.metrics, lambda name: self.waker(name)())
         self.watches = Watches(
             self.api,
             self.store,
             self.metrics,
-            namespaces=s.namespaces,
+            namespaces=settings.namespaces,
             on_synced=self._wake_all,
             handlers=handlers,
-            own=(MAINTENANCES, POLICIES) if s.repair_namespace else (MAINTENANCES,),
+            own=(MAINTENANCES, POLICIES) if settings.repair_namespace else (MAINTENANCES,),
         )
         #: Returns the URL path of a watched resource.
         self.path = self.watches.status.path
         self.resync = Resync(
             self.api, self.store, self.metrics, lambda: self.watches.status.reflectors, self.sleep
         )
-        self.add("resync", partial(self.resync.run_due, s.resync_interval), When.ALWAYS)
+        self.add("resync", partial(self.resync.run_due, settings.resync_interval), When.ALWAYS)
         self.confirmations = Confirmations(
             lambda plural, token: read_page(self.api, collection(self.path, plural), token),
             self.store,
@@ -141,10 +145,10 @@ class Manager:
             on_outdated=self.resync.request,
         )
         self._election: LeaderElection | None = None
-        if s.leader_election:
-            lease = LeaseClient(self.api, s.lease_namespace, s.lease_name)
+        if settings.leader_election:
+            lease = LeaseClient(self.api, settings.lease_namespace, settings.lease_name)
             self._election = LeaderElection(
-                lease, s.identity, self.metrics.leading, time.monotonic, self._wake_all
+                lease, settings.identity, self.metrics.leading, time.monotonic, self._wake_all
             )
             self.add("leader election", self._election.renew, When.ALWAYS)
         else:
@@ -153,10 +157,15 @@ class Manager:
     # -- for controllers
 
     def add(
-        self, name: str, controller: Controller, when: When = When.LEADING, *, vital: bool = False
+        self,
+        name: str,
+        controller: Controller,
+        when: When = When.LEADING,
+        *,
+        checks_liveness: bool = False,
     ) -> None:
         """Add a controller. With ``checks_liveness``, ``/healthz`` fails if it blocks."""
-        self._loops.append(_Loop(name, controller, when, vital))
+        self._loops.append(_Loop(name, controller, when, checks_liveness))
         self.metrics.controller_run_seconds.labels(controller=name)
         self.metrics.controller_errors_total.labels(controller=name)
         self.waker(name)
@@ -172,7 +181,7 @@ class Manager:
         """
         pool = threads.pool(count, task, _THREADS_MAX if growing else count)
         boundary = ErrorBoundary(self.metrics, name, task)
-        self._pools.append(pool)
+        self._thread_pools.append(pool)
 
         def run(work: Callable[[], None]) -> None:
             with self._work_ended:
@@ -236,31 +245,31 @@ class Manager:
             )
             watch_thread = threads.start("watches", self._watch)
             controller_threads = [
-                threads.start(loop.name, partial(self._repeat, loop)) for loop in self._loops
+                threads.start(loop.name, partial(self._run_loop, loop)) for loop in self._loops
             ]
             try:
                 while not self._control.stopping:
-                    self._control.wait(_VITAL_PAUSE)
+                    self._control.wait(_LIVENESS_PAUSE_MAX)
             finally:
                 self._shut_down(controller_threads)
             watch_thread.join(_STOP_WATCHES)
         _log.info("operator stopped")
 
-    def _shut_down(self, running: list[threading.Thread]) -> None:
+    def _shut_down(self, controller_threads: list[threading.Thread]) -> None:
         """Stop the controllers, give running work a few seconds, and release the Lease."""
         self._stop.set()
         self._wake_all()
         self.watches.stop()
-        deadline = time.monotonic() + _STOP
-        for pool in self._pools:
+        deadline = time.monotonic() + _STOP_CONTROLLERS
+        for pool in self._thread_pools:
             pool.shutdown(wait=False, cancel_futures=True)
         with self._work_ended:
             self._work_ended.wait_for(lambda: not self._working, _STOP_WORK)
-        for thread in running:  # a running renewal would acquire the Lease again
+        for thread in controller_threads:  # a running renewal would acquire the Lease again
             thread.join(max(0.0, deadline - time.monotonic()))
         if self._election:
             self._election.release()
-        for pool in self._pools:
+        for pool in self._thread_pools:
             pool.shutdown(wait=True)
 
     def _wake_all(self) -> None:
@@ -271,21 +280,22 @@ class Manager:
         while not self._stop.is_set():
             with ErrorBoundary(self.metrics, "watches"):
                 self.watches.run()
-            self.sleep(_PAUSE)
+            self.sleep(_DEFAULT_PAUSE)
 
-    def _repeat(self, loop: _Loop) -> None:
+    def _run_loop(self, loop: _Loop) -> None:
         """Keep calling one controller until the operator stops, pausing as it asks."""
-        wake, boundary = self._wakes[loop.name], ErrorBoundary(self.metrics, loop.name)
+        wake = self._wakes[loop.name]
+        boundary = ErrorBoundary(self.metrics, loop.name)
         duration = self.metrics.controller_run_seconds.labels(controller=loop.name)
         while True:
             wake.clear()
             if self._stop.is_set():
                 return
             loop.begun_at = time.monotonic()
-            if not self._is_due(loop.when):
-                wake.wait(_PAUSE)
+            if not self._may_run(loop.when):
+                wake.wait(_DEFAULT_PAUSE)
                 continue
-            again = Again.after(_PAUSE)
+            again = Again.after(_DEFAULT_PAUSE)
             has_failed = True
             with boundary:
                 again = self._call(loop)
@@ -293,12 +303,17 @@ class Manager:
             duration.observe(time.monotonic() - loop.begun_at)
             if has_failed:  # being woken must not make it spin
                 self.sleep(again.seconds)
+            elif loop.checks_liveness:
+                wake.wait(min(again.seconds, _LIVENESS_PAUSE_MAX))
             else:
-                wake.wait(min(again.seconds, _VITAL_PAUSE if loop.vital else threading.TIMEOUT_MAX))
+                wake.wait(min(again.seconds, threading.TIMEOUT_MAX))
 
-    def _is_due(self, when: When) -> bool:
-        synced = self.watches.status.synced
-        return when is When.ALWAYS or (synced and (when is When.SYNCED or self.may_write()))
+    def _may_run(self, when: When) -> bool:
+        if when is When.ALWAYS:
+            return True
+        if not self.watches.status.synced:
+            return False
+        return when is When.SYNCED or self.may_write()
 
     def _call(self, loop: _Loop) -> Again:
         """Call a controller once. Returns when to call it again, with backoff for API errors."""
@@ -309,18 +324,20 @@ class Manager:
             self.metrics.controller_errors_total.labels(controller=loop.name).inc()
             return loop.retry.fail(time.monotonic(), error)
         loop.retry.reset()
-        return Again.of(result, default=Again.after(_PAUSE))
+        return Again.of(result, default=Again.after(_DEFAULT_PAUSE))
 
     # -- probes
 
     def health(self) -> list[CheckResult]:
         now = time.monotonic()
-        ages = [(now - loop.begun_at, loop.name) for loop in self._loops if loop.vital]
+        ages = [(now - loop.begun_at, loop.name) for loop in self._loops if loop.checks_liveness]
         seconds, name = max(ages, default=(0.0, "none"))
         fault = self.watches.find_fault()
         return [
             CheckResult(
-                "MainLoopRunning", seconds < _STALLED, f"last iteration {seconds:.1f} s ago: {name}"
+                "MainLoopRunning",
+                seconds < _STALLED_AFTER,
+                f"last iteration {seconds:.1f} s ago: {name}",
             ),
             CheckResult("WatchesHealthy", not fault, fault or self.watches.describe()),
             *(check() for check in self.health_checks),

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dra_core.errors import StorageError
-from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_sandbox.sandbox import Sandbox, remove
 from dra_service.process.folders import describe, remove_tree
 from dra_testing.command_line import dra
@@ -129,4 +129,4 @@ def test_all_but_a_mount_is_removed(disk, tmp_path, source, point):
 def test_the_driver_leaves_a_mount_among_the_metadata_of_a_claim(disk, tmp_path):
     assert mount(disk, tmp_path / "metadata/uid/request")
     with pytest.raises(StorageError, match="uid/request: it is a mount point"):
-        MetadataFolder(tmp_path / "metadata").remove("uid")
+        MetadataDirectory(tmp_path / "metadata").remove("uid")

@@ -88,11 +88,16 @@ def test_nothing_is_withdrawn_without_a_timeout_or_after_a_registration(
     calls = Mock()
     calls.clock.return_value = 0
     waiting = RegistrationWait(
-        registered, Path(), timeout, withhold=calls.withhold, report=calls.report, clock=calls.clock
+        registered,
+        Path(),
+        timeout,
+        limit_to_devices_in_use=calls.limit_to_devices_in_use,
+        report=calls.report,
+        clock=calls.clock,
     )
     for seconds in range(0, 3600, 20):
         calls.clock.return_value = seconds
         waiting.check()
     assert calls.report.call_count == events
-    calls.withhold.assert_not_called()
+    calls.limit_to_devices_in_use.assert_not_called()
     assert not waiting.must_delete_slices()

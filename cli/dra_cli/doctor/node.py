@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_core import names
-from dra_core.claims import records
+from dra_core.claims import checkpoints
 from dra_core.errors import DraError, InvalidObject, listed
 
 #: The kubelet serves sockets of this name for device plugins and for monitoring.
@@ -136,7 +136,7 @@ def _devices(content: Any) -> list[str]:
 
 def _damage(path: PurePath, content: bytes) -> str:
     try:
-        records.decode(content)
+        checkpoints.decode(content)
     except DraError as error:
         return str(error)
     return "the driver renamed the file to *.damaged" if path.suffix == ".damaged" else ""

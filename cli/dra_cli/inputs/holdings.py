@@ -49,7 +49,7 @@ class Holdings:
         #: By name of the maintenance, which may be deleted: what it has tainted, or is to taint.
         self.held: defaultdict[str, set[DeviceId]] = defaultdict(set)
         #: By that name and device: the digests of the items that have selected it.
-        self._reasons: defaultdict[tuple[str, DeviceId], set[str]] = defaultdict(set)
+        self._item_digests: defaultdict[tuple[str, DeviceId], set[str]] = defaultdict(set)
         for rule in snapshot.devices.rules.by_key.values():
             if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec)):
                 self._hold(rule.spec.taint.value, [device], selected_by(rule))
@@ -60,10 +60,10 @@ class Holdings:
                         maintenance.name, self.devices.selected([selector]), {selector.digest}
                     )
 
-    def _hold(self, name: str, devices: Collection[DeviceId], reasons: set[str]) -> None:
+    def _hold(self, name: str, devices: Collection[DeviceId], item_digests: set[str]) -> None:
         self.held[name].update(devices)
         for device in devices:
-            self._reasons[name, device] |= reasons
+            self._item_digests[name, device] |= item_digests
 
     def released(self, name: str, removed: Collection[Selector]) -> set[DeviceId]:
         """Returns the devices that a maintenance lets go if the ``removed`` items are taken out."""
@@ -78,7 +78,7 @@ class Holdings:
             device
             for device in held - self.devices.selected(remaining_items)
             if not stays_out(
-                device, cards.get(device), self._reasons[name, device], remaining_items
+                device, cards.get(device), self._item_digests[name, device], remaining_items
             )
         }
 
@@ -155,7 +155,7 @@ class Holdings:
             else:
                 raise self._mistaken_maintenance(name) or candidates.unknown_name(name)
         devices = candidates.selected(wanted)
-        wanted.update(item for item in all_items if self._is_other_name(item, devices))
+        wanted.update(item for item in all_items if self._selects_only(item, devices))
         return wanted, in_service
 
     def _mistaken_maintenance(self, text: str) -> InvalidValue | None:
@@ -167,7 +167,7 @@ class Holdings:
             f"there is no device {text!r}; for that DeviceMaintenance, use --name {name}"
         )
 
-    def _is_other_name(self, selector: Selector, devices: set[DeviceId]) -> bool:
+    def _selects_only(self, selector: Selector, devices: set[DeviceId]) -> bool:
         """Returns whether the selector names only these devices.
 
         This is False for selectors of nodes and CEL expressions, which can match future devices.

@@ -155,7 +155,7 @@ def _device_of(item: Mapping[str, Any]) -> str:
     return found
 
 
-def outdates_record(devices: Collection[DeviceId] | None) -> bool:
+def outdates_checkpoint(devices: Collection[DeviceId] | None) -> bool:
     """Returns whether the :func:`allocated_devices` of a file are from the first release.
 
     That release knows no records. A record beside its file is from before a rollback.

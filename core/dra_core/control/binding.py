@@ -28,7 +28,8 @@ from dra_core.names import DriverName
 
 #: Syntax and limits of ``reason`` and ``message`` (metav1.Condition).
 _REASON: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", re.ASCII)
-_REASON_MAX, _MESSAGE_MAX = 1024, 1024
+_REASON_MAX: Final = 1024
+_MESSAGE_MAX: Final = 1024
 #: The reason of a failure condition that keeps a pod from a tainted device.
 TAINTED: Final = "NoExecuteTaint"
 
@@ -104,7 +105,8 @@ def attach_targets(
     reference = ClaimReference(claim.namespace, claim.name, claim.uid)
     targets: dict[DeviceId, AttachTarget] = {}
     for result in claim.results:
-        device, external = result.device_id, external_conditions.get(result.driver)
+        device = result.device_id
+        external = external_conditions.get(result.driver)
         if external is None:
             continue
         conditions = tuple(c for c in result.binding_conditions if c not in external)
@@ -322,9 +324,11 @@ def condition_update(
         )
     now = now.astimezone(UTC).replace(microsecond=0)
     devices = claim.status.devices if claim.status else ()
-    reason, message = valid_reason(condition.reason), printable(condition.message, _MESSAGE_MAX)
+    reason = valid_reason(condition.reason)
+    message = printable(condition.message, _MESSAGE_MAX)
     condition = replace(condition, reason=reason, message=message)
-    entries, unchanged = [], True
+    entries = []
+    unchanged = True
     for share in dict.fromkeys(r.share_id for r in results):
         existing = _conditions(device, share, devices).get(condition.type)
         unchanged = unchanged and existing is not None and existing.status == condition.status

@@ -44,9 +44,9 @@ def mistakes(
     data: Mapping[str, Any], spec: Field, may_be_empty: Collection[str] = ()
 ) -> Iterator[InvalidField]:
     """Yields an error for each unknown or empty field, except at the paths ``may_be_empty``."""
-    for path, name, value, known in _to_check(data, spec, may_be_empty):
-        if name not in known:
-            yield InvalidField(path, f"is not a known field; use one of: {', '.join(known)}")
+    for path, name, value, known_fields in _to_check(data, spec, may_be_empty):
+        if name not in known_fields:
+            yield InvalidField(path, f"is not a known field; use one of: {', '.join(known_fields)}")
         elif value in (None, "", []):
             yield InvalidField(path, "is empty; give it a value, or leave it out")
 
@@ -65,17 +65,17 @@ def applied_nulls(
 
 
 def _to_check(data: object, spec: Field, may_be_empty: Collection[str]) -> Iterator[_Entry]:
-    known = dict.fromkeys(_BESIDE_SPEC, Field()) | {"spec": spec}
+    known_fields = dict.fromkeys(_BESIDE_SPEC, Field()) | {"spec": spec}
     skipped = {*_BESIDE_SPEC, *may_be_empty}
-    return (entry for entry in _walk("", data, known) if entry[0] not in skipped)
+    return (entry for entry in _walk("", data, known_fields) if entry[0] not in skipped)
 
 
-def _walk(path: str, part: object, known: Mapping[str, Field]) -> Iterator[_Entry]:
-    if not (known and isinstance(part, Mapping)):
+def _walk(path: str, part: object, known_fields: Mapping[str, Field]) -> Iterator[_Entry]:
+    if not (known_fields and isinstance(part, Mapping)):
         return
     for name, value in part.items():
-        yield f"{path}{name}", name, value, known
-        inner = known[name].fields if name in known else {}
+        yield f"{path}{name}", name, value, known_fields
+        inner = known_fields[name].fields if name in known_fields else {}
         if isinstance(value, list):
             for number, item in enumerate(value):
                 yield from _walk(f"{path}{name}[{number}].", item, inner)

@@ -26,9 +26,10 @@ from dra_core.pools.taints import (
     toleration_seconds,
 )
 
-#: Seconds that a kubelet may need to clean up after a pod's grace period, and the upper limit for
-#: grace period and cleanup together.
-_CLEANUP, _LONGEST_SHUTDOWN = 15, 300
+#: Seconds that a kubelet may need to clean up after a pod's grace period.
+_CLEANUP: Final = 15
+#: The upper limit for grace period and cleanup together.
+_LONGEST_SHUTDOWN: Final = 300
 #: Seconds that the scheduler has to notice a new taint.
 SCHEDULER_DELAY: Final = 2.0
 #: The API group of PodGroups.
@@ -238,12 +239,14 @@ def decide(
     return [_decision(claim, pod, claim_causes) for pod in pods]
 
 
-def _decision(claim: ClaimInUse, pod: Pod, found: tuple[Cause, ...]) -> EvictionDecision:
+def _decision(claim: ClaimInUse, pod: Pod, claim_causes: tuple[Cause, ...]) -> EvictionDecision:
     if reason := reason_not_evicted(claim, pod):
-        return EvictionDecision(pod, None, f"pod {reason}", tainted=bool(found))
-    if not found:
+        return EvictionDecision(pod, None, f"pod {reason}", tainted=bool(claim_causes))
+    if not claim_causes:
         return EvictionDecision(pod, None, f"no device of claim {claim} has a NoExecute taint")
-    return EvictionDecision(pod, found[0].evict_at, str(found[0]), found, tainted=True)
+    return EvictionDecision(
+        pod, claim_causes[0].evict_at, str(claim_causes[0]), claim_causes, tainted=True
+    )
 
 
 def combine(pod: Pod, decisions: Sequence[EvictionDecision]) -> EvictionDecision:

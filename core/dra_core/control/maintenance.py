@@ -30,7 +30,9 @@ from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
 from dra_core.wire.reduced import SELECTED_BY
 
-GROUP, VERSION, PLURAL = "dragoman.internal", "v1alpha1", "devicemaintenances"
+GROUP: Final = "dragoman.internal"
+VERSION: Final = "v1alpha1"
+PLURAL: Final = "devicemaintenances"
 KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceMaintenance"}
 PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
 #: The default of the operator's ``--lease-name``.
@@ -211,8 +213,10 @@ class Maintenance:
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
         """Parses a DeviceMaintenance that the API server has already validated and defaulted."""
-        metadata, spec = data["metadata"], data["spec"]
-        deadline, created = spec.get("deadline"), times.parse(metadata["creationTimestamp"])
+        metadata = data["metadata"]
+        spec = data["spec"]
+        deadline = spec.get("deadline")
+        created = times.parse(metadata["creationTimestamp"])
         return cls(
             name=metadata["name"],
             uid=metadata["uid"],
@@ -354,7 +358,7 @@ def obstacle(
     tainted_at = max(
         (rule and rule.metadata.creation_timestamp) or times.LAST for rule in device_rules
     )
-    if reason := _reason_returned(group, times.add_seconds(tainted_at, SCHEDULER_DELAY)):
+    if reason := _advice_for_newer_pods(group, times.add_seconds(tainted_at, SCHEDULER_DELAY)):
         return reason
     if len(group.pods) > maintenance.max_terminating:
         return (
@@ -364,7 +368,7 @@ def obstacle(
     return ""
 
 
-def _reason_returned(group: Group, since: datetime) -> str:
+def _advice_for_newer_pods(group: Group, since: datetime) -> str:
     """Returns advice for the user if the group has running pods that are newer than the taint.
 
     Returns "" otherwise. ``since`` is the time of the taint. Evicting such a pod would not help,

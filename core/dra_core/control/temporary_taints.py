@@ -58,7 +58,8 @@ def taint_rule(taint: TemporaryTaint) -> DeviceTaintRule:
 
 def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
     """Parses a rule that :func:`taint_rule` has made. Returns None for any other rule."""
-    device, taint = single_device(rule.spec), rule.spec.taint
+    device = single_device(rule.spec)
+    taint = rule.spec.taint
     if taint.key != _TAINT_KEY or device is None:
         return None
     try:

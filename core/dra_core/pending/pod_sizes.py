@@ -20,37 +20,37 @@ class PodSizes:
     def __init__(self, cluster: ClusterSnapshot) -> None:
         self._cluster = cluster
         #: By resource: what each node has left, in ascending order.
-        self._left: dict[str, list[int]] = {}
+        self._free_by_resource: dict[str, list[int]] = {}
         devices = (device for pool in cluster.devices.pools() for device in pool.devices)
-        self._devices_take_room = any(map(needs_resources, devices))
+        self._devices_use_node_resources = any(map(needs_resources, devices))
 
     def size_of(self, pod: JSON) -> str:
         """Returns a grouping key. Pods with equal keys lack the same resources on the same nodes.
 
         If devices use node resources too, only equal requests give equal keys.
         """
-        if self._devices_take_room:
+        if self._devices_use_node_resources:
             return exact_size(pod)
-        return str(self._too_small(pod))
+        return str(self._count_too_small_nodes(pod))
 
     def exceeds_all_nodes(self, pod: JSON) -> bool:
         """Returns whether the pod requests more of some resource than any node has free."""
         fleet = self._cluster.fleet()
-        return fleet.known and len(fleet.nodes) in self._too_small(pod).values()
+        return fleet.known and len(fleet.nodes) in self._count_too_small_nodes(pod).values()
 
-    def _too_small(self, pod: JSON) -> dict[str, int]:
+    def _count_too_small_nodes(self, pod: JSON) -> dict[str, int]:
         """Counts the nodes that have too little of each resource."""
         amounts = ((name, amount) for name, amount in requests(pod).items() if "/" not in name)
-        return {name: bisect_left(self._left_of(name), amount) for name, amount in amounts}
+        return {name: bisect_left(self._free_amounts(name), amount) for name, amount in amounts}
 
-    def _left_of(self, resource: str) -> list[int]:
-        if resource not in self._left:
+    def _free_amounts(self, resource: str) -> list[int]:
+        if resource not in self._free_by_resource:
             fleet = self._cluster.fleet()
-            self._left[resource] = sorted(
+            self._free_by_resource[resource] = sorted(
                 max(offered(node, resource) - fleet.used_on(node)[resource], 0)
                 for node in fleet.nodes.values()
             )
-        return self._left[resource]
+        return self._free_by_resource[resource]
 
 
 def exact_size(pod: JSON) -> str:

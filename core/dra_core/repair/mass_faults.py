@@ -21,19 +21,22 @@ FEW: Final = 2
 _CONFIRMS_FIRST: Final = "true"
 
 
-def together(failures: Collection[datetime], cards: int, percent: int) -> int:
+def mass_fault_size(
+    failure_times: Collection[datetime], card_count: int, threshold_percent: int
+) -> int:
     """Returns the most cards that failed within one window, or 0 if that is no mass fault.
 
     A mass fault affects more than :data:`FEW` cards, and more than ``threshold_percent`` of all.
     """
-    ordered = sorted(failures)
+    ordered = sorted(failure_times)
     window_ends = (bisect_right(ordered, times.add_seconds(first, WINDOW)) for first in ordered)
     most_failures = max((end - start for start, end in enumerate(window_ends)), default=0)
-    return (
-        most_failures
-        if most_failures > FEW and most_failures * 100 > max(cards, most_failures) * percent
-        else 0
-    )
+    if most_failures <= FEW:
+        return 0
+    total_cards = max(card_count, most_failures)
+    if most_failures * 100 <= total_cards * threshold_percent:
+        return 0
+    return most_failures
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,24 +68,31 @@ class MassFault:
     def concerns(self, driver: str) -> bool:
         return self.state != "Over" and driver in self.drivers
 
-    def next(self, struck: Mapping[str, str], faulty: Collection[str], confirmed: str) -> Self:
+    def next(
+        self, over_threshold: Mapping[str, str], faulty_drivers: Collection[str], annotation: str
+    ) -> Self:
         """Returns the next state: a new mass fault, the end of this one, or its confirmation.
 
         ``over_threshold`` has a message for each driver with too many faults. ``faulty_drivers``
         are those whose cards have a fault now. ``annotation`` is the value of the policy's
         confirmation.
         """
-        known = () if self.state == "Over" else self.drivers
+        affected = () if self.state == "Over" else self.drivers
         if newly_affected := sorted(
-            name for name in struck if name in faulty and name not in known
+            name for name in over_threshold if name in faulty_drivers and name not in affected
         ):
-            drivers = (*(name for name in known if self.holds or name in struck), *newly_affected)
+            drivers = (
+                *(name for name in affected if self.holds or name in over_threshold),
+                *newly_affected,
+            )
             # A restored policy has lost the number, and kept the annotation.
-            number = max(self.number, _confirmed_number(confirmed)) + 1
-            return type(self)(number, "Held", drivers, struck[newly_affected[0]])
-        if not any(name in struck or (self.holds and name in faulty) for name in known):
+            number = max(self.number, _confirmed_number(annotation)) + 1
+            return type(self)(number, "Held", drivers, over_threshold[newly_affected[0]])
+        if not any(
+            name in over_threshold or (self.holds and name in faulty_drivers) for name in affected
+        ):
             return replace(self, state="Over")
-        if _confirmed_number(confirmed) == self.number:
+        if _confirmed_number(annotation) == self.number:
             return replace(self, state="Confirmed")
         return self
 

@@ -65,7 +65,8 @@ class ClaimClient:
 
         Each ``owner`` gets its own field manager, so it does not remove the conditions of others.
         """
-        reference, version = claim.reference, claim.metadata.resource_version
+        reference = claim.reference
+        version = claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
         claim_status.write(self._api, _path(reference), body, claim_status.DRIVER, owner)
 
@@ -77,15 +78,18 @@ class ClaimClient:
         field_manager = claim_status.DRIVER.manager(owner)
         managers = claim.metadata.unknown.get("managedFields") or ()
         has_written = any(item.get("manager") == field_manager for item in managers)
-        present = [
+        existing_entries = [
             {key: value for key, value in device.items() if key != "conditions"}
             for device in (wire.write(claim).get("status") or {}).get("devices") or ()
             if device["driver"] == owner[0] and (device.get("data") or device.get("networkData"))
         ]
-        is_unchanged = len(present) == len(entries) and all(entry in present for entry in entries)
+        is_unchanged = len(existing_entries) == len(entries) and all(
+            entry in existing_entries for entry in entries
+        )
         if is_unchanged or not (entries or has_written):
             return False
-        reference, version = claim.reference, claim.metadata.resource_version
+        reference = claim.reference
+        version = claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, (), "v1")
         body["status"] = {"devices": list(entries)} if entries else {}
         claim_status.write(
@@ -99,5 +103,6 @@ def _reference(metadata: JSON) -> ClaimReference:
 
 
 def _path(claim: ClaimReference) -> str:
-    namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
+    namespace = quote(claim.namespace, safe="")
+    name = quote(claim.name, safe="")
     return f"{_GROUP}/namespaces/{namespace}/resourceclaims/{name}"

@@ -8,18 +8,18 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dra_core.names import DriverName, NodeName
-from dra_driver.claims.cdi_folder import CdiFolder
+from dra_driver.claims.cdi_directory import CdiDirectory
+from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
-from dra_driver.claims.device_holds import DeviceHolds
+from dra_driver.claims.device_reservations import DeviceReservations
 from dra_driver.claims.device_statuses import DeviceStatuses
-from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import ClaimOperations
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
-from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recoverer import Recoverer
 from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.recovery_failures import RecoveryFailures
@@ -34,10 +34,11 @@ from dra_driver.process.metrics import Metrics
 class ClaimController:
     """Creates and runs the components that prepare claims.
 
-    ``folder`` is the driver's directory on the node. ``timeout`` limits each operation, in seconds.
-    ``others_run`` returns whether another driver instance runs on the node. ``report`` records an
-    Event. The driver sets ``edits_changed`` when the container edits of claims are outdated.
-    ``config`` is the type of the driver's parameters. ``boot_id`` replaces that of the machine.
+    ``directory`` is the driver's directory on the node. ``timeout`` limits each operation, in
+    seconds. ``others_run`` returns whether another driver instance runs on the node. ``report``
+    records an Event. The driver sets ``edits_changed`` when the container edits of claims are
+    outdated. ``config`` is the type of the driver's parameters. ``boot_id`` replaces that of the
+    machine.
     """
 
     def __init__(
@@ -45,10 +46,10 @@ class ClaimController:
         name: DriverName,
         driver: Driver,
         claims: ClaimClient,
-        folder: Path,
+        directory: Path,
         *,
         node: NodeName,
-        cdi_folder: Path,
+        cdi_directory: Path,
         timeout: float,
         orphans: OrphanPolicy,
         edits_changed: threading.Event,
@@ -60,17 +61,17 @@ class ClaimController:
         repeat_calls: bool = False,
     ) -> None:
         self.driver = driver
-        self.hardware = NodeHardware(folder)
-        self._folder = folder
-        self._cdi_folder = CdiFolder(cdi_folder, name)
-        self._records = RecordFolder(folder / "claims")
-        self._locks = ClaimLocks(folder / "claims" / "locks")
-        self._metadata = MetadataFolder(folder / "dra-device-metadata")
+        self.hardware = NodeHardware(directory)
+        self._directory = directory
+        self._cdi_directory = CdiDirectory(cdi_directory, name)
+        self._checkpoints = CheckpointDirectory(directory / "claims")
+        self._locks = ClaimLocks(directory / "claims" / "locks")
+        self._metadata = MetadataDirectory(directory / "dra-device-metadata")
         self.prepared = PreparedClaims(
             name,
-            self._records,
-            self._cdi_folder,
-            DeviceHolds(self.hardware.find, self.hardware.is_same, self.hardware.reported),
+            self._checkpoints,
+            self._cdi_directory,
+            DeviceReservations(self.hardware.find, self.hardware.is_same, self.hardware.reported),
             metadata=self._metadata,
             others_run=others_run,
             report=report,
@@ -81,7 +82,7 @@ class ClaimController:
         self.preparer = Preparer(
             name,
             VendorCalls(
-                name, driver, config, self._metadata, folder / "serialize.lock", metrics=metrics
+                name, driver, config, self._metadata, directory / "serialize.lock", metrics=metrics
             ),
             claims,
             node=node,
@@ -110,15 +111,15 @@ class ClaimController:
     def open(self) -> None:
         """Load the prepared claims from disk. Raises StorageError if a directory is unusable."""
         is_new = not any(
-            os.path.lexists(self._folder / name) for name in ("claims", "published.json")
+            os.path.lexists(self._directory / name) for name in ("claims", "published.json")
         )
-        self._cdi_folder.open()
-        self._records.open()
+        self._cdi_directory.open()
+        self._checkpoints.open()
         self._locks.open()
         self.hardware.read_published()
         self.prepared.load()
         self._metadata.remove_others(self.prepared.is_known)
-        self._recoverer.open(folder_is_new=is_new)
+        self._recoverer.open(directory_is_new=is_new)
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
         self._workers.start()
@@ -126,12 +127,12 @@ class ClaimController:
         thread("claim-orphans", self.orphans.run)
 
     @property
-    def folders(self) -> tuple[Path, Path]:
+    def directories(self) -> tuple[Path, Path]:
         """The directories in which each claim gets a file."""
-        return self._records.folder, self._cdi_folder.folder
+        return self._checkpoints.directory, self._cdi_directory.directory
 
     def last_error(self) -> str:
-        return self._cdi_folder.last_error()
+        return self._cdi_directory.last_error()
 
     def stop(self, grace: float) -> bool:
         """Reject new calls. Returns whether running calls finished within ``grace`` seconds."""

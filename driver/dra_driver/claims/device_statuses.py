@@ -25,9 +25,9 @@ from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
-_RETRIES: Final = Backoff(0.2, 60.0)
+_BACKOFF: Final = Backoff(0.2, 60.0)
 #: After this many failures, an error that might have been temporary is reported too.
-_PATIENCE: Final = 5
+_REPORT_AFTER_FAILURES: Final = 5
 
 
 class DeviceStatuses:
@@ -80,7 +80,7 @@ class DeviceStatuses:
             except ClaimGone:
                 continue
             except Exception as error:  # noqa: BLE001 - other claims must get their status
-                self._failed(claim, retry, error)
+                self._schedule_retry(claim, retry, error)
 
     def _next(self) -> tuple[ClaimReference, Retry] | None:
         """Wait until a claim is due, and return it. Returns None when the thread should end."""
@@ -96,24 +96,22 @@ class DeviceStatuses:
 
     def _write(self, reference: ClaimReference) -> None:
         claim = self._claims.read(reference)
-        record, results = self._prepared.read(reference.uid), claim.results_of(self._driver)
-        current = (
-            record is not None and record.cdi and record.claim.results_of(self._driver) == results
-        )
-        entries = (
-            device_details.status_entries(results, record.details) if record and current else []
-        )
+        checkpoint = self._prepared.read(reference.uid)
+        results = claim.results_of(self._driver)
+        entries = []
+        if checkpoint and checkpoint.cdi and checkpoint.claim.results_of(self._driver) == results:
+            entries = device_details.status_entries(results, checkpoint.details)
         if self._claims.apply_data(claim, (self._driver, self._node), entries):
             _log.info("device status written", claim=str(reference), devices=len(entries))
             self._refusals.forget(reference)
 
-    def _failed(self, claim: ClaimReference, retry: Retry, error: Exception) -> None:
-        retry.fail(time.monotonic(), error, _RETRIES)
+    def _schedule_retry(self, claim: ClaimReference, retry: Retry, error: Exception) -> None:
+        retry.fail(time.monotonic(), error, _BACKOFF)
         text = str(error) if isinstance(error, DraError) else repr(error)
         if retry.failures.bit_count() == 1:  # ever more rarely: 1, 2, 4, 8
             _log.warning("failed to write device status", claim=str(claim), error=text)
         temporary = isinstance(error, DraError) and error.retryable
-        if retry.failures == _PATIENCE or not temporary:
+        if retry.failures == _REPORT_AFTER_FAILURES or not temporary:
             self._refusals.report(claim, error)
         with self._changed:
             self._due.setdefault(claim, retry)

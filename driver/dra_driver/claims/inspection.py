@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Final
 
 from dra_core.claims import cdi, exclusivity
+from dra_core.claims.checkpoints import Checkpoint
 from dra_core.claims.exclusivity import Use
-from dra_core.claims.records import ClaimRecord
 from dra_core.errors import InvalidObject, InvalidValue, StorageError, listed
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
-from dra_driver.claims.cdi_folder import CdiFolder
+from dra_driver.claims.cdi_directory import CdiDirectory
+from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.node_hardware import NodeHardware
-from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.linux import files
 
 
@@ -28,7 +28,7 @@ class State(Enum):
     PREPARED = "prepared"
     NO_CDI_FILE = "no CDI file"
     DAMAGED = "damaged"
-    NO_RECORD = "no record"
+    NO_CHECKPOINT = "no record"
     UNFINISHED = "unfinished"
     REBOOTED = "before reboot"
     IN_CONFLICT = "in conflict"
@@ -41,7 +41,7 @@ REPAIRS: Final = {
 }
 
 _NO_CDI_FILE: Final = "its CDI file is missing or damaged; run dra state repair to restore it"
-_NO_RECORD: Final = "its record is lost; the driver reads the claim from the API server"
+_NO_CHECKPOINT: Final = "its record is lost; the driver reads the claim from the API server"
 _REBOOTED: Final = "the claim was prepared before a reboot; the driver will prepare it again"
 _UNFINISHED: Final = "prepare or unprepare did not finish; the driver will unprepare the claim"
 
@@ -65,48 +65,49 @@ class ClaimFiles:
 class Inspection:
     """Inspects and repairs the claim files of a driver. Methods may raise StorageError."""
 
-    def __init__(self, driver: DriverName, folder: Path, cdi_folder: Path) -> None:
+    def __init__(self, driver: DriverName, directory: Path, cdi_directory: Path) -> None:
         self._driver = driver
-        self._records = RecordFolder(folder / "claims")
-        self._cdi_folder = CdiFolder(cdi_folder, driver)
-        self._locks = ClaimLocks(folder / "claims" / "locks")
-        self._hardware = NodeHardware(folder)
+        self._checkpoints = CheckpointDirectory(directory / "claims")
+        self._cdi_directory = CdiDirectory(cdi_directory, driver)
+        self._locks = ClaimLocks(directory / "claims" / "locks")
+        self._hardware = NodeHardware(directory)
         self._hardware.read_published()
 
     def claims(self) -> list[ClaimFiles]:
-        uids = self._records.claims() | self._cdi_folder.claims()
+        uids = self._checkpoints.claims() | self._cdi_directory.claims()
         return _with_conflicts([self._inspect(uid) for uid in sorted(uids)])
 
     def _inspect(self, uid: ClaimUID) -> ClaimFiles:
         try:
-            record = self._records.read(uid)
+            checkpoint = self._checkpoints.read(uid)
         except InvalidObject as error:
             return ClaimFiles(uid, State.DAMAGED, f"{error}; run dra state repair")
-        cdi_devices = self._cdi_folder.devices(uid)
-        if record is None or cdi.outdates_record(cdi_devices):
+        cdi_devices = self._cdi_directory.devices(uid)
+        if checkpoint is None or cdi.outdates_checkpoint(cdi_devices):
             return ClaimFiles(
-                uid, State.NO_RECORD, _NO_RECORD, "", tuple(sorted(cdi_devices or ()))
+                uid, State.NO_CHECKPOINT, _NO_CHECKPOINT, "", tuple(sorted(cdi_devices or ()))
             )
-        reference, results = record.claim.reference, record.claim.results_of(self._driver)
+        reference = checkpoint.claim.reference
+        results = checkpoint.claim.results_of(self._driver)
         name = f"{reference.namespace}/{reference.name}"
-        if not results and record.claim.results:
+        if not results and checkpoint.claim.results:
             raise InvalidValue(
                 f"claim {name} has no device of driver {self._driver}; "
-                f"use --driver-name={record.claim.results[0].driver}"
+                f"use --driver-name={checkpoint.claim.results[0].driver}"
             )
         devices = tuple(result.device_id for result in results)
         uses = tuple(
-            Use(name, result, record.hardware.get(device) or self._hardware.find(device))
+            Use(name, result, checkpoint.hardware.get(device) or self._hardware.find(device))
             for result, device in zip(results, devices, strict=True)
         )
-        return ClaimFiles(uid, *self._state(uid, record), name, devices, uses)
+        return ClaimFiles(uid, *self._state(uid, checkpoint), name, devices, uses)
 
-    def _state(self, uid: ClaimUID, record: ClaimRecord) -> tuple[State, str]:
-        if not record.cdi:
+    def _state(self, uid: ClaimUID, checkpoint: Checkpoint) -> tuple[State, str]:
+        if not checkpoint.cdi:
             return State.UNFINISHED, _UNFINISHED
-        if self._cdi_folder.has_document(uid, record.cdi):
+        if self._cdi_directory.has_document(uid, checkpoint.cdi):
             return State.PREPARED, ""
-        if record.boot_id != files.boot_id():  # devices may have other numbers now
+        if checkpoint.boot_id != files.boot_id():  # devices may have other numbers now
             return State.REBOOTED, _REBOOTED
         return State.NO_CDI_FILE, _NO_CDI_FILE
 
@@ -116,24 +117,24 @@ class Inspection:
         Safe to call while the driver runs.
         """
         self._locks.open()
-        with self._locks.hold(uid, lambda: _busy(uid)):
+        with self._locks.hold(uid, lambda: _raise_busy(uid)):
             state = self._inspect(uid).state
             if state is State.DAMAGED:
-                self._records.set_aside(uid)
-            record = self._records.read(uid) if state is State.NO_CDI_FILE else None
-            if record is not None:
-                self._cdi_folder.write(uid, record.cdi)
+                self._checkpoints.set_aside(uid)
+            checkpoint = self._checkpoints.read(uid) if state is State.NO_CDI_FILE else None
+            if checkpoint is not None:
+                self._cdi_directory.write(uid, checkpoint.cdi)
 
     def forget(self, uid: ClaimUID) -> None:
         """Deletes all files of a claim, so that other claims can have its devices."""
-        self._records.open()
+        self._checkpoints.open()
         self._locks.open()
-        with self._locks.hold(uid, lambda: _busy(uid)):
-            self._cdi_folder.remove(uid)
-            self._records.remove(uid)
+        with self._locks.hold(uid, lambda: _raise_busy(uid)):
+            self._cdi_directory.remove(uid)
+            self._checkpoints.remove(uid)
 
 
-def _busy(uid: ClaimUID) -> None:
+def _raise_busy(uid: ClaimUID) -> None:
     raise StorageError(f"the driver is working on claim {uid}; try again later")
 
 

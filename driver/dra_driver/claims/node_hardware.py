@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from dra_core import wire
-from dra_core.claims import records
+from dra_core.claims import checkpoints
 from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import DraError
 from dra_core.model.devices import Device, DeviceId
@@ -28,13 +28,13 @@ class NodeHardware:
     """Finds devices in the pools that the driver reports, or else in those published last.
 
     The published pools also have removed devices that are in use, and the devices of fallbacks.
-    ``folder`` is the driver's directory on the node. Thread-safe.
+    ``directory`` is the driver's directory on the node. Thread-safe.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._file = folder / "published.json"
-        self._reported = _Pools(())
-        self._published: tuple[files.Stamp | None, _Pools] = None, _Pools(())
+    def __init__(self, directory: Path) -> None:
+        self._file = directory / "published.json"
+        self._reported = _PoolIndex(())
+        self._published: tuple[files.Stamp | None, _PoolIndex] = None, _PoolIndex(())
         self._discovered = threading.Event()
         #: Set once the first call of ``pools()`` has returned or raised.
         self.scanned = threading.Event()
@@ -45,7 +45,7 @@ class NodeHardware:
         return self._discovered.is_set()
 
     def set_pools(self, pools: Sequence[Pool]) -> None:
-        self._reported = _Pools(pools)
+        self._reported = _PoolIndex(pools)
         self._discovered.set()
         self.scanned.set()
 
@@ -55,7 +55,7 @@ class NodeHardware:
             stamp = files.stamp(self._file)
             if stamp is not None and stamp != self._published[0]:
                 slices = json.loads(files.read_regular(self._file))["slices"]
-                self._published = stamp, _Pools([wire.published_slice(item) for item in slices])
+                self._published = stamp, _PoolIndex([wire.published_slice(item) for item in slices])
         except (OSError, DraError, ValueError, LookupError, TypeError, RecursionError):
             return
 
@@ -72,7 +72,8 @@ class NodeHardware:
         reported = self._reported
         if first.pool != second.pool or (reported.has(first) and reported.has(second)):
             return False
-        first_origin, second_origin = reported.origin(first), reported.origin(second)
+        first_origin = reported.origin(first)
+        second_origin = reported.origin(second)
         if (
             first_origin is None
             or second_origin is None
@@ -98,22 +99,22 @@ class NodeHardware:
     def are_local(self, devices: Iterable[DeviceId]) -> bool:
         """Returns whether all devices are in pools that only this node can use."""
         pools = (*self._published[1].pools, *self._reported.pools)
-        nodes = {str(_name(pool)): pool.nodes for pool in pools}
+        nodes = {str(_pool_name(pool)): pool.nodes for pool in pools}
         return all(nodes.get(device.pool) is Nodes.THIS for device in devices)
 
 
-class _Pools:
+class _PoolIndex:
     """Pools that are indexed when they are first needed: most scans are never looked at."""
 
     def __init__(self, pools: Sequence[Pool | PublishedSlice]) -> None:
         self.pools = pools
-        self._found: dict[DeviceId, Hardware | None] = {}
+        self._hardware_by_device: dict[DeviceId, Hardware | None] = {}
         self._origins: dict[DeviceId, forms.Origin | None] = {}
 
     @cached_property
     def _devices(self) -> dict[tuple[str, str], tuple[Device, Pool | PublishedSlice]]:
         return {
-            (str(_name(pool)), device.name): (device, pool)
+            (str(_pool_name(pool)), device.name): (device, pool)
             for pool in self.pools
             for device in pool.devices
             if isinstance(getattr(device, "name", None), str)
@@ -127,10 +128,12 @@ class _Pools:
         return {pool: frozenset(names) for pool, names in names_by_pool.items()}
 
     def find(self, wanted: DeviceId) -> Hardware | None:
-        if wanted not in self._found:
+        if wanted not in self._hardware_by_device:
             device_and_pool = self._devices.get((wanted.pool, wanted.device))
-            self._found[wanted] = _hardware(*device_and_pool) if device_and_pool else None
-        return self._found[wanted]
+            self._hardware_by_device[wanted] = (
+                _hardware(*device_and_pool) if device_and_pool else None
+            )
+        return self._hardware_by_device[wanted]
 
     def has(self, wanted: DeviceId) -> bool:
         return (wanted.pool, wanted.device) in self._devices
@@ -146,7 +149,7 @@ class _Pools:
         return self._origins[wanted]
 
 
-def _name(pool: Pool | PublishedSlice) -> str:
+def _pool_name(pool: Pool | PublishedSlice) -> str:
     return pool.name if isinstance(pool, Pool) else pool.pool
 
 
@@ -155,9 +158,9 @@ def _hardware(device: Device, pool: Pool | PublishedSlice) -> Hardware | None:
     try:
         consumed = {item.counter_set for item in device.consumes_counters}
         counter_sets = tuple(item for item in pool.shared_counters if item.name in consumed)
-        data = records.hardware_to_json(
+        data = checkpoints.hardware_to_json(
             Hardware(replace(device, taints=()), counter_sets, pool.nodes)
         )
-        return records.hardware_from_json(json.loads(json.dumps(data)))
+        return checkpoints.hardware_from_json(json.loads(json.dumps(data)))
     except Exception:  # noqa: BLE001 - a vendor's values, which the publisher reports
         return None

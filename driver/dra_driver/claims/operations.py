@@ -39,7 +39,7 @@ _log = structlog.get_logger(__name__)
 T = TypeVar("T")
 
 #: Seconds between the checks of a waiting operation whether it is still wanted.
-_POLL: Final = 0.1
+_POLL_INTERVAL: Final = 0.1
 
 #: Tells whether the kubelet still waits for the result of a call.
 IsActive = Callable[[], bool]
@@ -76,10 +76,10 @@ class ClaimOperations:
         self._metrics = metrics
         self._failures = RepeatedFailures(metrics)
         self._limit = limit
-        self._queue = _Queue()
+        self._queue = _OperationQueue()
         self._running: set[Future[Any]] = set()
         #: Has the ``operation`` that a worker thread runs.
-        self._thread = threading.local()
+        self._thread_local = threading.local()
         self.workers = Workers()
         self._closed = False
 
@@ -116,40 +116,40 @@ class ClaimOperations:
         """
         if event.is_set():
             return
-        operation: _Operation[Any] = self._thread.operation
+        operation: _Operation[Any] = self._thread_local.operation
         operation.waits_for = what
         _log.info("claim operation waits", waits_for=what)
         deadline = time.monotonic() + seconds
         while not event.is_set() and time.monotonic() < deadline:
             self._check_waiting(operation)
-            event.wait(_POLL)
+            event.wait(_POLL_INTERVAL)
             self._queue.check(operation)
         operation.waits_for = ""
 
-    def run_first(self, name: str, work: Work[T], claim: ClaimReference) -> None:
+    def run_and_wait(self, name: str, work: Work[T], claim: ClaimReference) -> None:
         """Run an operation on another claim, and let this thread's operation wait for it.
 
         The result is ignored. The wait continues after the kubelet's call has ended, and it does
         not interrupt an operation of the other claim that is itself waiting.
         """
-        waiting: _Operation[Any] = self._thread.operation
+        waiting: _Operation[Any] = self._thread_local.operation
         done = threading.Event()
         start = self._starter(name, work, claim)
         other = self._queue.join(claim.uid, name, lambda: True, start, interrupts=False)
         other.future.add_done_callback(lambda _: done.set())
         waiting.waits_for = f"claim {claim}"
-        while not done.wait(_POLL):
+        while not done.wait(_POLL_INTERVAL):
             self._check_waiting(waiting)
         waiting.waits_for = ""
         self.check_serving()
 
     def _check_waiting(self, operation: _Operation[Any]) -> None:
-        if self._closed or operation.has_successor:
+        if self._closed or operation.is_interrupted:
             raise CallEnded(f"stopped waiting for {operation.waits_for}")
 
     def check_newest(self) -> None:
         """Raises Superseded if an operation is queued behind this thread's, or the driver stops."""
-        operation: _Operation[Any] = self._thread.operation
+        operation: _Operation[Any] = self._thread_local.operation
         if self._closed or not operation.is_newest:
             raise Superseded("left to the next operation on the claim, or to the next driver")
 
@@ -164,10 +164,10 @@ class ClaimOperations:
         If the kubelet has given up the call, ``will_be_repeated`` says whether it will come again.
         """
         self.check_serving()
-        operation: _Operation[Any] = self._thread.operation
+        operation: _Operation[Any] = self._thread_local.operation
         if operation.is_wanted():
             return
-        if operation.has_successor or not will_be_repeated():
+        if operation.is_interrupted or not will_be_repeated():
             self._queue.check(operation)
 
     @property
@@ -196,10 +196,10 @@ class ClaimOperations:
             if not future.set_running_or_notify_cancel():
                 return
             self._running.add(future)
-            self._thread.operation = operation
-            operation.began = time.monotonic()
+            self._thread_local.operation = operation
+            operation.started_at = time.monotonic()
             try:
-                result = _logged(name, work, claim, lambda: self._queue.check(operation))
+                result = _run_and_log(name, work, claim, lambda: self._queue.check(operation))
             except BaseException as error:  # noqa: BLE001 - a vendor's SystemExit too
                 self._failures.record(name, claim.uid, error)
                 future.set_exception(error)
@@ -208,7 +208,7 @@ class ClaimOperations:
                 future.set_result(result)
             finally:
                 self._running.discard(future)
-            seconds = time.monotonic() - operation.began
+            seconds = time.monotonic() - operation.started_at
             outcome = result_label(name, future.exception())
             self._metrics.claim_operation_seconds.labels(name, outcome).observe(seconds)
 
@@ -257,7 +257,7 @@ def _is_call_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
+def _run_and_log(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
     with structlog.contextvars.bound_contextvars(
         claim=f"{claim.namespace}/{claim.name}", uid=claim.uid, operation=name
     ):
@@ -278,19 +278,19 @@ def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
         return value
 
 
-def _timeout_reason(operation: _Operation[Any], running: int, obstacle: str) -> str:
+def _timeout_reason(operation: _Operation[Any], running_count: int, thread_error: str) -> str:
     if operation.future.done():
         return "timed out in the driver"
     if operation.waits_for:
         return f"still waiting for {operation.waits_for}; the kubelet will retry"
-    if operation.began is not None:
-        seconds = round(time.monotonic() - operation.began)
+    if operation.started_at is not None:
+        seconds = round(time.monotonic() - operation.started_at)
         return f"timed out after {seconds} s, still running; the kubelet will retry"
-    if obstacle:
-        return f"not started yet: {obstacle}; the kubelet will retry"
+    if thread_error:
+        return f"not started yet: {thread_error}; the kubelet will retry"
     return (
         "not started yet, because an earlier call for this claim has not ended or the driver is "
-        f"busy with {counted(running, 'other claim')}; the kubelet will retry"
+        f"busy with {counted(running_count, 'other claim')}; the kubelet will retry"
     )
 
 
@@ -301,15 +301,15 @@ class _Operation(Generic[T]):
         self.name = name
         self.future: Future[T] = Future()
         #: When the operation started; None while it waits for an earlier one or for a thread.
-        self.began: float | None = None
+        self.started_at: float | None = None
         self.calls = [is_active]
         self.abandoned = False
         self.is_newest = True
         #: Whether the operation that is queued behind this one interrupts its waits.
-        self.has_successor = False
+        self.is_interrupted = False
         self.waits_for = ""
         #: Whether a call has got the result.
-        self.answered = False
+        self.is_result_delivered = False
 
     def is_wanted(self) -> bool:
         return any(is_active() for is_active in self.calls)
@@ -319,14 +319,15 @@ class _Operation(Generic[T]):
 
         Skipped calls, API errors and device conflicts do not count: a new attempt may succeed.
         """
-        if self.answered or not self.future.done() or self.future.cancelled():
+        if self.is_result_delivered or not self.future.done() or self.future.cancelled():
             return False
         error = self.future.exception()
         return error is not None and not isinstance(error, CallEnded | ApiError | DeviceInUse)
 
     async def result(self, deadline: float, limit: float) -> T:
         """Wait for the result until ``deadline``, or until the work has taken ``limit`` seconds."""
-        loop, woken = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        woken = asyncio.Event()
 
         def wake(_: object) -> None:
             with contextlib.suppress(RuntimeError):  # the driver has stopped serving
@@ -334,29 +335,30 @@ class _Operation(Generic[T]):
 
         self.future.add_done_callback(wake)
         while not self.future.done():
-            began, now = self.began, time.monotonic()
-            if now >= deadline or (began is not None and now >= began + limit):
+            started_at = self.started_at
+            now = time.monotonic()
+            if now >= deadline or (started_at is not None and now >= started_at + limit):
                 raise FutureTimeout
             # Work that has not begun yet cannot exceed its limit any sooner.
-            end = min(deadline, (now if began is None else began) + limit)
+            end = min(deadline, (now if started_at is None else started_at) + limit)
             timer = loop.call_later(end - now, woken.set)
             try:
                 await woken.wait()
             finally:
                 timer.cancel()
                 woken.clear()
-        self.answered = True
+        self.is_result_delivered = True
         return self.future.result()
 
 
-class _Queue:
+class _OperationQueue:
     """Queues the operations of each claim, so that they run one after another."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._newest: dict[ClaimUID, _Operation[Any]] = {}
         #: Operations that a call gave up waiting for, until one for their claim succeeds.
-        self._late: dict[ClaimUID, _Operation[Any]] = {}
+        self._timed_out: dict[ClaimUID, _Operation[Any]] = {}
 
     def join(
         self,
@@ -377,8 +379,8 @@ class _Queue:
             if newest and newest.name == name and not (newest.abandoned or newest.future.done()):
                 newest.calls.append(is_active)
                 return newest
-            if (timed_out := self._late.get(uid)) and timed_out.name == name:
-                del self._late[uid]
+            if (timed_out := self._timed_out.get(uid)) and timed_out.name == name:
+                del self._timed_out[uid]
                 if timed_out.has_unseen_error():
                     return timed_out
             operation: _Operation[T] = _Operation(name, is_active)
@@ -388,7 +390,7 @@ class _Queue:
             start(operation)
         else:
             newest.is_newest = False
-            newest.has_successor = interrupts
+            newest.is_interrupted = interrupts
             newest.future.add_done_callback(lambda _: start(operation))
         return operation
 
@@ -396,7 +398,7 @@ class _Queue:
         """If the operation fails, give its error to the next call of the same kind."""
         with self._lock:
             if self._newest.get(uid, operation) is operation:
-                self._late[uid] = operation
+                self._timed_out[uid] = operation
 
     def cancel_waiting(self) -> None:
         """Answer the calls whose operation has not begun. No thread may become free for them."""
@@ -421,4 +423,4 @@ class _Queue:
             if self._newest.get(uid) is operation:
                 del self._newest[uid]
             if not (operation.future.cancelled() or operation.future.exception()):
-                self._late.pop(uid, None)
+                self._timed_out.pop(uid, None)

@@ -15,7 +15,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.records import ClaimRecord
+from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims.prepared_claims import PreparedClaims
@@ -26,7 +26,7 @@ from dra_driver.process.metrics import Metrics
 _log = structlog.get_logger(__name__)
 
 #: How many claims a check reads without a reason. An idle driver should send few requests.
-_AT_ONCE: Final = 3
+_ROUTINE_READS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Orphans:
         self._policy = policy
         self._suspected: set[ClaimReference] = set()
         #: The claim that was checked longest ago comes first.
-        self._turns: list[ClaimReference] = []
+        self._check_order: list[ClaimReference] = []
         self._stop = threading.Event()
         self._metrics = metrics
 
@@ -79,41 +79,48 @@ class Orphans:
         # One failure ends the round, to spare the API server; the order lets no claim block others.
         claims = self._prepared.unconfirmed()
         random.shuffle(claims)
-        for record in filter(None, map(self._prepared.read, claims)):
-            if not record.unconfirmed:
+        for checkpoint in filter(None, map(self._prepared.read, claims)):
+            if not checkpoint.unconfirmed:
                 continue
-            if self._recoverer.is_orphan(record.claim.reference, record) is None:
+            if self._recoverer.is_orphan(checkpoint.claim.reference, checkpoint) is None:
                 return
-            self._recoverer.recover(record.claim.reference)
+            self._recoverer.recover(checkpoint.claim.reference)
 
     def _due(self, claims: Collection[ClaimReference]) -> set[ClaimReference]:
         """Returns the claims to read now: suspected orphans, blocking claims, and a few others."""
-        check_order = dict.fromkeys(claim for claim in (*self._turns, *claims) if claim in claims)
-        blocking = self._prepared.take_blocking()
+        check_order = dict.fromkeys(
+            claim for claim in (*self._check_order, *claims) if claim in claims
+        )
+        blocking = self._prepared.pop_blocking_claims()
         urgent = {claim for claim in claims if claim in self._suspected or claim.uid in blocking}
         due = urgent.union(
-            islice((claim for claim in check_order if claim not in urgent), _AT_ONCE)
+            islice((claim for claim in check_order if claim not in urgent), _ROUTINE_READS)
         )
-        self._turns = sorted(check_order, key=due.__contains__)
+        self._check_order = sorted(check_order, key=due.__contains__)
         return due
 
-    def _skips_unprepare(self, record: ClaimRecord | None) -> bool:
+    def _skips_unprepare(self, checkpoint: Checkpoint | None) -> bool:
         """Returns whether the kubelet leaves unpreparing to the driver. That makes no orphan."""
-        return record is not None and self._recoverer.preparer.skips_unprepare(record)
+        return checkpoint is not None and self._recoverer.preparer.skips_unprepare(checkpoint)
 
     def _check(self) -> None:
-        records = filter(None, map(self._prepared.read, self._prepared.claims()))
-        claims = dict.fromkeys(self._prepared.unrecorded())
-        claims |= {record.claim.reference: record for record in records}
-        skipping = [claim for claim, record in claims.items() if self._skips_unprepare(record)]
+        checkpoints = filter(None, map(self._prepared.read, self._prepared.claims()))
+        claims = dict.fromkeys(self._prepared.without_checkpoint())
+        claims |= {checkpoint.claim.reference: checkpoint for checkpoint in checkpoints}
+        skipping = [
+            claim for claim, checkpoint in claims.items() if self._skips_unprepare(checkpoint)
+        ]
         for claim in skipping:
             if self._recoverer.is_orphan(claim, claims[claim]):
                 self._recoverer.unprepare_orphan(claim)
-        others = [claim for claim, record in claims.items() if not self._skips_unprepare(record)]
+        others = [
+            claim for claim, checkpoint in claims.items() if not self._skips_unprepare(checkpoint)
+        ]
         orphans = {
             claim for claim in self._due(others) if self._recoverer.is_orphan(claim, claims[claim])
         }
-        confirmed, self._suspected = orphans & self._suspected, orphans
+        confirmed = orphans & self._suspected
+        self._suspected = orphans
         self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:
             self._prepared.report_orphan(claim, unprepare=self._policy.unprepare)

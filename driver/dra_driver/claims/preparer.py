@@ -11,8 +11,8 @@ long as the vendor's driver may have changed its devices**, and no other claim g
   checkpoint stays, and the call is repeated.
 
 :func:`next_step` compares a claim with its checkpoint and names the case, and
-:meth:`Preparer.set_up` carries that out. Calls of the kubelet and the driver's own recovery both go
-through them.
+:meth:`Preparer.ensure_prepared` carries that out. Calls of the kubelet and the driver's own
+recovery both go through them.
 """
 
 from __future__ import annotations
@@ -23,15 +23,16 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
+from functools import partial
 from typing import Final, cast
 
 import structlog
 
 from dra_core import names
 from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
-from dra_core.claims import cdi, exclusivity, records
-from dra_core.claims.device_details import NO_DETAILS, Details
-from dra_core.claims.records import ClaimRecord
+from dra_core.claims import cdi, checkpoints, exclusivity
+from dra_core.claims.checkpoints import Checkpoint
+from dra_core.claims.device_details import NO_DETAILS
 from dra_core.errors import (
     ApiError,
     ApiUnauthorized,
@@ -45,7 +46,7 @@ from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
-from dra_driver.claims.device_holds import HeldByOthers
+from dra_driver.claims.device_reservations import ReservedByOthers
 from dra_driver.claims.device_statuses import DeviceStatuses
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import CallEnded, Check, ClaimOperations, ClaimResult, IsActive
@@ -59,31 +60,31 @@ _log = structlog.get_logger(__name__)
 #: The kubelet would retry only after a minute or more.
 _READ_TIMEOUT: Final = 1.5
 #: Unprepared claims that are remembered; several times the pods of a node.
-_REMEMBERED: Final = 1024
+_UNPREPARED_MAX: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
-class PreparedDevice:
+class KubeletDevice:
     """A prepared device as the kubelet receives it: its allocation and its CDI device IDs."""
 
     result: AllocationResult
     cdi_devices: tuple[str, ...]
 
 
-Prepared = tuple[PreparedDevice, ...]
+KubeletDevices = tuple[KubeletDevice, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class ClaimFacts:
     """What the node knows of a claim that is to be prepared."""
 
     driver: DriverName
     claim: Claim
-    record: ClaimRecord | None
+    checkpoint: Checkpoint | None
     boot_id: str
-    #: As :func:`records.allocated_at` gives it.
+    #: As :func:`checkpoints.allocated_at` gives it.
     allocated_at: str
-    #: The API server has not confirmed the claim since a reboot; see :class:`.ClaimRecord`.
+    #: The API server has not confirmed the claim since a reboot; see :class:`.Checkpoint`.
     unconfirmed: bool
     #: The claim has no checkpoint, and its CDI file names devices that its allocation lacks.
     has_other_devices: bool
@@ -97,42 +98,42 @@ class Step(Enum):
     """What :meth:`Preparer.ensure_prepared` has to do for a claim."""
 
     #: What the node has is incomplete, or for another allocation.
-    UNDO_FIRST = auto()
-    ANSWER_FROM_RECORD = auto()
+    UNPREPARE_FIRST = auto()
+    ANSWER_FROM_CHECKPOINT = auto()
     #: All devices of the claim are of other drivers.
     ANSWER_WITHOUT_DEVICES = auto()
     PREPARE_AFTER_REBOOT = auto()
     PREPARE = auto()
 
 
-def next_step(facts: Facts) -> Step:
+def next_step(facts: ClaimFacts) -> Step:
     """Compares a claim with its checkpoint, and returns what to do next."""
     if _is_stale(facts):
-        return Step.UNDO_FIRST
+        return Step.UNPREPARE_FIRST
     if _is_current(facts):
-        return Step.ANSWER_FROM_RECORD
+        return Step.ANSWER_FROM_CHECKPOINT
     if not facts.claim.results_of(facts.driver):
         return Step.ANSWER_WITHOUT_DEVICES
-    if facts.record and facts.record.boot_id != facts.boot_id:
+    if facts.checkpoint and facts.checkpoint.boot_id != facts.boot_id:
         return Step.PREPARE_AFTER_REBOOT
     return Step.PREPARE
 
 
-def _is_stale(facts: Facts) -> bool:
+def _is_stale(facts: ClaimFacts) -> bool:
     """Returns whether the node has an unfinished operation or an earlier allocation to clean up."""
-    record = facts.record
-    if record is None:
+    checkpoint = facts.checkpoint
+    if checkpoint is None:
         return facts.has_other_devices
-    if not record.cdi:  # a prepare or an unprepare did not end
+    if not checkpoint.cdi:  # a prepare or an unprepare did not end
         return True
-    if not records.has_allocation(record, facts.claim, facts.driver):
+    if not checkpoints.has_allocation(checkpoint, facts.claim, facts.driver):
         return True
-    if not (record.allocated_at and facts.allocated_at):
+    if not (checkpoint.allocated_at and facts.allocated_at):
         return False
-    return record.allocated_at != facts.allocated_at and not _may_have_running_pod(facts)
+    return checkpoint.allocated_at != facts.allocated_at and not _may_have_running_pod(facts)
 
 
-def _may_have_running_pod(facts: Facts) -> bool:
+def _may_have_running_pod(facts: ClaimFacts) -> bool:
     """Returns whether another pod may already be running with the claim's devices.
 
     The kubelet prepares a claim for its first pod. After a restart, it also does so for a pod that
@@ -144,29 +145,30 @@ def _may_have_running_pod(facts: Facts) -> bool:
     return len(consumers) > 1 or any(consumer.resource == "podgroups" for consumer in consumers)
 
 
-def _is_current(facts: Facts) -> bool:
+def _is_current(facts: ClaimFacts) -> bool:
     """Returns whether the checkpoint can answer the kubelet without a call of the vendor."""
-    record = facts.record
-    if record is None or record.boot_id != facts.boot_id:
+    checkpoint = facts.checkpoint
+    if checkpoint is None or checkpoint.boot_id != facts.boot_id:
         return False
-    return not facts.is_outdated and not cdi.is_blocked(record.cdi)
+    return not facts.is_outdated and not cdi.is_blocked(checkpoint.cdi)
 
 
-def _skips_calls(devices: Prepared) -> bool:
+def _skips_node_operations(devices: KubeletDevices) -> bool:
     return any(device.result.skip_node_operations for device in devices)
 
 
 class Preparer:
     """Prepares and unprepares several claims at the same time. Thread-safe.
 
-    ``boot_id`` identifies the current boot of the machine. :meth:`set_up` and :meth:`undo` need the
-    lock of the claim. With ``repeat_calls``, no call of the kubelet is answered from a checkpoint.
+    ``boot_id`` identifies the current boot of the machine. :meth:`ensure_prepared` and
+    :meth:`unprepare_claim` need the lock of the claim. With ``repeat_calls``, no call of the
+    kubelet is answered from a checkpoint.
     """
 
     def __init__(
         self,
         name: DriverName,
-        driver: VendorCalls,
+        vendor: VendorCalls,
         claims: ClaimClient,
         *,
         node: NodeName,
@@ -180,9 +182,9 @@ class Preparer:
         repeat_calls: bool = False,
     ) -> None:
         self._repeat_calls = repeat_calls
-        self._name = name
-        self._driver = driver
-        self._claims = claims
+        self._driver_name = name
+        self._vendor = vendor
+        self._claim_client = claims
         self._prepared = prepared
         self._locks = locks
         self._node = node
@@ -190,7 +192,7 @@ class Preparer:
         self.boot_id = boot_id
         #: The claims that were unprepared last, oldest first. The call may have timed out.
         self._unprepared: dict[ClaimUID, None] = {}
-        self._remembering = threading.Lock()
+        self._unprepared_lock = threading.Lock()
         self._outdated: set[ClaimUID] = set()
         self._operations = operations
         self._statuses = statuses
@@ -202,7 +204,7 @@ class Preparer:
 
     async def prepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
-    ) -> Mapping[ClaimUID, ClaimResult[Prepared]]:
+    ) -> Mapping[ClaimUID, ClaimResult[KubeletDevices]]:
         """Prepare the claims, and wait at most ``timeout`` seconds for the results.
 
         A call may join a running operation. Where no unprepare lies between two pods, that one can
@@ -210,13 +212,15 @@ class Preparer:
         """
         deadline = time.monotonic() + timeout
         busy_claims = [claim for claim in claims if self._operations.is_busy(claim.uid)]
-        results = await self._operations.run("prepare", self._prepare, claims, timeout, is_active)
+        results = await self._operations.run(
+            "prepare", self._prepare_for_kubelet, claims, timeout, is_active
+        )
         to_recheck = [
-            claim for claim in busy_claims if _skips_calls(results[claim.uid].value or ())
+            claim for claim in busy_claims if _skips_node_operations(results[claim.uid].value or ())
         ]
         seconds_left = deadline - time.monotonic()
         rechecked = await self._operations.run(
-            "prepare", self._prepare, to_recheck, seconds_left, is_active
+            "prepare", self._prepare_for_kubelet, to_recheck, seconds_left, is_active
         )
         return {**results, **rechecked}
 
@@ -224,7 +228,9 @@ class Preparer:
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[None]]:
         """Unprepare the claims. A claim that is not prepared counts as a success."""
-        return await self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
+        return await self._operations.run(
+            "unprepare", self._unprepare_for_kubelet, claims, timeout, is_active
+        )
 
     def registered(self) -> None:
         """Forget which claims the kubelet has asked for, because it may have restarted."""
@@ -243,12 +249,12 @@ class Preparer:
         """Reject new calls. Returns whether running calls finished within ``grace`` seconds."""
         return self._operations.close(grace)
 
-    def _prepare(self, reference: ClaimReference, check: Check) -> Prepared:
+    def _prepare_for_kubelet(self, reference: ClaimReference, check: Check) -> KubeletDevices:
         """Lock and read one claim of a kubelet's call, and prepare it if it is for this node."""
         names.check_uid("claim UID", reference.uid)
         answered = self._answered  # a call can outlast its kubelet
         with self._locks.hold(reference.uid, check):
-            claim = self._read(reference)
+            claim = self._read_claim(reference)
             if claim.results is None:
                 raise ClaimNotAllocated(f"claim {reference} is not allocated")
             if self.is_on_node(claim) is False:
@@ -258,7 +264,7 @@ class Preparer:
                 )
             self._check_wanted(claim)
             with self._turns.urgent():
-                prepared = self._set_up_after_ended_claims(claim)
+                prepared = self._prepare_resolving_conflicts(claim)
             answered.add(reference.uid)
             return prepared
 
@@ -272,20 +278,22 @@ class Preparer:
     def _read_whether_reserved(self, claim: Claim) -> bool:
         """Asks the API server whether a pod reserves the same allocation. An error means no."""
         try:
-            current = self._claims.read(claim.reference)
+            current = self._claim_client.read(claim.reference)
         except (ApiError, ClaimGone, InvalidObject):
             return False
         is_reserved = bool(current.status and current.status.reserved_for)
         return is_reserved and current.allocation == claim.allocation
 
-    def _set_up_after_ended_claims(self, claim: Claim) -> Prepared:
+    def _prepare_resolving_conflicts(self, claim: Claim) -> KubeletDevices:
         """Prepare the claim. If others reserve its devices, try once to release each, and retry."""
-        allocated_at = records.allocated_at(claim, self._name)
+        allocated_at = checkpoints.allocated_at(claim, self._driver_name)
         tried_holders: set[ClaimUID] = set()
         while True:
             try:
-                return self.set_up(claim, again=self._repeat_calls, allocated_at=allocated_at)
-            except HeldByOthers as conflict:
+                return self.ensure_prepared(
+                    claim, force=self._repeat_calls, allocated_at=allocated_at
+                )
+            except ReservedByOthers as conflict:
                 holders = sorted(set(conflict.holders) - tried_holders)
                 if not holders:
                     raise
@@ -296,40 +304,40 @@ class Preparer:
 
     def _release_if_ended(self, holder: ClaimUID) -> None:
         """Unprepare a conflicting claim if it has ended and the kubelet will never unprepare it."""
-        record = self._prepared.read(holder)
-        if record and self.skips_unprepare(record) and self._read_whether_ended(record):
-            reference = record.claim.reference
-            self._operations.run_first("unprepare orphan", self._undo_if_ended, reference)
+        checkpoint = self._prepared.read(holder)
+        if checkpoint and self.skips_unprepare(checkpoint) and self._read_whether_ended(checkpoint):
+            reference = checkpoint.claim.reference
+            self._operations.run_and_wait("unprepare orphan", self._unprepare_if_ended, reference)
         self._prepared.wait_until_settled(holder)
 
-    def skips_unprepare(self, record: ClaimRecord) -> bool:
-        return records.skips_unprepare(record.claim, self._name)
+    def skips_unprepare(self, checkpoint: Checkpoint) -> bool:
+        return checkpoints.skips_unprepare(checkpoint.claim, self._driver_name)
 
-    def _read_whether_ended(self, record: ClaimRecord) -> bool:
+    def _read_whether_ended(self, checkpoint: Checkpoint) -> bool:
         """Asks the API server whether the claim has lost its allocation. An error means no."""
         try:
-            claim = self._read(record.claim.reference)
+            claim = self._read_claim(checkpoint.claim.reference)
         except ClaimGone:
             return True
         except (ApiError, InvalidObject) as error:
-            holder = str(record.claim.reference)
+            holder = str(checkpoint.claim.reference)
             _log.warning("failed to read claim", holder=holder, error=str(error))
             return False
-        return not records.has_allocation(record, claim, self._name)
+        return not checkpoints.has_allocation(checkpoint, claim, self._driver_name)
 
-    def _undo_if_ended(self, reference: ClaimReference, check: Check) -> None:
+    def _unprepare_if_ended(self, reference: ClaimReference, check: Check) -> None:
         with self._locks.hold(reference.uid, check):
-            record = self._prepared.read(reference.uid)
-            if record and self._read_whether_ended(record):
-                self.undo(reference)
+            checkpoint = self._prepared.read(reference.uid)
+            if checkpoint and self._read_whether_ended(checkpoint):
+                self.unprepare_claim(reference)
 
-    def _read(self, reference: ClaimReference) -> Claim:
+    def _read_claim(self, reference: ClaimReference) -> Claim:
         """Read a claim from the API server, and retry after temporary errors."""
         deadline = time.monotonic() + _READ_TIMEOUT
         pause = 0.2
         while True:
             try:
-                return self._claims.read(reference)
+                return self._claim_client.read(reference)
             except (ApiUnavailable, ApiUnauthorized) as error:
                 if isinstance(error, ApiUnavailable) and error.retry_after:
                     description = f"the API server, which is busy ({error})"
@@ -350,15 +358,15 @@ class Preparer:
             return False
         return None if matches_node(selector, unknown_node("")) else True
 
-    def set_up(
+    def ensure_prepared(
         self,
         claim: Claim,
         *,
         unconfirmed: bool = False,
-        again: bool = False,
+        force: bool = False,
         allocated_at: str | None = None,
         in_background: bool = False,
-    ) -> Prepared:
+    ) -> KubeletDevices:
         """Prepare a claim, unless its checkpoint says that it is prepared.
 
         ``force`` calls the vendor even then. ``in_background`` says that no kubelet waits; such a
@@ -368,34 +376,34 @@ class Preparer:
         of the claim, it starts the next one without a call, and that pod relies on the checkpoint.
         """
         reference = claim.reference
-        record = self._prepared.read(reference.uid)
+        checkpoint = self._prepared.read(reference.uid)
         if allocated_at is None:
-            allocated_at = record.allocated_at if record else ""
-        facts = Facts(
-            driver=self._name,
+            allocated_at = checkpoint.allocated_at if checkpoint else ""
+        facts = ClaimFacts(
+            driver=self._driver_name,
             claim=claim,
-            record=record,
+            checkpoint=checkpoint,
             boot_id=self.boot_id,
             allocated_at=allocated_at,
             unconfirmed=unconfirmed,
-            has_other_devices=record is None and self.has_other_devices(claim),
-            is_outdated=again or reference.uid in self._outdated,
+            has_other_devices=checkpoint is None and self.has_other_devices(claim),
+            is_outdated=force or reference.uid in self._outdated,
             was_answered=reference.uid in self._answered,
         )
         return self._carry_out(facts, in_background=in_background)
 
-    def _carry_out(self, facts: Facts, *, in_background: bool) -> Prepared:
+    def _carry_out(self, facts: ClaimFacts, *, in_background: bool) -> KubeletDevices:
         reference = facts.claim.reference
         match next_step(facts):
-            case Step.UNDO_FIRST:
-                self.undo(reference)
-                after_unprepare = replace(facts, record=None, has_other_devices=False)
+            case Step.UNPREPARE_FIRST:
+                self.unprepare_claim(reference)
+                after_unprepare = replace(facts, checkpoint=None, has_other_devices=False)
                 return self._carry_out(after_unprepare, in_background=in_background)
-            case Step.ANSWER_FROM_RECORD:
-                return self._answer_from_record(facts)
+            case Step.ANSWER_FROM_CHECKPOINT:
+                return self._answer_from_checkpoint(facts)
             case Step.ANSWER_WITHOUT_DEVICES:
                 if self._prepared.is_known(reference.uid):
-                    self.undo(reference)
+                    self.unprepare_claim(reference)
                 return ()
             case Step.PREPARE_AFTER_REBOOT:
                 self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
@@ -403,37 +411,52 @@ class Preparer:
             case Step.PREPARE:
                 return self._prepare_devices(facts, in_background=in_background)
 
-    def _prepare_devices(self, facts: Facts, *, in_background: bool) -> Prepared:
-        reference = facts.claim.reference
-        previous = facts.record
+    def _prepare_devices(self, facts: ClaimFacts, *, in_background: bool) -> KubeletDevices:
+        """Prepare the claim's devices, in an order that survives a crash after any step."""
+        claim = facts.claim
+        previous_details = facts.checkpoint.details if facts.checkpoint else NO_DETAILS
         # A driver's prepare() may rely on what its pools() has found.
         self._operations.wait_for(self._hardware.scanned, "the driver's first call of pools()")
-        devices = [result.device_id for result in facts.claim.results_of(self._name)]
-        record = replace(
-            records.new(facts.claim, self.boot_id, previous),
+
+        # 1. Reserve the devices with an unfinished checkpoint, unless the claim has them already.
+        unfinished = self._new_checkpoint(facts)
+        is_new = self._prepared.reserve(unfinished, discovered=self._hardware.discovered)
+        self._forget_unprepared(claim.reference.uid)
+        self._outdated.discard(claim.reference.uid)
+        try:
+            with self._wait_for_turn(in_background=in_background):
+                # 2. Let the vendor set up the hardware.
+                check_wanted = partial(self._check_wanted, unfinished.claim)
+                finished = self._vendor.prepare(unfinished, previous_details, check_wanted)
+                # 3. Tell the container runtime how to give the devices to a container.
+                self._prepared.write_cdi_file(finished)
+                # 4. Write the finished checkpoint. Only now does the claim count as prepared.
+                self._prepared.write_checkpoint(finished)
+                self._update_status(finished)
+                return self._kubelet_devices(finished)
+        except BaseException as error:
+            if is_new:
+                self._roll_back(claim.reference, error)
+            else:  # a running pod may have the devices
+                self._outdated.add(claim.reference.uid)
+                if isinstance(error, DeviceAbsent):
+                    self._block_containers(claim.reference.uid, facts.checkpoint)
+            raise
+
+    def _new_checkpoint(self, facts: ClaimFacts) -> Checkpoint:
+        """Returns the unfinished checkpoint of a claim: it has no CDI document yet."""
+        previous = facts.checkpoint
+        devices = [result.device_id for result in facts.claim.results_of(self._driver_name)]
+        return replace(
+            checkpoints.new(facts.claim, self.boot_id, previous),
             hardware=self._hardware.describe(devices, previous.hardware if previous else {}),
             unconfirmed=facts.unconfirmed,
             allocated_at=facts.allocated_at,
         )
-        is_new = self._prepared.reserve(record, discovered=self._hardware.discovered)
-        with self._remembering:
-            self._unprepared.pop(reference.uid, None)
-        self._outdated.discard(reference.uid)
-        try:
-            with self._turn(in_background=in_background):
-                return self._call_driver(record, previous.details if previous else NO_DETAILS)
-        except BaseException as error:
-            if is_new:
-                self._roll_back(reference, error)
-            else:  # a running pod may have the devices
-                self._outdated.add(reference.uid)
-                if isinstance(error, DeviceAbsent):
-                    self._block(reference.uid, previous)
-            raise
 
-    def _turn(self, *, in_background: bool) -> contextlib.AbstractContextManager[None]:
+    def _wait_for_turn(self, *, in_background: bool) -> contextlib.AbstractContextManager[None]:
         """Make a recovery wait behind the kubelet's calls, if the vendor's calls are serialized."""
-        if in_background and self._driver.is_serialized:
+        if in_background and self._vendor.is_serialized:
             return self._turns.recovery(self._operations.check_newest)
         return contextlib.nullcontext()
 
@@ -441,62 +464,58 @@ class Preparer:
         if isinstance(error, CallEnded):  # the driver was not called
             self._prepared.remove(reference.uid)
         else:
-            self._undo_failed(reference, is_rollback=True)
+            self._try_unprepare(reference, is_rollback=True)
 
-    def _block(self, claim: ClaimUID, old: ClaimRecord | None) -> None:
+    def _block_containers(self, claim: ClaimUID, previous: Checkpoint | None) -> None:
         """Keep containers from starting with the edits that a claim has."""
-        if old is None:
+        if previous is None:
             self._prepared.block_cdi_file(claim)
-        elif old.boot_id == self.boot_id:  # otherwise it has no CDI file
-            self._prepared.complete(replace(old, cdi=cdi.blocked(old.cdi)))
+        elif previous.boot_id == self.boot_id:  # otherwise it has no CDI file
+            blocked = replace(previous, cdi=cdi.blocked(previous.cdi))
+            self._prepared.write_cdi_file(blocked)
+            self._prepared.write_checkpoint(blocked)
 
-    def _answer_from_record(self, facts: Facts) -> Prepared:
+    def _answer_from_checkpoint(self, facts: ClaimFacts) -> KubeletDevices:
         """Returns the checkpoint's devices, after updating it and restoring the CDI file."""
-        previous = cast("ClaimRecord", facts.record)
-        devices = [result.device_id for result in previous.claim.results_of(self._name)]
+        previous = cast("Checkpoint", facts.checkpoint)
+        devices = [result.device_id for result in previous.claim.results_of(self._driver_name)]
         current_hardware = {
             device: hardware for device in devices if (hardware := self._hardware.find(device))
         }
-        record = replace(
+        checkpoint = replace(
             previous,
             hardware={**current_hardware, **previous.hardware},
             unconfirmed=facts.unconfirmed,
             allocated_at=facts.allocated_at,
         )
-        if record != previous:
-            self._prepared.update(record)
-        self._prepared.restore_cdi_file(record)
-        self._update_status(record)
-        return self._answer(record)
+        if checkpoint != previous:
+            self._prepared.write_checkpoint(checkpoint)
+        self._prepared.write_cdi_file(checkpoint)
+        self._update_status(checkpoint)
+        return self._kubelet_devices(checkpoint)
 
     def has_other_devices(self, claim: Claim) -> bool:
         """Returns whether a device is prepared for the claim that its allocation does not have."""
-        allocated = [result.device_id for result in claim.results_of(self._name)]
+        allocated = [result.device_id for result in claim.results_of(self._driver_name)]
         return not all(
             any(exclusivity.same_device(prepared, device) for device in allocated)
             for prepared in self._prepared.devices_of(claim.reference.uid) or ()
         )
 
-    def _call_driver(self, record: ClaimRecord, before: Details) -> Prepared:
-        finished = self._driver.prepare(record, before, lambda: self._check_wanted(record.claim))
-        self._prepared.complete(finished)
-        self._update_status(finished)
-        return self._answer(finished)
+    def _update_status(self, checkpoint: Checkpoint) -> None:
+        if checkpoint.details.has_status or checkpoint.details.generation > 1:  # to clear old data
+            self._with_status.add(checkpoint.claim.reference.uid)
+            self._statuses.update(checkpoint.claim.reference)
 
-    def _update_status(self, record: ClaimRecord) -> None:
-        if record.details.has_status or record.details.generation > 1:  # to clear old data
-            self._with_status.add(record.claim.reference.uid)
-            self._statuses.update(record.claim.reference)
-
-    def _answer(self, record: ClaimRecord) -> Prepared:
-        results = record.claim.results_of(self._name)
-        ids = cdi.device_ids(record.cdi)
+    def _kubelet_devices(self, checkpoint: Checkpoint) -> KubeletDevices:
+        results = checkpoint.claim.results_of(self._driver_name)
+        ids = cdi.device_ids(checkpoint.cdi)
         return tuple(
-            PreparedDevice(result, device_ids)
+            KubeletDevice(result, device_ids)
             for result, device_ids in zip(results, ids, strict=True)
         )
 
-    def _unprepare(self, reference: ClaimReference, check: Check) -> None:
+    def _unprepare_for_kubelet(self, reference: ClaimReference, check: Check) -> None:
         """Lock and unprepare one claim of a kubelet's call.
 
         The vendor is also called once for an unknown claim, but its error is then only logged.
@@ -504,12 +523,12 @@ class Preparer:
         names.check_uid("claim UID", reference.uid)
         with self._locks.hold(reference.uid, check):
             if self._repeat_calls or self._prepared.is_known(reference.uid):
-                self.undo(reference)
+                self.unprepare_claim(reference)
             elif reference.uid not in self._unprepared:
-                self._undo_failed(reference)
+                self._try_unprepare(reference)
                 self._remember_unprepared(reference.uid)
 
-    def undo(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
+    def unprepare_claim(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
         """Call the vendor's ``unprepare``, and delete the claim's files.
 
         During shutdown, a queued call is left to the next instance unless it is a rollback.
@@ -521,7 +540,7 @@ class Preparer:
 
         self._prepared.mark_unprepared(reference.uid)
         with self._turns.urgent():
-            self._driver.unprepare(
+            self._vendor.unprepare(
                 reference, lambda: self._prepared.results_of(reference.uid), check
             )
         self._prepared.remove(reference.uid)
@@ -532,19 +551,23 @@ class Preparer:
                 self._statuses.update(reference)
         self._remember_unprepared(reference.uid)
 
+    def _forget_unprepared(self, claim: ClaimUID) -> None:
+        with self._unprepared_lock:
+            self._unprepared.pop(claim, None)
+
     def _remember_unprepared(self, claim: ClaimUID) -> None:
-        with self._remembering:
+        with self._unprepared_lock:
             self._unprepared[claim] = None
-            if len(self._unprepared) > _REMEMBERED:
+            if len(self._unprepared) > _UNPREPARED_MAX:
                 del self._unprepared[next(iter(self._unprepared))]
 
-    def _undo_failed(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
+    def _try_unprepare(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
         """Unprepare a claim whose prepare failed, or that is unknown, and only log any error.
 
         CallEnded is still raised.
         """
         try:
-            self.undo(reference, is_rollback=is_rollback)
+            self.unprepare_claim(reference, is_rollback=is_rollback)
         except CallEnded:
             raise
         except Exception:  # noqa: BLE001 - a vendor's error

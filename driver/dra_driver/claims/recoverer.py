@@ -12,8 +12,8 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims import records
-from dra_core.claims.records import ClaimRecord
+from dra_core.claims import checkpoints
+from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import ApiError, ClaimGone, DeviceAbsent, DeviceInUse, InvalidObject
 from dra_core.model.claims import Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName
@@ -47,8 +47,8 @@ class Recoverer:
         failures: RecoveryFailures,
     ) -> None:
         self.preparer = preparer
-        self._name = name
-        self._claims = claims
+        self._driver_name = name
+        self._claim_client = claims
         self._prepared = prepared
         self._hardware = hardware
         self._locks = locks
@@ -61,7 +61,7 @@ class Recoverer:
         #: The claims that had ended when they were last read.
         self._ended: set[ClaimUID] = set()
 
-    def open(self, *, folder_is_new: bool) -> None:
+    def open(self, *, directory_is_new: bool) -> None:
         """Note what happened to the files while the driver did not run.
 
         A checkpoint without a CDI file may be left from a rollback to the first release, which knew
@@ -70,7 +70,7 @@ class Recoverer:
         anew; it ends the containers of such claims, but never unprepares them.
         """
         self._lacked_cdi_file = set(self._prepared.without_cdi_file())
-        self._abandoned = self._prepared.with_lost_record() if folder_is_new else frozenset()
+        self._abandoned = self._prepared.with_lost_checkpoint() if directory_is_new else frozenset()
         self._inherited = set(self._prepared.with_devices())
 
     def end_startup(self) -> None:
@@ -90,71 +90,73 @@ class Recoverer:
 
     def _recover(self, reference: ClaimReference, check: Check) -> None:
         with self._locks.hold(reference.uid, check):
-            record = self._prepared.read(reference.uid)
-            if record is None:
+            checkpoint = self._prepared.read(reference.uid)
+            if checkpoint is None:
                 if self._prepared.is_known(reference.uid):
-                    self._recover_lost(reference)
-            elif record.cdi:
-                self._recover_recorded(record)
+                    self._recover_without_checkpoint(reference)
+            elif checkpoint.cdi:
+                self._recover_from_checkpoint(checkpoint)
             else:
-                self.preparer.undo(record.claim.reference)
+                self.preparer.unprepare_claim(checkpoint.claim.reference)
 
-    def _recover_recorded(self, record: ClaimRecord) -> None:
+    def _recover_from_checkpoint(self, checkpoint: Checkpoint) -> None:
         """Recover a claim with a complete checkpoint: release it, or make sure it is prepared."""
-        reference = record.claim.reference
-        rebooted = record.boot_id != self.preparer.boot_id
-        if reference.uid in self._lacked_cdi_file and not (rebooted or record.unconfirmed):
-            self._prepared.restore_cdi_file(record)  # the API server may take long
-            if self.is_orphan(reference, record):
+        reference = checkpoint.claim.reference
+        rebooted = checkpoint.boot_id != self.preparer.boot_id
+        if reference.uid in self._lacked_cdi_file and not (rebooted or checkpoint.unconfirmed):
+            self._prepared.write_cdi_file(checkpoint)  # the API server may take long
+            if self.is_orphan(reference, checkpoint):
                 self._prepared.report_orphan(reference)
         self._lacked_cdi_file.discard(reference.uid)
-        if rebooted or record.unconfirmed:
-            if self.preparer.is_on_node(record.claim) is False:  # the disk was cloned
+        if rebooted or checkpoint.unconfirmed:
+            if self.preparer.is_on_node(checkpoint.claim) is False:  # the disk was cloned
                 self._release(reference, "it was prepared under another node name")
                 return
-            orphaned = self.is_orphan(reference, record)
+            orphaned = self.is_orphan(reference, checkpoint)
             if orphaned:
                 self._release(reference, "it lost its allocation while the driver did not run")
                 return
             if orphaned is None:
-                record = self._mark_unconfirmed(record)
-            elif record.unconfirmed:
-                record = replace(record, unconfirmed=False)
-                self._prepared.update(record)
-        elif self._is_first_recovery(record) and self._read_whether_ended(record):
+                checkpoint = self._mark_unconfirmed(checkpoint)
+            elif checkpoint.unconfirmed:
+                checkpoint = replace(checkpoint, unconfirmed=False)
+                self._prepared.write_checkpoint(checkpoint)
+        elif self._is_first_recovery(checkpoint) and self._read_whether_ended(checkpoint):
             # It stays outdated, because it can get the same devices for another pod.
-            self._prepared.restore_cdi_file(record)
+            self._prepared.write_cdi_file(checkpoint)
             _log.info("claim not prepared again", reason="it has lost its allocation")
             return
         if reference.uid in self.preparer.outdated():
             self._inherited.discard(reference.uid)
-        self._set_up(record.claim, unconfirmed=record.unconfirmed, rebooted=rebooted)
+        self._prepare_again(checkpoint.claim, unconfirmed=checkpoint.unconfirmed, rebooted=rebooted)
 
-    def _is_first_recovery(self, record: ClaimRecord) -> bool:
-        uid = record.claim.reference.uid
+    def _is_first_recovery(self, checkpoint: Checkpoint) -> bool:
+        uid = checkpoint.claim.reference.uid
         return uid in self._inherited and uid in self.preparer.outdated()
 
-    def _read_whether_ended(self, record: ClaimRecord) -> bool:
+    def _read_whether_ended(self, checkpoint: Checkpoint) -> bool:
         """Returns whether the claim has lost its allocation, as the API server last reported."""
-        reference = record.claim.reference
+        reference = checkpoint.claim.reference
         try:
-            claim = self._claims.with_timeout(_READ_TIMEOUT).read(reference)
+            claim = self._claim_client.with_timeout(_READ_TIMEOUT).read(reference)
         except ClaimGone:
             claim = None
         except (ApiError, InvalidObject):
             return reference.uid in self._ended
-        if claim is not None and records.has_allocation(record, claim, self._name):
+        if claim is not None and checkpoints.has_allocation(checkpoint, claim, self._driver_name):
             return False
         self._ended.add(reference.uid)
         return True
 
-    def _set_up(self, claim: Claim, *, unconfirmed: bool = False, rebooted: bool = False) -> None:
+    def _prepare_again(
+        self, claim: Claim, *, unconfirmed: bool = False, rebooted: bool = False
+    ) -> None:
         """Prepare a claim again, and report a failure that running containers may suffer from.
 
         After a reboot, none runs until the kubelet has called, and the kubelet reports the error.
         """
         try:
-            self.preparer.set_up(claim, unconfirmed=unconfirmed, in_background=True)
+            self.preparer.ensure_prepared(claim, unconfirmed=unconfirmed, in_background=True)
         except Superseded as error:
             _log.info("claim not prepared again", reason=str(error))
         except DeviceAbsent:
@@ -175,15 +177,16 @@ class Recoverer:
     def renew_events(self) -> None:
         self._failures.renew(lambda uid: self._operations.is_busy(uid) or uid in self.unfinished())
 
-    def _mark_unconfirmed(self, record: ClaimRecord) -> ClaimRecord:
-        if not record.unconfirmed:
-            record = replace(record, unconfirmed=True)
-            self._prepared.update(record)
-        return record
+    def _mark_unconfirmed(self, checkpoint: Checkpoint) -> Checkpoint:
+        if not checkpoint.unconfirmed:
+            checkpoint = replace(checkpoint, unconfirmed=True)
+            self._prepared.write_checkpoint(checkpoint)
+        return checkpoint
 
-    def _recover_lost(self, reference: ClaimReference) -> None:
+    def _recover_without_checkpoint(self, reference: ClaimReference) -> None:
         """Recover a claim without a usable checkpoint, from the API server and its CDI file."""
-        claim, prepared_devices = self._current(reference), self._prepared.devices_of(reference.uid)
+        claim = self._read_claim(reference)
+        prepared_devices = self._prepared.devices_of(reference.uid)
         if claim is not None and self._may_be_prepared(claim):
             try:
                 self._take_over(claim)
@@ -194,66 +197,66 @@ class Recoverer:
             self._prepared.remove(reference.uid)
             _log.warning("stale claim released", reason="the kubelet's folder was deleted")
         elif prepared_devices is not None:
-            self._prepared.leave_unrecorded(reference)
+            self._prepared.leave_without_checkpoint(reference)
             self._prepared.report_orphan(reference)
         elif claim is not None:
             self._release(reference, "its files are lost, and it has no devices on this node")
         else:
-            self._prepared.leave_unrecorded(reference)
+            self._prepared.leave_without_checkpoint(reference)
             _log.warning("claim is deleted and its files are lost; its devices are unknown")
 
     def _take_over(self, claim: Claim) -> None:
         """Prepare a claim again if it is certainly on this node. Otherwise keep its devices."""
-        reference, prepared_devices = (
-            claim.reference,
-            self._prepared.devices_of(claim.reference.uid),
-        )
-        devices = [result.device_id for result in claim.results_of(self._name)]
+        reference = claim.reference
+        prepared_devices = self._prepared.devices_of(claim.reference.uid)
+        devices = [result.device_id for result in claim.results_of(self._driver_name)]
         hardware = self._hardware.describe(devices, {})
         if (
             (prepared_devices and all(device.pool for device in prepared_devices))
             or self.preparer.is_on_node(claim)
             or self._hardware.are_local(devices)
         ):
-            self._set_up(claim)
+            self._prepare_again(claim)
             return
         # Pods on any node can have these devices; only the kubelet knows whether one runs here.
         if prepared_devices is None:
-            self._prepared.presume(replace(records.new(claim, ""), hardware=hardware))
+            self._prepared.reserve_without_checkpoint(
+                replace(checkpoints.new(claim, ""), hardware=hardware)
+            )
         if self._hardware.discovered:
-            self._prepared.leave_unrecorded(reference)
+            self._prepared.leave_without_checkpoint(reference)
 
     def _may_be_prepared(self, claim: Claim) -> bool:
         """Returns whether a claim without a checkpoint may be prepared with this allocation."""
         return (
-            bool(claim.results_of(self._name))
+            bool(claim.results_of(self._driver_name))
             and self.preparer.is_on_node(claim) is not False
             and not self.preparer.has_other_devices(claim)
         )
 
     def _release(self, reference: ClaimReference, reason: str) -> None:
         self._prepared.release_unknown(reference.uid)
-        self.preparer.undo(reference)
+        self.preparer.unprepare_claim(reference)
         _log.warning("stale claim released", reason=reason)
 
-    def _current(self, reference: ClaimReference) -> Claim | None:
+    def _read_claim(self, reference: ClaimReference) -> Claim | None:
         """Read the claim from the API server. Returns None if it is deleted."""
         try:
-            return self._claims.read(reference) if reference.name else None
+            return self._claim_client.read(reference) if reference.name else None
         except ClaimGone:
             return None
 
-    def is_orphan(self, reference: ClaimReference, record: ClaimRecord | None) -> bool | None:
+    def is_orphan(self, reference: ClaimReference, checkpoint: Checkpoint | None) -> bool | None:
         """Returns whether the claim was deleted, deallocated or reallocated; None if unknown."""
         try:
-            claim = self._current(reference)
+            claim = self._read_claim(reference)
         except (ApiError, InvalidObject):
             return None
         if claim is None:
             return True
-        if record is None:
+        if checkpoint is None:
             return not self._may_be_prepared(claim)
-        return not records.has_allocation(record, claim, self._name)
+        return not checkpoints.has_allocation(checkpoint, claim, self._driver_name)
 
     def unprepare_orphan(self, reference: ClaimReference) -> None:
         """Unprepare a claim without a request from the kubelet, if it is idle and orphaned."""
@@ -262,6 +265,6 @@ class Recoverer:
 
     def _unprepare_orphan(self, reference: ClaimReference, check: Check) -> None:
         with self._locks.hold(reference.uid, check):
-            record = self._prepared.read(reference.uid)
-            if self._prepared.is_known(reference.uid) and self.is_orphan(reference, record):
-                self.preparer.undo(reference)
+            checkpoint = self._prepared.read(reference.uid)
+            if self._prepared.is_known(reference.uid) and self.is_orphan(reference, checkpoint):
+                self.preparer.unprepare_claim(reference)

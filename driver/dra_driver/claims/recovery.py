@@ -24,9 +24,10 @@ from dra_driver.claims.recoverer import Recoverer
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between checks of the claims' files, and the longest pause between attempts to recover
-#: the same claim.
-INTERVAL, _LONGEST_PAUSE = 5.0, 300.0
+#: Seconds between checks of the claims' files.
+INTERVAL = 5.0
+#: The longest pause between attempts to recover the same claim.
+_LONGEST_PAUSE = 300.0
 #: The longest pause while a checkpoint is lost: until it is restored, its claim may block all
 #: devices.
 _LONGEST_PAUSE_IF_LOST = 20.0
@@ -52,7 +53,7 @@ class Recovery:
         self._attempts: dict[ClaimUID, tuple[float, float]] = {}
         #: The names of claims without a checkpoint, which cost a list of all claims. Empty if
         #: deleted.
-        self._found: dict[ClaimUID, ClaimReference] = {}
+        self._references: dict[ClaimUID, ClaimReference] = {}
         self._stopping = threading.Event()
 
     def run(self) -> None:
@@ -88,26 +89,28 @@ class Recovery:
         now = time.monotonic()
         planned = {claim: self._attempts.get(claim, (now, INTERVAL)) for claim in claims}
         due = [claim for claim, (start, _) in planned.items() if start <= now]
-        repeated = {c: (now + planned[c][1], min(2 * planned[c][1], _LONGEST_PAUSE)) for c in due}
-        self._attempts = planned | repeated
-        self._found = {
-            claim: reference for claim, reference in self._found.items() if claim in planned
+        for claim in due:
+            _, pause = planned[claim]
+            planned[claim] = now + pause, min(2 * pause, _LONGEST_PAUSE)
+        self._attempts = planned
+        self._references = {
+            claim: reference for claim, reference in self._references.items() if claim in planned
         }
         return due
 
     def _recover(self, claims: Collection[ClaimUID]) -> None:
         lost = set()
         for claim in claims:
-            record = self._prepared.read(claim)
-            if record is not None:
-                self._recoverer.recover(record.claim.reference)
+            checkpoint = self._prepared.read(claim)
+            if checkpoint is not None:
+                self._recoverer.recover(checkpoint.claim.reference)
             elif self._prepared.is_known(claim):
                 lost.add(claim)
                 start, pause = self._attempts[claim]
                 self._attempts[claim] = start, min(pause, _LONGEST_PAUSE_IF_LOST)
-        self._look_up(lost - self._found.keys())
-        for claim in lost & self._found.keys():
-            self._recoverer.recover(self._found[claim])
+        self._look_up(lost - self._references.keys())
+        for claim in lost & self._references.keys():
+            self._recoverer.recover(self._references[claim])
 
     def _look_up(self, claims: Collection[ClaimUID]) -> None:
         """Find the names of claims of which only the UID is known."""
@@ -120,4 +123,4 @@ class Recovery:
                 "failed to look up claims whose local record is unusable", error=str(error)
             )
             return
-        self._found |= {claim: ClaimReference("", "", claim) for claim in claims} | references
+        self._references |= {claim: ClaimReference("", "", claim) for claim in claims} | references

@@ -21,19 +21,20 @@ _REPORT_INTERVAL: Final = 1800.0
 class StorageCheck:
     """Writes a file without a name into each directory. Two failures in a row count as a fault.
 
-    It calls ``withhold(True)`` when a fault begins, and ``withhold(False)`` when it ends.
+    It calls ``limit_to_devices_in_use(True)`` when a fault begins, and
+    ``limit_to_devices_in_use(False)`` when it ends.
     """
 
     def __init__(
         self,
-        folders: Sequence[Path],
+        directories: Sequence[Path],
         *,
-        withhold: Callable[[bool], None],
+        limit_to_devices_in_use: Callable[[bool], None],
         report: Callable[[str, str], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._folders = folders
-        self._withhold = withhold
+        self._directories = directories
+        self._limit_to_devices_in_use = limit_to_devices_in_use
         self._report = report
         self._clock = clock
         self._has_failed = True  # at the start, one failure is enough
@@ -48,10 +49,10 @@ class StorageCheck:
         self._has_failed = bool(failure)
         if error and not self.error:
             self._next_report = self._clock()
-            self._withhold(True)
+            self._limit_to_devices_in_use(True)
         elif self.error and not error:
             _log.info("files of claims can be written again")
-            self._withhold(False)
+            self._limit_to_devices_in_use(False)
         self.error = error
         if error and self._clock() >= self._next_report:
             self._next_report = self._clock() + _REPORT_INTERVAL
@@ -63,12 +64,12 @@ class StorageCheck:
             )
 
     def _try_to_write(self) -> str:
-        for folder in self._folders:
+        for directory in self._directories:
             try:
-                with tempfile.TemporaryFile(dir=folder, prefix=".") as file:
+                with tempfile.TemporaryFile(dir=directory, prefix=".") as file:
                     file.write(bytes(_SIZE))
             except FileNotFoundError:
                 continue  # the next claim creates the directory again
             except OSError as error:
-                return f"cannot write a file in {folder}: {error.strerror}"
+                return f"cannot write a file in {directory}: {error.strerror}"
         return ""

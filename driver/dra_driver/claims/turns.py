@@ -16,7 +16,7 @@ from typing import Final
 from dra_driver.claims.operations import Check
 
 #: Seconds between the checks of a waiting recovery.
-_POLL: Final = 0.05
+_POLL_INTERVAL: Final = 0.05
 
 
 class Turns:
@@ -27,7 +27,7 @@ class Turns:
 
     def __init__(self, limit: float) -> None:
         self._limit = limit
-        self._recovering = threading.Lock()
+        self._recovery_lock = threading.Lock()
         #: Each event is set when its work ends. The value is the time at which its priority ends.
         self._urgent: dict[threading.Event, float] = {}
 
@@ -45,12 +45,12 @@ class Turns:
     @contextlib.contextmanager
     def recovery(self, check: Check) -> Iterator[None]:
         """Wait for the turn of a recovery. ``check`` can end the wait."""
-        while not self._recovering.acquire(timeout=_POLL):
+        while not self._recovery_lock.acquire(timeout=_POLL_INTERVAL):
             check()
         try:
             for done, deadline in self._urgent.copy().items():
-                while time.monotonic() < deadline and not done.wait(_POLL):
+                while time.monotonic() < deadline and not done.wait(_POLL_INTERVAL):
                     check()
             yield
         finally:
-            self._recovering.release()
+            self._recovery_lock.release()

@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Any
 
 from dra_core.claims import cdi, device_details
+from dra_core.claims.checkpoints import Checkpoint
 from dra_core.claims.configuration import configuration
 from dra_core.claims.container_edits import ContainerEdits, Mount
 from dra_core.claims.device_details import Details, PreparedDevice
-from dra_core.claims.records import ClaimRecord
 from dra_core.errors import PreparationFailed, counted
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.field_types import wrong_type
@@ -22,7 +22,7 @@ from dra_core.names import ClaimUID, DriverName
 from dra_core.validation.claim_status import device_data
 from dra_core.validation.problems import Path
 from dra_core.wire import JSON
-from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_driver.claims.operations import Check
 from dra_driver.interfaces import Driver
 from dra_driver.process.metrics import Metrics
@@ -42,17 +42,17 @@ class VendorCalls:
         name: DriverName,
         driver: Driver,
         config: object,
-        metadata: MetadataFolder,
+        metadata: MetadataDirectory,
         lock_file: os.PathLike[str],
         *,
         metrics: Metrics,
     ) -> None:
         metrics.export_call_ages("prepare", "unprepare")
         self._calls = metrics.calls
-        self._name = name
+        self._driver_name = name
         self._kind = cdi.cdi_kind(name)
         self._driver = driver
-        self._config = config
+        self._config_type = config
         self._metadata = metadata
         self._lock_file = lock_file
         self.is_serialized = bool(getattr(driver, "SERIALIZE_CALLS", False))
@@ -87,38 +87,44 @@ class VendorCalls:
         """
         return self._calls.track(method, claim=f"{claim.namespace}/{claim.name}", uid=claim.uid)
 
-    def prepare(self, record: ClaimRecord, before: Details, check: Check) -> ClaimRecord:
+    def prepare(
+        self, checkpoint: Checkpoint, previous_details: Details, check: Check
+    ) -> Checkpoint:
         """Call the vendor's ``prepare``. Returns the checkpoint with CDI document and details.
 
         Invalid parameters are rejected before the call. The generation of the details rises if they
         differ from ``previous_details``.
         """
-        results = record.claim.results_of(self._name)
-        for result in results if self._config is not None else ():
-            configuration(record.claim, result, self._config)
-        with self._serialized(check), self._tracked("prepare", record.claim.reference):
-            returned: object = self._driver.prepare(record.claim, results)
-        devices = self._devices(returned, len(results))
+        results = checkpoint.claim.results_of(self._driver_name)
+        if self._config_type is not None:
+            for result in results:
+                configuration(checkpoint.claim, result, self._config_type)
+        with self._serialized(check), self._tracked("prepare", checkpoint.claim.reference):
+            returned: object = self._driver.prepare(checkpoint.claim, results)
+        devices = self._checked_devices(returned, len(results))
         try:
             details = tuple(map(self._details, results, devices))
-            document = self._document(record, results, devices)
+            document = self._cdi_document(checkpoint, results, devices)
         except (AttributeError, TypeError, ValueError) as error:
             problem = next(filter(None, map(wrong_type, devices)), str(error))
-            raise self._mistake(f"an invalid item: {problem}") from error
-        details = details if any(details) else ()
-        new_details = Details(details, before.generation + (details != before.devices))
-        return replace(record, cdi=document, details=new_details)
+            raise self._invalid_return(f"an invalid item: {problem}") from error
+        if not any(details):
+            details = ()
+        generation = previous_details.generation
+        if details != previous_details.devices:
+            generation += 1
+        return replace(checkpoint, cdi=document, details=Details(details, generation))
 
-    def _devices(self, returned: Any, count: int) -> list[PreparedDevice]:
+    def _checked_devices(self, returned: Any, count: int) -> list[PreparedDevice]:
         """Check that ``prepare`` has returned one valid item for each allocated device."""
         if not hasattr(returned, "__len__"):
-            raise self._mistake(f"{type(returned).__name__} instead of a list")
+            raise self._invalid_return(f"{type(returned).__name__} instead of a list")
         if len(returned) != count:
             devices = counted(count, "allocated device")
-            raise self._mistake(f"{counted(len(returned), 'item')} for {devices}")
+            raise self._invalid_return(f"{counted(len(returned), 'item')} for {devices}")
         for item in returned:
             if not isinstance(item, ContainerEdits | PreparedDevice):
-                raise self._mistake(f"{type(item).__name__} instead of ContainerEdits")
+                raise self._invalid_return(f"{type(item).__name__} instead of ContainerEdits")
         return [
             PreparedDevice(item) if isinstance(item, ContainerEdits) else item for item in returned
         ]
@@ -127,41 +133,43 @@ class VendorCalls:
         if device.data is None and device.network is None and device.metadata is None:
             return {}
         if problem := wrong_type(replace(device, edits=ContainerEdits())):
-            raise self._mistake(f"an invalid item: {problem}")
+            raise self._invalid_return(f"an invalid item: {problem}")
         details = device_details.to_json(device)
         for violation in device_data(details, Path(result.device)):
-            raise self._mistake(f"an invalid item: {violation}")
+            raise self._invalid_return(f"an invalid item: {violation}")
         return details
 
-    def _document(
+    def _cdi_document(
         self,
-        record: ClaimRecord,
+        checkpoint: Checkpoint,
         results: Sequence[AllocationResult],
         devices: Sequence[PreparedDevice],
     ) -> JSON:
-        uid: ClaimUID = record.claim.reference.uid
+        uid: ClaimUID = checkpoint.claim.reference.uid
         pairs = list(zip(results, devices, strict=True))
         requests_with_metadata = {
             result.main_request for result, device in pairs if device.metadata is not None
         }
-        cdi_devices, annotations = [], {}
+        cdi_devices = []
+        annotations = {}
         for index, (result, device) in enumerate(pairs):
-            name, edits, request = (
-                cdi.device_name(uid, index, result),
-                device.edits,
-                result.main_request,
-            )
+            name = cdi.device_name(uid, index, result)
+            edits = device.edits
+            request = result.main_request
             if request in requests_with_metadata:
-                container_path = device_details.container_path(record.claim, self._name, request)
+                container_path = device_details.container_path(
+                    checkpoint.claim, self._driver_name, request
+                )
                 mount = Mount(self._metadata.path(uid, request), container_path)
                 edits = replace(edits, mounts=(*edits.mounts, mount))
             cdi_devices.append((name, edits))
             annotations[name] = cdi.device_annotation(result)
         return cdi.document(self._kind, cdi_devices, annotations)
 
-    def _mistake(self, what: str) -> PreparationFailed:
+    def _invalid_return(self, what: str) -> PreparationFailed:
         return PreparationFailed(
-            f"prepare() of driver {self._name!r} returned {what}; this is an error in the driver"
+            f"prepare() of driver {self._driver_name!r} returned {what}; "
+            "this is an error in the driver"
         )
 
     def unprepare(

@@ -20,12 +20,13 @@ from dra_service.process import threads
 
 _log = structlog.get_logger(__name__)
 
-#: Threads that start with the driver, so that the process limit never ends serving; and at most.
-_FEW, MOST = 2, 256
+#: Threads that start with the driver, so that it keeps serving at the process limit.
+_MIN_THREADS: Final = 2
+MAX_THREADS: Final = 256
 #: Seconds in which no waiting work has begun, after which the number of threads is doubled.
-_STUCK: Final = 0.025
+_GROW_AFTER: Final = 0.025
 #: Seconds after which an additional thread without work ends.
-_SPARE: Final = 5.0
+_IDLE_TIMEOUT: Final = 5.0
 
 
 class Workers:
@@ -37,68 +38,70 @@ class Workers:
     def __init__(self) -> None:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._lock = threading.Lock()
-        self._threads = _FEW
+        self._thread_count = _MIN_THREADS
         #: Work that waits or runs, and how much has begun so far.
-        self._unfinished = self._begun = 0
-        self._crowded = threading.Event()
+        self._unfinished = self._started = 0
+        self._has_backlog = threading.Event()
         self._closed = False
         #: Why no further thread can be started; empty if the last attempt succeeded.
         self.last_error = ""
 
     def start(self) -> None:
-        for _ in range(_FEW):
+        for _ in range(_MIN_THREADS):
             threads.start("claim", lambda: self._work(None))
         threads.start("claim-workers", self._grow)
 
     def submit(self, work: Callable[[], None]) -> None:
         with self._lock:
             self._unfinished += 1
-            if self._unfinished > self._threads and not self._crowded.is_set():
-                self._crowded.set()
+            if self._unfinished > self._thread_count and not self._has_backlog.is_set():
+                self._has_backlog.set()
         self._queue.put(work)
 
     def close(self) -> None:
         """Let the threads end once they have taken all queued tasks."""
         self._closed = True
-        self._crowded.set()
+        self._has_backlog.set()
         self._queue.put(None)
 
-    def _work(self, patience: float | None) -> None:
+    def _work(self, idle_timeout: float | None) -> None:
         with contextlib.suppress(queue.Empty):
-            while work := self._queue.get(timeout=patience):
-                self._begun += 1
+            while work := self._queue.get(timeout=idle_timeout):
+                self._started += 1
                 work()
                 with self._lock:
                     self._unfinished -= 1
             self._queue.put(None)
         with self._lock:
-            self._threads -= 1
-            if self._unfinished > self._threads:
-                self._crowded.set()
+            self._thread_count -= 1
+            if self._unfinished > self._thread_count:
+                self._has_backlog.set()
 
     def _grow(self) -> None:
         """Add threads whenever tasks are waiting and none of them has started for a while."""
-        while self._crowded.wait() and not self._closed:
-            started_before = self._begun
-            time.sleep(_STUCK)
+        while self._has_backlog.wait() and not self._closed:
+            started_before = self._started
+            time.sleep(_GROW_AFTER)
             with self._lock:
-                waiting = self._unfinished - self._threads
+                waiting = self._unfinished - self._thread_count
                 if waiting <= 0:
-                    self._crowded.clear()
-                threads_to_add = min(waiting, self._threads, MOST - self._threads)
-            for _ in range(threads_to_add if started_before == self._begun else 0):
+                    self._has_backlog.clear()
+                threads_to_add = min(waiting, self._thread_count, MAX_THREADS - self._thread_count)
+            if self._started != started_before:
+                continue
+            for _ in range(threads_to_add):
                 if not self._add_thread():
                     break
 
     def _add_thread(self) -> bool:
         try:
-            threads.start("claim", lambda: self._work(_SPARE))
+            threads.start("claim", lambda: self._work(_IDLE_TIMEOUT))
         except ThreadLimitReached as error:
             if not self.last_error:
                 _log.warning("claims wait for a thread", error=str(error))
             self.last_error = str(error)
             return False
         with self._lock:
-            self._threads += 1
+            self._thread_count += 1
         self.last_error = ""
         return True

@@ -17,14 +17,16 @@ from dra_protos import (
 )
 
 VERSIONS: Final = ("v1.DRAResourceHealth", "v1alpha1.DRAResourceHealth")
-#: Bytes of a message that the kubelet keeps; devices in a response, which may have 4 MB.
-_MESSAGE_MAX, _DEVICES_MAX = 1024, 2000
+#: Bytes of a message that the kubelet keeps.
+_MESSAGE_MAX: Final = 1024
+#: Devices in one response, which may have 4 MB.
+_DEVICES_MAX: Final = 2000
 
 #: Yields the health of all devices, by pool and name, until the driver stops.
 Watch = Callable[[], AsyncIterator[Mapping[tuple[str, str], Health]]]
 
 
-class _Service:
+class _HealthService:
     def __init__(self, watch: Watch, messages: Any) -> None:
         self._watch = watch
         self._messages = messages
@@ -46,8 +48,8 @@ class _Service:
 
 
 def health_services(watch: Watch) -> list[Register]:
-    v1: Any = _Service(watch, dra_health_v1_pb2)
-    v1alpha1: Any = _Service(watch, dra_health_v1alpha1_pb2)
+    v1: Any = _HealthService(watch, dra_health_v1_pb2)
+    v1alpha1: Any = _HealthService(watch, dra_health_v1alpha1_pb2)
     add_v1 = dra_health_v1_pb2_grpc.add_DRAResourceHealthServicer_to_server
     add_v1alpha1 = dra_health_v1alpha1_pb2_grpc.add_DRAResourceHealthServicer_to_server
     return [lambda server: add_v1(v1, server), lambda server: add_v1alpha1(v1alpha1, server)]

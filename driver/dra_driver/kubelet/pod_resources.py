@@ -14,11 +14,11 @@ from dra_protos import podresources_v1_pb2_grpc as services
 _TIMEOUT: Final = 3.0
 
 
-def device_plugin_users(folder: Path) -> dict[str, list[str]] | None:
-    """Returns ``namespace/name`` of the pods by extended resource; None without the ``folder``."""
-    if not folder.is_dir():
+def device_plugin_users(directory: Path) -> dict[str, list[str]] | None:
+    """Returns ``namespace/name`` of the pods by extended resource; None without ``directory``."""
+    if not directory.is_dir():
         return None
-    socket = folder / "kubelet.sock"
+    socket = directory / "kubelet.sock"
     options = [("grpc.default_authority", "localhost"), ("grpc.max_receive_message_length", -1)]
     try:
         with grpc.insecure_channel(f"unix:{socket}", options) as channel:

@@ -13,7 +13,7 @@ import structlog
 _log = structlog.get_logger(__name__)
 
 #: Seconds within which a running kubelet registers a driver.
-_USUAL: Final = 5.0
+_USUAL_REGISTRATION_TIME: Final = 5.0
 #: Seconds until the first Event, and between Events. The API server keeps one for an hour.
 _FIRST_REPORT: Final = 30.0
 _REPORT_INTERVAL: Final = 1800.0
@@ -23,7 +23,7 @@ class RegistrationWait:
     """Reports a driver that no kubelet has registered, and withholds its unused devices.
 
     Only the first registration counts, because a kubelet that goes away later will return. After
-    ``timeout`` seconds it calls ``withhold(True)``; 0 means never.
+    ``timeout`` seconds it calls ``limit_to_devices_in_use(True)``; 0 means never.
     """
 
     def __init__(
@@ -32,28 +32,28 @@ class RegistrationWait:
         kubelet_root: Path,
         timeout: float,
         *,
-        withhold: Callable[[bool], None],
+        limit_to_devices_in_use: Callable[[bool], None],
         report: Callable[[str, str], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._once_registered = once_registered
         self._kubelet_root = kubelet_root
         self._timeout = timeout
-        self._withhold = withhold
+        self._limit_to_devices_in_use = limit_to_devices_in_use
         self._report = report
         self._clock = clock
         self._started = clock()
         self._next_report = min(timeout or _FIRST_REPORT, _FIRST_REPORT)
-        self._withheld = False
+        self._is_limited = False
 
     def check(self) -> None:
         """Withhold or offer the devices, and send an Event if due. Call this every few seconds."""
         waited = self._clock() - self._started
         is_missing = not self._once_registered.is_set()
         is_late = is_missing and 0 < self._timeout <= waited
-        if is_late != self._withheld:
-            self._withheld = is_late
-            self._withhold(is_late)
+        if is_late != self._is_limited:
+            self._is_limited = is_late
+            self._limit_to_devices_in_use(is_late)
             _log.info("unused devices withdrawn" if is_late else "devices offered again")
         if is_missing and waited >= self._next_report:
             self._next_report = waited + _REPORT_INTERVAL
@@ -67,7 +67,7 @@ class RegistrationWait:
         """
         if self._once_registered.is_set() or not self._timeout:
             return False
-        return self._clock() - self._started >= min(self._timeout, _USUAL)
+        return self._clock() - self._started >= min(self._timeout, _USUAL_REGISTRATION_TIME)
 
     def _note(self) -> str:
         effect = "pods cannot get its devices"

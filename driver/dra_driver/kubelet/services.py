@@ -16,7 +16,7 @@ import structlog
 from dra_core.errors import printable
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName
-from dra_driver.claims.preparer import PreparedDevice, Preparer
+from dra_driver.claims.preparer import KubeletDevice, Preparer
 from dra_driver.kubelet.unix_server import Register, target
 from dra_protos import (
     dra_v1_pb2,
@@ -36,9 +36,10 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 #: Versions of DRAPlugin; the kubelet uses the first one that it supports.
 VERSIONS: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
-#: Seconds that a call may take if the kubelet sets no deadline, and seconds before a deadline that
-#: are reserved for sending the answer.
-_DEADLINE, _MARGIN = 45.0, 1.0
+#: Seconds that a call may take if the kubelet sets no deadline.
+_DEFAULT_TIMEOUT: Final = 45.0
+#: Seconds before a deadline that are reserved for sending the response.
+_RESPONSE_MARGIN: Final = 1.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
@@ -48,7 +49,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
         self,
         driver: DriverName,
         endpoint: Path,
-        more: Sequence[str] = (),
+        extra_versions: Sequence[str] = (),
         on_registered: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_registered = on_registered
@@ -56,7 +57,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
             type="DRAPlugin",
             name=driver,
             endpoint=str(endpoint),
-            supported_versions=[*VERSIONS, *more],
+            supported_versions=[*VERSIONS, *extra_versions],
         )
         self.registered = threading.Event()
         self.once_registered = threading.Event()
@@ -102,7 +103,7 @@ class DraPlugin:
 
     async def NodePrepareResources(self, request: Any, context: Context) -> Any:
         """Prepare the claims. Failures are reported per claim, never as a gRPC error."""
-        with _call(context) as (timeout, is_active):
+        with _tracked_call(context) as (timeout, is_active):
             results = await self._preparer.prepare(_references(request), timeout, is_active)
         response = self._messages.NodePrepareResourcesResponse()
         for uid, result in results.items():
@@ -112,14 +113,14 @@ class DraPlugin:
         return response
 
     async def NodeUnprepareResources(self, request: Any, context: Context) -> Any:
-        with _call(context) as (timeout, is_active):
+        with _tracked_call(context) as (timeout, is_active):
             results = await self._preparer.unprepare(_references(request), timeout, is_active)
         response = self._messages.NodeUnprepareResourcesResponse()
         for uid, result in results.items():
             response.claims[uid].error = printable(result.error, _ERROR_MAX)
         return response
 
-    def _device(self, prepared: PreparedDevice) -> Any:
+    def _device(self, prepared: KubeletDevice) -> Any:
         result = prepared.result
         device = self._messages.Device(
             request_names=[result.main_request],
@@ -165,14 +166,14 @@ def _references(request: Any) -> list[ClaimReference]:
 
 
 @contextlib.contextmanager
-def _call(context: Context) -> Iterator[tuple[float, Callable[[], bool]]]:
+def _tracked_call(context: Context) -> Iterator[tuple[float, Callable[[], bool]]]:
     """Yields the seconds left for a call, and a function that says whether it still goes on.
 
     gRPC cancels the handler when the kubelet gives up.
     """
     seconds_left = context.time_remaining()  # None if the kubelet sets no deadline
-    active = [True]
+    is_active = True
     try:
-        yield max(0.1, (seconds_left or _DEADLINE) - _MARGIN), lambda: active[0]
+        yield max(0.1, (seconds_left or _DEFAULT_TIMEOUT) - _RESPONSE_MARGIN), lambda: is_active
     finally:
-        active[0] = False
+        is_active = False

@@ -50,34 +50,34 @@ def paths(
     return SocketPaths(service, registration)
 
 
-def _name_length(folder: Path) -> int:
-    return names.SOCKET_PATH_MAX - len(os.fsencode(folder)) - 1
+def _name_length(directory: Path) -> int:
+    return names.SOCKET_PATH_MAX - len(os.fsencode(directory)) - 1
 
 
-def make_folders(sockets: SocketPaths) -> None:
+def make_directories(sockets: SocketPaths) -> None:
     for path in (sockets.service, sockets.registration):
-        make_folder(path.parent)
-        check_folder(path.parent)
+        make_directory(path.parent)
+        check_directory(path.parent)
 
 
-def make_folder(folder: Path) -> None:
+def make_directory(directory: Path) -> None:
     try:
-        folder.mkdir(mode=0o750, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o750, parents=True, exist_ok=True)
     except OSError as error:
-        raise _unusable(folder, error) from error
+        raise _unusable(directory, error) from error
 
 
-def check_folder(folder: Path) -> None:
-    """Raises StorageError if no files can be created in ``folder``."""
-    probe = folder / f".probe-{uuid.uuid4().hex}"
+def check_directory(directory: Path) -> None:
+    """Raises StorageError if no files can be created in ``directory``."""
+    probe = directory / f".probe-{uuid.uuid4().hex}"
     try:
         probe.touch()
         probe.unlink()
     except OSError as error:
-        raise _unusable(folder, error) from error
+        raise _unusable(directory, error) from error
 
 
-def _unusable(folder: Path, error: OSError) -> StorageError:
+def _unusable(directory: Path, error: OSError) -> StorageError:
     fix = "run as root, or choose another folder"
     if isinstance(error, PermissionError):
         fix += "; with SELinux, the container also needs seLinuxOptions.type spc_t"
@@ -86,7 +86,7 @@ def _unusable(folder: Path, error: OSError) -> StorageError:
             "start the kubelet so that it creates the folder; if the folder was deleted while "
             "mounted, also restart the driver's container"
         )
-    return StorageError(f"cannot create a socket in folder {folder}: {error.strerror}; {fix}")
+    return StorageError(f"cannot create a socket in folder {directory}: {error.strerror}; {fix}")
 
 
 class SocketLock:
@@ -98,7 +98,7 @@ class SocketLock:
 
     def acquire(self) -> None:
         """Raises SocketInUse if another instance of the driver holds the lock."""
-        make_folder(self.sockets.lock.parent)
+        make_directory(self.sockets.lock.parent)
         if not self._lock.acquire():
             raise SocketInUse(
                 f"another instance of this driver holds {self.sockets.lock}; stop it, or give each "
@@ -109,18 +109,18 @@ class SocketLock:
         self._lock.release()
 
 
-def others_run(own: SocketPaths) -> bool:
+def others_run(own_sockets: SocketPaths) -> bool:
     """Returns whether another instance of the driver might be running on this node."""
-    return bool(_locks_of_others(own))
+    return bool(_locks_of_others(own_sockets))
 
 
-def _locks_of_others(own: SocketPaths) -> list[Path]:
-    folder, own_lock = os.path.split(own.lock)
+def _locks_of_others(own_sockets: SocketPaths) -> list[Path]:
+    directory, own_lock = os.path.split(own_sockets.lock)
     try:
-        lock_names = fnmatch.filter(os.listdir(folder), "dra*.lock")  # noqa: PTH208 - much faster
+        lock_names = fnmatch.filter(os.listdir(directory), "dra*.lock")  # noqa: PTH208 - much faster
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return []
-    return [Path(folder, name) for name in lock_names if name != own_lock]
+    return [Path(directory, name) for name in lock_names if name != own_lock]
 
 
 def remove_stale(path: Path) -> bool:
@@ -151,19 +151,19 @@ def _is_served(path: Path) -> bool:
     return True
 
 
-def remove_stale_of_others(own: SocketPaths, driver: DriverName) -> list[Path]:
+def remove_stale_of_others(own_sockets: SocketPaths, driver: DriverName) -> list[Path]:
     """Remove the sockets and locks of instances that have ended. Returns the removed sockets."""
-    for lock in _locks_of_others(own):
+    for lock in _locks_of_others(own_sockets):
         with contextlib.suppress(OSError):
             files.remove_abandoned(lock)
     candidates = [
         path
-        for path in own.registration.parent.iterdir()
+        for path in own_sockets.registration.parent.iterdir()
         if names.is_registration_socket(driver, path.name)
-    ] + [path for path in own.service.parent.glob("dra*.sock") if path.is_socket()]
+    ] + [path for path in own_sockets.service.parent.glob("dra*.sock") if path.is_socket()]
     removed = []
     for path in candidates:
-        if path not in (own.service, own.registration):
+        if path not in (own_sockets.service, own_sockets.registration):
             with contextlib.suppress(SocketInUse, StorageError):
                 if remove_stale(path):
                     removed.append(path)

@@ -77,7 +77,7 @@ class UnixServer:
     def start(self) -> None:
         """Raises DraError if the socket cannot be created."""
         self._prepare()
-        sockets.check_folder(self.path.parent)
+        sockets.check_directory(self.path.parent)
         sockets.remove_stale(self.path)
         # gRPC leaks the resources of a server that fails to start. So the directory and the path
         # are checked before, and now whether a thread can be started.

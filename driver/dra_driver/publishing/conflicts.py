@@ -31,15 +31,17 @@ from dra_core.names import NodeName, PoolName
 from dra_driver.process.event_recorder import EventRecorder
 from dra_service.process.retries import Again
 
-#: Seconds until a publisher reads the pool names of other nodes again. On a node without a conflict
-#: the interval doubles up to the longer one, for each of its names. When the driver reports a new
-#: pool, the names are read immediately.
-NAMES_INTERVAL, NAMES_INTERVAL_ON_NODE = 10.0, 600.0
+#: Seconds until a publisher reads the pool names of other nodes again. When the driver reports a
+#: new pool, the names are read immediately.
+NAMES_INTERVAL: Final = 10.0
+#: On a node without a conflict, the interval doubles up to this many seconds per pool name.
+NAMES_INTERVAL_ON_NODE: Final = 600.0
 #: The annotation that contains the mark of a slice.
 MARK: Final = "dragoman/publisher"
-#: Seconds that an older publisher has to restore its mark. If it does, seconds until the younger
-#: publisher replaces the mark again.
-ANSWER_TIMEOUT, RETRY_INTERVAL = 10.0, 300.0
+#: Seconds that an older publisher has to restore its mark.
+ANSWER_TIMEOUT: Final = 10.0
+#: If it does, seconds until the younger publisher replaces the mark again.
+RETRY_INTERVAL: Final = 300.0
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -132,7 +134,8 @@ class PoolNames:
     def _refresh(self) -> None:
         """Read the pool names of other nodes. Logs an ApiError; with ``--no-node``, raises it."""
         try:
-            self._in_use, error = self._read(), ""
+            self._in_use = self._read()
+            error = ""
         except ApiError as failure:
             if self._node is None:
                 raise
@@ -170,7 +173,7 @@ def publisher_mark(item: Mapping[str, Any]) -> str:
     return str((item["metadata"].get("annotations") or {}).get(MARK, ""))
 
 
-def _key(mark: str) -> tuple[str, ...]:
+def _publisher_key(mark: str) -> tuple[str, ...]:
     # Without the host name: a restarted pod has a new one.
     return tuple(mark.split(" ")[:2])
 
@@ -198,7 +201,8 @@ class PublisherConflicts:
         self._events = events
         self._clock = clock
         self._now = now
-        self._challenged, self._deadline = "", 0.0  # the slice whose mark was replaced
+        self._challenged = ""  # the slice whose mark was replaced
+        self._deadline = 0.0
         self._next_challenge = 0.0
         self._stopped: set[str] = set()  # marks of publishers that did not restore them
         self.mark = ""
@@ -220,7 +224,11 @@ class PublisherConflicts:
         marks = {s["metadata"]["name"]: mark for s in slices if (mark := publisher_mark(s))}
         self.mark = self.mark or self._first_mark(marks.values())
         self._stopped &= set(marks.values())
-        others = {name: mark for name, mark in marks.items() if _key(mark) != _key(self.mark)}
+        others = {
+            name: mark
+            for name, mark in marks.items()
+            if _publisher_key(mark) != _publisher_key(self.mark)
+        }
         running = {name: mark for name, mark in others.items() if mark not in self._stopped}
         older = {name: mark for name, mark in running.items() if idle or mark < self.mark}
         now = self._clock()
@@ -228,7 +236,8 @@ class PublisherConflicts:
             older = self._check_answer(older, now)
         elif older and now >= self._next_challenge:
             write_mark(min(older))
-            self._challenged, self._deadline = min(older), now + ANSWER_TIMEOUT
+            self._challenged = min(older)
+            self._deadline = now + ANSWER_TIMEOUT
             self.last_error = self.last_error or "checking if another instance writes these slices"
         if self._challenged:
             return Again.after(max(self._deadline - now, 0.01))
@@ -238,7 +247,7 @@ class PublisherConflicts:
         self.last_error = ""
         younger = next((mark for mark in others.values() if mark > self.mark), "")
         self._report(
-            f"another publisher, {_shown(younger)}, tried to write the same slices and was "
+            f"another publisher, {_describe_mark(younger)}, tried to write the same slices and was "
             f"stopped; {self._fix}"
             if younger
             else ""
@@ -250,8 +259,8 @@ class PublisherConflicts:
         if self._challenged in older:
             self._next_challenge = now + RETRY_INTERVAL
             self.last_error = (
-                f"another publisher, {_shown(older[self._challenged])}, writes the same slices, so "
-                f"this one publishes nothing; {self._fix}"
+                f"another publisher, {_describe_mark(older[self._challenged])}, "
+                f"writes the same slices, so this one publishes nothing; {self._fix}"
             )
         elif now >= self._deadline:
             self._stopped |= set(older.values())
@@ -263,11 +272,11 @@ class PublisherConflicts:
 
     def is_foreign(self, item: Mapping[str, Any]) -> bool:
         mark = publisher_mark(item)
-        return bool(mark and self.mark) and _key(mark) != _key(self.mark)
+        return bool(mark and self.mark) and _publisher_key(mark) != _publisher_key(self.mark)
 
     def _first_mark(self, marks: Collection[str]) -> str:
         # After a restart, continue to use the mark that is on the slices.
-        own_marks = [mark for mark in marks if _key(mark)[1:] == (self._identity,)]
+        own_marks = [mark for mark in marks if _publisher_key(mark)[1:] == (self._identity,)]
         return min(
             own_marks, default=f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}"
         )
@@ -277,6 +286,6 @@ class PublisherConflicts:
         self._events.record("PublisherConflict", "", error)
 
 
-def _shown(mark: str) -> str:
+def _describe_mark(mark: str) -> str:
     since, _, rest = mark.partition(" ")
     return f"running since {since} on host {rest.partition(' ')[2] or 'unknown'}"

@@ -28,18 +28,20 @@ from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
-from dra_driver.publishing.retention import Held, PublishedRecord, Retention
+from dra_driver.publishing.retention import PublishedFile, ReadPreparedHardware, Retention
 from dra_driver.publishing.rules import features, node_allocatable
 from dra_driver.publishing.slice_client import SliceClient, SliceWatch
 from dra_driver.publishing.slice_store import Scope
-from dra_driver.publishing.usage import AllocationClient, DeviceUsage, Prepared
+from dra_driver.publishing.usage import AllocationClient, DeviceUsage, ReadPreparedResults
 from dra_service.kube.client import ApiClient
 from dra_service.process.probes import CheckResult
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds to wait for the end of the publishing thread, and for the deletion of all slices.
-_GRACE, _WITHDRAW = 5.0, 10.0
+#: Seconds to wait for the end of the publishing thread.
+_GRACE: Final = 5.0
+#: Seconds to wait for the deletion of all slices.
+_WITHDRAW_TIMEOUT: Final = 10.0
 #: What an error message suggests if two publishers write the same slices.
 _FIX_ON_NODE: Final = "give each machine its own --node-name"
 _FIX_WITHOUT_NODE: Final = (
@@ -51,7 +53,7 @@ class SliceController:
     """Publishes the driver's pools while ``lock`` is held.
 
     ``identity`` names this publisher in an annotation of its slices; instances that share the lock
-    have the same one. ``prepared`` returns the results of the claims prepared on the node.
+    have the same one. ``prepared_results`` returns the results of the claims prepared on the node.
     After each call of ``pools()``, either ``on_pools`` or ``on_failure`` is called.
     """
 
@@ -67,13 +69,13 @@ class SliceController:
         sender: EventSender,
         metrics: Metrics,
         identity: str,
-        prepared: Prepared = dict,
-        held: Held = dict,
+        prepared_results: ReadPreparedResults = dict,
+        prepared_hardware: ReadPreparedHardware = dict,
         pod_interfaces: PodInterfaces = frozenset,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         on_failure: Callable[[], None] = lambda: None,
         with_taints: Callable[[Pool], Pool] = lambda pool: pool,
-        record: PublishedRecord | None = None,
+        published_file: PublishedFile | None = None,
         others: OtherDrivers | None = None,
         awaits_registration: bool = False,
     ) -> None:
@@ -84,15 +86,15 @@ class SliceController:
         slice_client = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slice_client.owner)
         # Slices without nodeName can be those of a whole cluster.
-        may_have_shared_slices = record is None or any(
-            pool.nodes is not Nodes.THIS for pool in record.read()
+        may_have_shared_slices = published_file is None or any(
+            pool.nodes is not Nodes.THIS for pool in published_file.read()
         )
-        usage = DeviceUsage(prepared, AllocationClient(api, driver), time.monotonic)
+        usage = DeviceUsage(prepared_results, AllocationClient(api, driver), time.monotonic)
         self._publisher = Publisher(
             driver,
             node,
             slice_client,
-            Retention(driver, usage, record, time.monotonic, held),
+            Retention(driver, usage, published_file, time.monotonic, prepared_hardware),
             PublisherConflicts(
                 identity,
                 socket.gethostname(),
@@ -111,10 +113,10 @@ class SliceController:
             pod_interfaces=pod_interfaces,
         )
         #: What has to happen before unused devices are offered again.
-        self._withheld_until: frozenset[str] = frozenset()
+        self._limited_until: frozenset[str] = frozenset()
         self._discovery: Discovery = Discovery(
             source.pools,
-            self._discovered,
+            self._on_discovery,
             rescan=settings.rescan_interval,
             on_pools=on_pools,
             with_taints=with_taints,
@@ -146,21 +148,21 @@ class SliceController:
             self._thread(f"slice-watch-{scope.value}", partial(watch.run, self._publisher.enqueue))
         self._thread("discovery", self._discovery.run)
 
-    def withhold(self, until: str, withheld: bool) -> None:
+    def limit_to_devices_in_use(self, until: str, is_limited: bool) -> None:
         """Start or stop publishing only the devices that claims use, in their present state.
 
         ``until`` tells the causes apart, and completes the sentence "withdrawn until …".
         """
-        if withheld:
-            self._withheld_until |= {until}
+        if is_limited:
+            self._limited_until |= {until}
         else:
-            self._withheld_until -= {until}
-        self._publisher.withhold(bool(self._withheld_until))
+            self._limited_until -= {until}
+        self._publisher.limit_to_devices_in_use(bool(self._limited_until))
 
-    def _discovered(self, found: DiscoveryResult) -> None:
-        if found.error:
+    def _on_discovery(self, discovery: DiscoveryResult) -> None:
+        if discovery.error:
             self._on_failure()
-        self._publisher.enqueue(found)
+        self._publisher.enqueue(discovery)
 
     def _publish(self) -> None:
         self._lock.wait_until_known()
@@ -171,20 +173,23 @@ class SliceController:
 
     def checks(self) -> list[CheckResult]:
         """Returns the checks for ``/readyz``. Only the check ``Published`` can fail."""
-        publisher, minor = self._publisher, self._publisher.features.minor
+        publisher = self._publisher
+        minor = self._publisher.features.minor
         error = self._discovery.last_error or publisher.last_error
-        error = publisher.standby_error if publisher.standby else error
+        if publisher.standby:
+            error = publisher.standby_error
         published = (
             "another instance is the publisher" if publisher.standby else "all pools are published"
         )
-        if until := " and ".join(sorted(self._withheld_until)):
+        if until := " and ".join(sorted(self._limited_until)):
             error = error or f"unused devices are withdrawn until {until}"
         unavailable = publisher.features.reasons()
         reasons = "; ".join(f"{gate}: {reason}" for gate, reason in sorted(unavailable.items()))
-        version, accounting = "not known yet", "not known yet"
+        version = "not known yet"
+        accounting = "not known yet"
         if minor is not None:
             version = f"Kubernetes 1.{minor}"
-            accounting = node_allocatable.accounting(
+            accounting = node_allocatable.describe_accounting(
                 minor, unavailable.get(features.NODE_ALLOCATABLE, "")
             )
         return [
@@ -202,8 +207,8 @@ class SliceController:
             return False
         _log.info("deleting slices before stopping")
         self._publisher.withdraw()
-        if not self._publisher.withdrawn.wait(_WITHDRAW):
-            _log.error("failed to delete slices before stopping", timeout_seconds=_WITHDRAW)
+        if not self._publisher.withdrawn.wait(_WITHDRAW_TIMEOUT):
+            _log.error("failed to delete slices before stopping", timeout_seconds=_WITHDRAW_TIMEOUT)
         return True
 
     def stop(self) -> None:

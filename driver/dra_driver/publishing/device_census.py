@@ -43,7 +43,7 @@ class DeviceCensus:
         removed_in_use: AbstractSet[DeviceId],
         *,
         valid_count: int,
-        is_withholding: bool,
+        only_devices_in_use: bool,
     ) -> None:
         """Count the devices again.
 
@@ -60,13 +60,13 @@ class DeviceCensus:
         # An invalid pool keeps its last valid devices, which can be more than it now reports.
         self._invalid.set(max(0, reported_count - valid_count))
         count = valid_count + len(moved_into_pods)
-        self._present.set(0 if is_withholding else count)
-        self._withdrawn.set(count if is_withholding else 0)
+        self._present.set(0 if only_devices_in_use else count)
+        self._withdrawn.set(count if only_devices_in_use else 0)
         self._vanished.set(len(missing - moved_into_pods))
 
     def reset(self) -> None:
         """Count no devices, because another instance of the driver is the publisher."""
-        self.update((), frozenset(), valid_count=0, is_withholding=False)
+        self.update((), frozenset(), valid_count=0, only_devices_in_use=False)
 
 
 def _reported_names(pool: Pool, names: set[DeviceName]) -> set[DeviceName]:

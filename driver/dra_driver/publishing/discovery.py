@@ -33,9 +33,10 @@ _log = structlog.get_logger(__name__)
 SLOW: Final = 30.0
 #: Seconds for which a change of health waits for a running call of ``pools()``.
 _TAINTS_WAIT: Final = 1.0
-#: Seconds from ``pools_changed()`` to the call of ``pools()``, so that several changes need only
-#: one call; minimum number of seconds between two calls.
-DELAY, MIN_INTERVAL = 0.02, 0.2
+#: Seconds from ``pools_changed()`` to ``pools()``, so that several changes need only one call.
+DELAY: Final = 0.02
+#: The fewest seconds between two calls.
+MIN_INTERVAL: Final = 0.2
 #: Pools are validated with the rules of Kubernetes 1.36 or newer. Older rules would reject devices
 #: that become valid when the pool is adapted to the API server.
 _OLDEST_RULES: Final = 36
@@ -78,12 +79,12 @@ class Discovery:
         self._clock = clock
         self._changed = threading.Event()
         self._stopping = threading.Event()
-        self._began: float | None = None
+        self._call_started_at: float | None = None
         self._with_taints = with_taints
         #: Keeps :meth:`update_taints` from handing over older pools after newer ones.
         self._lock = threading.Lock()
         self._reported = DiscoveryResult()
-        self._before: dict[str, Pool] = {}
+        self._previous_pools: dict[str, Pool] = {}
         self._changed_at: dict[str, float] = {}
 
     def refresh(self) -> None:
@@ -101,9 +102,9 @@ class Discovery:
     @property
     def last_error(self) -> str:
         """An error message if a call of ``pools()`` takes over 30 seconds, otherwise empty."""
-        began = self._began
-        if began is not None and self._clock() - began > SLOW:
-            return f"discovery has been running for {self._clock() - began:.0f} s"
+        started_at = self._call_started_at
+        if started_at is not None and self._clock() - started_at > SLOW:
+            return f"discovery has been running for {self._clock() - started_at:.0f} s"
         return ""
 
     def run(self) -> None:
@@ -120,11 +121,11 @@ class Discovery:
 
     def discover(self) -> DiscoveryResult:
         """Call ``pools()`` once, and return its pools with the current health taints."""
-        self._began = self._clock()
+        self._call_started_at = self._clock()
         with self._calls.track("pools"):
             reported = self._ask_driver()
         with self._lock:
-            self._began = None
+            self._call_started_at = None
         self._reported = (
             replace(self._reported, error=reported.error) if reported.error else reported
         )
@@ -136,7 +137,10 @@ class Discovery:
     def update_taints(self) -> None:
         """Pass on the last pools if their taints change while ``pools()`` hangs. Thread-safe."""
         with self._lock:
-            if self._began is None or self._clock() < self._began + _TAINTS_WAIT:
+            if (
+                self._call_started_at is None
+                or self._clock() < self._call_started_at + _TAINTS_WAIT
+            ):
                 return
             previous_changes = self._changed_at
             tainted = self._with_present_taints()
@@ -153,9 +157,10 @@ class Discovery:
         for name, pool in pools.items():
             is_same = False
             with contextlib.suppress(Exception):  # a vendor's value may refuse to be compared
-                is_same = pool == self._before.get(name)
+                is_same = pool == self._previous_pools.get(name)
             changed_at[name] = self.changed_at(name) if is_same else self._clock()
-        self._before, self._changed_at = pools, changed_at
+        self._previous_pools = pools
+        self._changed_at = changed_at
 
     def _ask_driver(self) -> DiscoveryResult:
         """Call ``pools()`` and copy the result, because the driver may change its objects later."""
@@ -169,9 +174,9 @@ class Discovery:
                     )
                 name = str(pool.name)
                 try:
-                    pools.append(copies.copy_pool(pool, self._before.get(name)))
+                    pools.append(copies.copy_pool(pool, self._previous_pools.get(name)))
                 except Exception as error:  # noqa: BLE001 - other pools must be published
-                    errors[name] = _not_valid(pool, error)
+                    errors[name] = _invalid_pool_message(pool, error)
         except DraError as error:
             _log.error("discovery failed", error=str(error))
             return DiscoveryResult(error=f"discovery failed: {error}")
@@ -191,13 +196,13 @@ class DesiredPools:
         #: None until the driver has reported its pools.
         self.pools: dict[PoolName, ValidatedPool] | None = None
         #: Pools that have been invalid in all reports of the driver. Their slices stay unchanged.
-        self.never_valid: frozenset[PoolName] = frozenset()
+        self.never_valid_pools: frozenset[PoolName] = frozenset()
         #: How many pools of the last report are invalid as a whole.
         self.invalid_count = 0
         #: Why some pools cannot be published as the driver reports them; empty if all can.
         self.last_error = ""
         #: Why no device is valid; empty if one is, or if the driver has none. None before a report.
-        self.none_valid: str | None = None
+        self.all_invalid_reason: str | None = None
         self._last_report: DiscoveryResult | None = None
 
     @property
@@ -217,20 +222,20 @@ class DesiredPools:
         if self._last_report and self._validator.server.minor != _rules_for(server_minor):
             self.update(self._last_report, server_minor)
 
-    def update(self, found: DiscoveryResult, server_minor: int) -> None:
+    def update(self, discovery: DiscoveryResult, server_minor: int) -> None:
         """Validate the result of a discovery, and report its errors in the log and as Events."""
-        self.last_error = found.error
-        note = found.error and f"{found.error}; published pools stay unchanged"
+        self.last_error = discovery.error
+        note = discovery.error and f"{discovery.error}; published pools stay unchanged"
         self._events.record("DiscoveryFailed", "", note)
-        if found.error and not found.pools:
-            self.none_valid = ""
+        if discovery.error and not discovery.pools:
+            self.all_invalid_reason = ""
             self._last_report = None
             return
-        self._last_report = found
+        self._last_report = discovery
         minor = _rules_for(server_minor)
         self._validator.server = Server(minor, dict.fromkeys(GATES[minor], True))
-        results: dict[str, ValidatedPool | str] = dict(found.pool_errors)
-        for pool in found.pools:
+        results: dict[str, ValidatedPool | str] = dict(discovery.pool_errors)
+        for pool in discovery.pools:
             raw_name: object = pool.name  # str() would change a member of an enum
             name = raw_name if isinstance(raw_name, str) else str(raw_name)
             duplicate_error = f"the driver reports two pools named {name!r}; names must be unique"
@@ -244,18 +249,18 @@ class DesiredPools:
         self.pools = valid | {
             name: validated for name, validated in (self.pools or {}).items() if name in errors
         }
-        self.never_valid = frozenset(map(PoolName, errors)).difference(self.pools)
+        self.never_valid_pools = frozenset(map(PoolName, errors)).difference(self.pools)
         self.invalid_count = len(errors)
-        self.last_error = found.error or "; ".join(errors.values())
+        self.last_error = discovery.error or "; ".join(errors.values())
         reasons = (
             f"{name!r}: {why}"
             for validated in valid.values()
             for name, why in validated.rejected.items()
         )
         has_devices = any(validated.pool.devices for validated in valid.values())
-        self.none_valid = ""
-        if not (has_devices or found.error):
-            self.none_valid = self.last_error or all_rejected(reasons)
+        self.all_invalid_reason = ""
+        if not (has_devices or discovery.error):
+            self.all_invalid_reason = self.last_error or all_rejected(reasons)
         self._validator.keep_only(self.pools)
 
         problems = {
@@ -282,7 +287,7 @@ class DesiredPools:
         except InvalidValue as error:
             return str(error)
         except Exception as error:  # noqa: BLE001 - a vendor's pool must not end publishing
-            return _not_valid(pool, error)
+            return _invalid_pool_message(pool, error)
 
 
 def _rules_for(server_minor: int) -> int:
@@ -294,6 +299,6 @@ def all_rejected(reasons: Iterable[str]) -> str:
     return next((f"all devices are rejected (DevicesRejected), e.g. {why}" for why in reasons), "")
 
 
-def _not_valid(pool: Pool, error: Exception) -> str:
+def _invalid_pool_message(pool: Pool, error: Exception) -> str:
     problem = wrong_type(pool) or f"{type(error).__name__}: {error}"
     return f"pool {str(pool.name)!r} is not valid: {problem}"

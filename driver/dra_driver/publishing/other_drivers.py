@@ -23,7 +23,7 @@ from dra_driver.publishing.usage import AllocationClient, DeviceUsage
 from dra_service.kube.client import JSON, ApiClient
 
 #: Seconds for which a discovery waits for the first list of slices.
-_PATIENCE: Final = 10.0
+_LIST_TIMEOUT: Final = 10.0
 
 #: By UUID or PCI address.
 _Index = dict[str, dict[DeviceId, Device]]
@@ -54,12 +54,12 @@ class OtherDrivers:
         self._store(slices)
 
     def _store(self, slices: Mapping[str, _Index]) -> None:
-        previous, self._slices = (
-            self._slices,
-            {name: index for name, index in slices.items() if index},
-        )
+        previous = self._slices
+        self._slices = {name: index for name, index in slices.items() if index}
         wanted = self._wanted
-        if _having(wanted, self._slices) != _having(wanted, previous):
+        if _devices_with_identities(wanted, self._slices) != _devices_with_identities(
+            wanted, previous
+        ):
             self._changed()
 
     def find(self, wanted: Collection[str]) -> Mapping[str, Mapping[DeviceId, Device]]:
@@ -69,10 +69,10 @@ class OtherDrivers:
         """
         check_tuple("the UUIDs and PCI addresses to find", wanted)
         names = {text: name for text in wanted if (name := hardware.identity(text))}
-        if names and not self._listed.wait(_PATIENCE):
+        if names and not self._listed.wait(_LIST_TIMEOUT):
             raise ApiUnavailable("the ResourceSlices of other drivers are not listed yet")
         self._wanted = frozenset(names.values())
-        matches = _having(self._wanted, self._slices)
+        matches = _devices_with_identities(self._wanted, self._slices)
         vanished = {
             d for name in matches for d in self._last.get(name, ()) if d not in matches[name]
         }
@@ -95,7 +95,7 @@ class OtherDrivers:
         return used
 
 
-def _having(wanted: Collection[str], slices: Mapping[str, _Index]) -> _Index:
+def _devices_with_identities(wanted: Collection[str], slices: Mapping[str, _Index]) -> _Index:
     return {
         name: {key: d for index in slices.values() for key, d in index.get(name, {}).items()}
         for name in wanted
@@ -103,7 +103,8 @@ def _having(wanted: Collection[str], slices: Mapping[str, _Index]) -> _Index:
 
 
 def _index(item: JSON) -> _Index:
-    spec, index = item["spec"], _Index()
+    spec = item["spec"]
+    index = _Index()
     for data in spec.get("devices") or ():
         with contextlib.suppress(DraError):  # one device must not hide the others
             device = wire.device_from_json({k: data.get(k) for k in ("name", "attributes")})

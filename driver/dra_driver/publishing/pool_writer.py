@@ -2,7 +2,7 @@
 
 Only the API server knows what it will store, and only the claims tell which removed devices must
 stay. Both cost requests. So an attempt begins with a draft from what is known already, and
-:func:`next_step` names what the draft needs next:
+:func:`next_action` names what the draft needs next:
 
 1. Its features are tried by dry runs. The server drops the fields of a disabled feature in silence,
    and a device without them would be allocated with another meaning.
@@ -48,10 +48,10 @@ _ATTEMPTS: Final = 10
 RETRY_INTERVAL: Final = 600.0
 #: Rejected versions that are remembered for each device: the one that the driver reports now, and
 #: an older one, which is published for a removed device while a claim uses it.
-_VERSIONS: Final = 2
-_DEVICE: Final = re.compile(r"spec\.devices\[(\d+)\]")
+_REJECTED_VERSIONS_MAX: Final = 2
+_DEVICE_PATH: Final = re.compile(r"spec\.devices\[(\d+)\]")
 #: A log message lists at most this many changes of a pool.
-_LOGGED: Final = 20
+_LOGGED_CHANGES_MAX: Final = 20
 #: For devices with a problem: the log message, and reason and text of the Event.
 _REJECTED: Final = "device rejected", "DevicesRejected", "cannot be published"
 _RETAINED: Final = (
@@ -76,7 +76,7 @@ class Attempt:
     looked_up: AbstractSet[DeviceName] = frozenset()
 
 
-class Step(Enum):
+class Action(Enum):
     TRY_FEATURES = auto()
     LOOK_UP_CLAIMS = auto()
     WRITE_SLICES = auto()
@@ -89,18 +89,18 @@ class Outcome(Enum):
     DRAFT_AGAIN = auto()
 
 
-def next_step(attempt: Attempt) -> Step:
+def next_action(attempt: Attempt) -> Action:
     """Returns what an attempt has to do next, in the order of this module's description."""
     if not attempt.draft.publishable:
-        return Step.DELETE_SLICES
+        return Action.DELETE_SLICES
     needs_trial = bool(attempt.missing) or not attempt.features_are_known
     if needs_trial and not attempt.has_tried_features:
-        return Step.TRY_FEATURES
+        return Action.TRY_FEATURES
     if attempt.missing - attempt.looked_up:
-        return Step.LOOK_UP_CLAIMS
-    if attempt.facts.is_withholding and not attempt.draft.pool.devices:
-        return Step.DELETE_SLICES  # an empty pool would say that the hardware is gone
-    return Step.WRITE_SLICES
+        return Action.LOOK_UP_CLAIMS
+    if attempt.facts.only_devices_in_use and not attempt.draft.pool.devices:
+        return Action.DELETE_SLICES  # an empty pool would say that the hardware is gone
+    return Action.WRITE_SLICES
 
 
 class RejectedDevices:
@@ -117,7 +117,7 @@ class RejectedDevices:
         """
         reasons: dict[int, list[str]] = {}
         for path, message in causes:
-            match = _DEVICE.match(path)
+            match = _DEVICE_PATH.match(path)
             if match and int(match[1]) < len(rejected.devices):
                 reasons.setdefault(int(match[1]), []).append(f"{path[match.end() :]}: {message}")
         now = self._clock()
@@ -129,7 +129,9 @@ class RejectedDevices:
             reason = f"rejected by the API server: {'; '.join(texts).lstrip('.')}"
             previous = self.by_name.get(device.name)
             versions = (*(previous.versions if previous else ()), taint_times.without_times(device))
-            self.by_name[device.name] = steps.Rejection(versions[-_VERSIONS:], reason, retry_at)
+            self.by_name[device.name] = steps.Rejection(
+                versions[-_REJECTED_VERSIONS_MAX:], reason, retry_at
+            )
         return bool(reasons)
 
     def names_in(self, item: PublishedSlice) -> list[DeviceName]:
@@ -155,7 +157,7 @@ class _PoolMemory:
     times: taint_times.Times | None = None
     changes: tuple[str, ...] = ()
     #: ``ServerFeatures.round`` when the pool's features were last tried.
-    probed: int = -1
+    probed_round: int = -1
     #: Whether the last publication had a device that is not rejected, and why the others are.
     has_devices: bool = False
     reasons: tuple[str, ...] = ()
@@ -196,43 +198,46 @@ class PoolWriter:
     def published(self) -> list[PublishedSlice]:
         return [self._writer.parse(item) for item in self._store.items()]
 
-    def none_accepted(self) -> str:
+    def all_rejected_reason(self) -> str:
         """Returns why no device of any pool is accepted; "" if one is, or if there are none."""
         if any(memory.has_devices for memory in self._memory.values()):
             return ""
         return all_rejected(why for memory in self._memory.values() for why in memory.reasons)
 
-    def publish(self, valid: ValidatedPool, minor: int, *, is_withholding: bool) -> None:
+    def publish(self, validated: ValidatedPool, minor: int, *, only_devices_in_use: bool) -> None:
         """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
-        pool = valid.pool
+        pool = validated.pool
         validator = PoolValidator(self._writer.driver, self._writer.node)
         initial_memory = _PoolMemory(validator, RejectedDevices(self._clock), minor)
         memory = self._memory.setdefault(pool.name, initial_memory)
         if memory.minor != minor:  # another version may accept the devices
-            memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
-        self._report_rejected(pool.name, "validation", valid.rejected)
+            memory.minor = minor
+            memory.rejected = RejectedDevices(self._clock)
+        self._report_rejected(pool.name, "validation", validated.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
-            attempt = self._begin(valid, memory, is_withholding=is_withholding)
+            attempt = self._begin(validated, memory, only_devices_in_use=only_devices_in_use)
             if self._carry_out(attempt) is Outcome.ACCEPTED:
                 return
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or altering slices")
 
     def _carry_out(self, attempt: Attempt) -> Outcome:
         while True:
-            match next_step(attempt):
-                case Step.TRY_FEATURES:
+            match next_action(attempt):
+                case Action.TRY_FEATURES:
                     if self._try_features(attempt.draft.pool) is Outcome.DRAFT_AGAIN:
                         return Outcome.DRAFT_AGAIN
                     attempt = replace(attempt, has_tried_features=True)
-                case Step.LOOK_UP_CLAIMS:
+                case Action.LOOK_UP_CLAIMS:
                     attempt = self._look_up_claims(attempt)
-                case Step.WRITE_SLICES:
+                case Action.WRITE_SLICES:
                     return self._write_slices(attempt)
-                case Step.DELETE_SLICES:
+                case Action.DELETE_SLICES:
                     self._delete_slices(attempt)
                     return Outcome.ACCEPTED
 
-    def _begin(self, valid: ValidatedPool, memory: _PoolMemory, *, is_withholding: bool) -> Attempt:
+    def _begin(
+        self, validated: ValidatedPool, memory: _PoolMemory, *, only_devices_in_use: bool
+    ) -> Attempt:
         """Start an attempt, with a draft that is based only on what is already known."""
         facts = steps.Facts(
             validator=memory.validator,
@@ -240,16 +245,16 @@ class PoolWriter:
             now=self._clock(),
             missing_gates=self._features.unavailable,
             rejections=memory.rejected.by_name,
-            last=self._retention.last(valid.pool.name),
-            reported=valid,
-            is_withholding=is_withholding,
+            last=self._retention.last(validated.pool.name),
+            reported=validated,
+            only_devices_in_use=only_devices_in_use,
         )
         draft = steps.run(facts)
         return Attempt(
             facts,
             draft,
             missing=self._retention.missing(draft.pool),
-            features_are_known=memory.probed == self._features.round,
+            features_are_known=memory.probed_round == self._features.round,
         )
 
     def _try_features(self, pool: Pool) -> Outcome:
@@ -264,7 +269,7 @@ class PoolWriter:
             )
             if lacks_feature:
                 return Outcome.DRAFT_AGAIN
-        self._memory[pool.name].probed = self._features.round
+        self._memory[pool.name].probed_round = self._features.round
         return Outcome.ACCEPTED
 
     def _look_up_claims(self, attempt: Attempt) -> Attempt:
@@ -423,7 +428,8 @@ class PoolWriter:
     def _report_published(self, attempt: Attempt) -> None:
         draft = attempt.draft
         invalid = attempt.facts.reported.rejected
-        pool, memory = draft.pool.name, self._memory[draft.pool.name]
+        pool = draft.pool.name
+        memory = self._memory[draft.pool.name]
         reasons = {**draft.rejected, **invalid, **draft.withheld}
         retained = {d: reasons.get(d, "the driver no longer reports it") for d in draft.retained}
         self._report_devices(_RETAINED, pool, pool, retained)
@@ -431,7 +437,7 @@ class PoolWriter:
         memory.has_devices = is_holding_back or len(draft.pool.devices) > len(retained)
         memory.reasons = tuple(f"{n!r}: {why}" for n, why in {**draft.rejected, **invalid}.items())
         if draft.changes and draft.changes != memory.changes:
-            changes = list(draft.changes[:_LOGGED])
+            changes = list(draft.changes[:_LOGGED_CHANGES_MAX])
             _log.warning("pool published without unsupported features", pool=pool, changes=changes)
         elif memory.changes and not draft.changes:
             _log.info("pool published, unsupported features no longer left out", pool=pool)

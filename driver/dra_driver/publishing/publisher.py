@@ -51,12 +51,15 @@ from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between checks of the lock while another instance holds it; longest wait for a message.
-_LOCK_INTERVAL, _WAIT_MAX = 0.5, 3600.0
+#: Seconds between checks of the lock while another instance holds it.
+_LOCK_INTERVAL = 0.5
+#: The longest wait for a message, in seconds.
+_WAIT_MAX = 3600.0
 #: These Events tell dra explain and dra doctor why devices are missing, so they must not expire.
 _RENEWED_EVENTS = ("DevicesRejected", "InvalidPool", "DiscoveryFailed", "PoolNameConflict")
-#: Names of the tasks that do not publish a pool; no pool can have such a name.
-_WITHDRAW, _DELETE_OTHERS = "<withdraw>", "<delete others>"
+#: Names of the tasks that do not publish a pool. No pool can have such a name.
+_WITHDRAW = "<withdraw>"
+_DELETE_OTHERS = "<delete others>"
 
 
 _Pools = dict[PoolName, ValidatedPool]
@@ -70,7 +73,7 @@ class _Inbox:
         self._clock = clock
         self._messages: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
         self.awaits_registration = awaits_registration
-        self.is_withholding = False
+        self.only_devices_in_use = False
         self.is_withdrawing = False
         self.stopping = threading.Event()
 
@@ -138,7 +141,7 @@ class Publisher:
         # Whether this instance may write.
         self._holds_lock = holds_lock
         self._conflicts = conflicts
-        self._names = PoolNames(api.node_pool_names, events, clock, node)
+        self._pool_names = PoolNames(api.node_pool_names, events, clock, node)
         self._retries = RetrySchedule(clock)
 
         # What writes.
@@ -154,7 +157,7 @@ class Publisher:
             events=events,
             conflicts=conflicts,
         )
-        self._pools = PoolWriter(
+        self._pool_writer = PoolWriter(
             store=self._store,
             writer=self._writer,
             retention=retention,
@@ -186,7 +189,7 @@ class Publisher:
 
     @property
     def last_error(self) -> str:
-        parts = self._desired.last_error, self._names.last_error, self._last_error
+        parts = self._desired.last_error, self._pool_names.last_error, self._last_error
         return "; ".join(filter(None, parts))
 
     @property
@@ -195,18 +198,18 @@ class Publisher:
 
         A discovery that fails or hangs does not count: the publisher may have locked the hardware.
         """
-        if self._desired.none_valid is None and self._clock() < self._started + SLOW:
+        if self._desired.all_invalid_reason is None and self._clock() < self._started + SLOW:
             return "the driver has not reported its devices yet"
-        return self._desired.none_valid or ""
+        return self._desired.all_invalid_reason or ""
 
     def registered(self) -> None:
         """Allow new pools to be published, now that a kubelet has registered the driver."""
         self._inbox.awaits_registration = False
         self._inbox.wake()
 
-    def withhold(self, is_withholding: bool) -> None:
+    def limit_to_devices_in_use(self, only_devices_in_use: bool) -> None:
         """Publish only the devices in use, or all of them again."""
-        self._inbox.is_withholding = is_withholding
+        self._inbox.only_devices_in_use = only_devices_in_use
         self._inbox.wake()
 
     def stop(self) -> None:
@@ -248,7 +251,7 @@ class Publisher:
             return Again.on_change()
         if message.kind == "DELETED":
             self.features.forget_node()
-        return Again.after(self._pools.conflict_backoff.delay)
+        return Again.after(self._pool_writer.conflict_backoff.delay)
 
     def step(self) -> Again:
         """Write the difference between the driver's pools and the slices in the cluster."""
@@ -276,7 +279,7 @@ class Publisher:
         if server_ready > Again.now() and not self._inbox.is_withdrawing:
             return server_ready
         self._writer.relist_if_uncertain()
-        idle = self._desired.pools == {} or self._inbox.is_withholding
+        idle = self._desired.pools == {} or self._inbox.only_devices_in_use
         conflict = self._conflicts.resolve(self._store.items(), self._writer.write_mark, idle=idle)
         if not conflict.is_done:
             self._last_error = self._conflicts.last_error
@@ -284,12 +287,13 @@ class Publisher:
                 self.withdrawn.set()  # the slices belong to another publisher
             return conflict
         if self._inbox.is_withdrawing:
-            return self._run({_WITHDRAW: self._delete_all})
+            return self._run_tasks({_WITHDRAW: self._delete_all})
         return self._publish()
 
     def _follow_lock(self) -> None:
         """Stand by or become the publisher, depending on who holds the lock."""
-        was_standby, self.standby = self.standby, not self._holds_lock()
+        was_standby = self.standby
+        self.standby = not self._holds_lock()
         if self.standby:
             self._last_error = ""
             if not was_standby:
@@ -301,20 +305,20 @@ class Publisher:
 
     def _publish(self) -> Again:
         """Publish each desired pool, and delete the slices of all other pools."""
-        is_withholding = self._inbox.is_withholding  # another thread may change it
-        if self._desired.pools is None and not is_withholding:
+        only_devices_in_use = self._inbox.only_devices_in_use  # another thread may change it
+        if self._desired.pools is None and not only_devices_in_use:
             self._last_error = "the driver has not reported its devices yet"
             return Again.on_change()
         self._writer.forget_owner()
         self.features.expire()
         self.features.read_version(self._api.minor_version)
         self._desired.follow_version(self.features.minor or NEWEST.minor)
-        validated_pools = self._collect_pools(is_withholding=is_withholding)
+        validated_pools = self._collect_pools(only_devices_in_use=only_devices_in_use)
         self._census.update(
             self._desired.reported_pools,
             self._retention.removed_in_use,
             valid_count=self._desired.valid_device_count,
-            is_withholding=is_withholding,
+            only_devices_in_use=only_devices_in_use,
         )
         if any(validated.pool.nodes is not Nodes.THIS for validated in validated_pools.values()):
             self._store.require(Scope.SHARED)
@@ -322,7 +326,7 @@ class Publisher:
             if not self._store.synced:
                 return Again.now()
         published_names = {item["spec"]["pool"]["name"] for item in self._store.items()}
-        pools = self._names.without_conflicts(
+        pools = self._pool_names.without_conflicts(
             [validated.pool for validated in validated_pools.values()], published_names
         )
         is_complete = True
@@ -330,15 +334,15 @@ class Publisher:
         if self._inbox.awaits_registration:
             is_complete = all(pool.name in published_names for pool in pools)
             pools = [pool for pool in pools if pool.name in published_names]
-        pools.sort(key=lambda pool: pool.name != self._pools.pacing.first)
+        pools.sort(key=lambda pool: pool.name != self._pool_writer.pacing.first)
         minor = self.features.minor or NEWEST.minor
-        publish = partial(self._pools.publish, is_withholding=is_withholding)
+        publish = partial(self._pool_writer.publish, only_devices_in_use=only_devices_in_use)
         tasks = {
             str(pool.name): partial(publish, validated_pools[pool.name], minor) for pool in pools
         }
-        names_to_keep = {pool.name for pool in pools} | self._desired.never_valid
-        again = self._run(
-            tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names_to_keep)}
+        names_to_keep = {pool.name for pool in pools} | self._desired.never_valid_pools
+        again = self._run_tasks(
+            tasks | {_DELETE_OTHERS: partial(self._pool_writer.delete_others, names_to_keep)}
         )
         if not again.is_done:
             return again
@@ -349,25 +353,26 @@ class Publisher:
         if not is_complete:
             _log.info("waiting for the kubelet before publishing")
             self._last_error = "new pools are published once a kubelet has registered the driver"
-        elif not self._names.confirm():
+        elif not self._pool_names.confirm():
             return Again.now()
         elif not self._synchronized:
             self._synchronized = True
             _log.info("slices synchronized", pools=pool_count)
         return min(self._retention.usage.next_check, self.features.next_retry())
 
-    def _collect_pools(self, *, is_withholding: bool) -> _Pools:
+    def _collect_pools(self, *, only_devices_in_use: bool) -> _Pools:
         pools: _Pools = {}
         if self._desired.pools is not None:
             pools = self._with_removed_pools(self._desired.pools)
-        if is_withholding:
+        if only_devices_in_use:
             pools |= self._pools_without_report()
         return pools
 
     def _with_removed_pools(self, valid: _Pools) -> _Pools:
         """Adds the pools that the driver no longer reports, but whose devices are still in use."""
-        pools, invalid = {name: v.pool for name, v in valid.items()}, self._desired.never_valid
-        removed = self._retention.removed_pools(self._pools.published(), pools, invalid)
+        pools = {name: v.pool for name, v in valid.items()}
+        invalid = self._desired.never_valid_pools
+        removed = self._retention.removed_pools(self._pool_writer.published(), pools, invalid)
         error = self._retention.usage.last_error
         self._events.log_new("failed to list claims", {"ResourceClaims": error})
         note = error and f"failed to list claims: {error}; removed devices stay published"
@@ -376,20 +381,20 @@ class Publisher:
 
     def _pools_without_report(self) -> _Pools:
         """Returns the published pools of which nothing newer is known, e.g. as discovery fails."""
-        published = self._pools.published()
+        published = self._pool_writer.published()
         self._retention.remember(published)
         names = {item.pool for item in published}
         if self._desired.pools is not None:
-            names &= self._desired.never_valid
+            names &= self._desired.never_valid_pools
         return {name: ValidatedPool(self._retention.last(name), {}) for name in sorted(names)}
 
     def _delete_all(self) -> None:
-        self._pools.delete_others()
+        self._pool_writer.delete_others()
         if not self.withdrawn.is_set():
             _log.info("all slices deleted")
         self.withdrawn.set()
 
-    def _run(self, tasks: Mapping[str, Callable[[], None]]) -> Again:
+    def _run_tasks(self, tasks: Mapping[str, Callable[[], None]]) -> Again:
         """Run the tasks in order, even after one has failed. Returns when the next step is due."""
         errors: dict[str, Exception] = {}
         again = Again.on_change()
@@ -411,13 +416,13 @@ class Publisher:
                 errors[name] = error
             if name not in errors or self._writer.writes_made > writes_before:
                 self._retries.reset(name)  # a half-written pool must not wait for long
-        self._retention.remember(self._pools.published())
+        self._retention.remember(self._pool_writer.published())
         self._retries.retain(tasks)
         self._metrics.features_unavailable.set(len(self.features.reasons()))
         if errors:
             return self._report_failure(errors, again)
         if again.is_done:
-            self._last_error = self._pools.none_accepted()
+            self._last_error = self._pool_writer.all_rejected_reason()
         return again
 
     def _report_failure(self, errors: Mapping[str, Exception], others: Again) -> Again:

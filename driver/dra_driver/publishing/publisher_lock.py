@@ -47,7 +47,8 @@ class NodeLock(PublisherLock):
         self._stopped = True
 
     def release(self) -> None:
-        self._stopped, self._held = True, False
+        self._stopped = True
+        self._held = False
         self._lock.release()
 
 

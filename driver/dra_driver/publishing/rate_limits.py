@@ -9,20 +9,24 @@ from typing import Final
 from dra_service.process.backoff import JitteredBackoff, TokenBucket
 from dra_service.process.retries import Again, Retry, retry_after
 
-#: Seconds until the first retry after a failure, and the longest pause between retries.
-RETRY_MIN, RETRY_MAX = 0.5, 30.0
+#: Seconds until the first retry after a failure.
+RETRY_MIN: Final = 0.5
+#: The longest pause between retries.
+RETRY_MAX: Final = 30.0
 BACKOFF: Final = JitteredBackoff(RETRY_MIN, RETRY_MAX)
-#: Writes that can be made without a pause, and then writes per second. A pool of 10,000 devices has
-#: 79 slices: all of them can be written without a pause, and again after three seconds or more.
-BURST, RATE = 100.0, 30.0
+#: Writes that can be made without a pause. A pool of 10,000 devices has 79 slices.
+BURST: Final = 100.0
+#: Writes per second after a burst. Such a pool can be written again after three seconds.
+RATE: Final = 30.0
 #: The longest pause after a change of a pool, in seconds. The pause is as long as the change took.
 PAUSE_MAX: Final = 5.0
 #: Seconds without a change of a pool after which the driver's last change counts as final.
 QUIET: Final = 0.5
-#: If another client changes a slice, the publisher corrects the slice after this many seconds, so
-#: that several changes need only one correction. While the client continues, the delay grows up to
-#: the second number.
-CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
+#: Seconds until the publisher corrects a slice that another client has changed. The delay lets one
+#: correction cover several changes.
+CORRECTION_DELAY: Final = 0.25
+#: While the other client continues, the delay grows up to this limit.
+CORRECTION_DELAY_MAX: Final = 4.0
 
 
 class RetrySchedule:
@@ -114,8 +118,8 @@ class PoolPacing:
         #: By pool: when its pause ends, and whether the pause may end earlier.
         self._pauses: dict[str, tuple[float, bool]] = {}
         #: By pool: seconds to add to its next pause.
-        self._owed: dict[str, float] = {}
-        self._began = 0.0
+        self._extra_pause: dict[str, float] = {}
+        self._started_at = 0.0
         #: The pool that waits for the write limit, or is incomplete, and has to be published first.
         self.first = ""
 
@@ -125,7 +129,7 @@ class PoolPacing:
             self.first = ""
         if not writes:
             return
-        now = self._began = self._clock()
+        now = self._started_at = self._clock()
         until, may_end_early = self._pauses.get(pool, (now, False))
         end = min(until, self._changed_at(pool) + QUIET) if may_end_early else until
         if end > now:
@@ -135,19 +139,23 @@ class PoolPacing:
             raise WriteDelayed(delay, others=True)
         self._pauses.pop(pool, None)  # an update that fails halfway must not be paused
         if until > now:
-            self._owed[pool] = until - now
+            self._extra_pause[pool] = until - now
 
     def abandon_if_outdated(self, pool: str, writes: int) -> None:
         """Raises WriteDelayed if the running update should start again with newer devices."""
         now = self._clock()
-        outdated = self._began < self._changed_at(pool) <= now - QUIET
-        if outdated and pool not in self._owed and not self._limit.delay(writes):
-            self._owed[pool] = now - self._began
+        outdated = self._started_at < self._changed_at(pool) <= now - QUIET
+        if outdated and pool not in self._extra_pause and not self._limit.delay(writes):
+            self._extra_pause[pool] = now - self._started_at
             self.first = pool
             raise WriteDelayed(0.0, others=True)
 
     def end(self, pool: str) -> None:
         """Finish a pool update, and start the pause before the next one."""
-        now, owed = self._clock(), self._owed.pop(pool, 0.0)
+        now = self._clock()
+        extra_pause = self._extra_pause.pop(pool, 0.0)
         self._pauses = {name: pause for name, pause in self._pauses.items() if pause[0] > now}
-        self._pauses[pool] = now + min(now - self._began + owed, PAUSE_MAX), not owed
+        self._pauses[pool] = (
+            now + min(now - self._started_at + extra_pause, PAUSE_MAX),
+            not extra_pause,
+        )

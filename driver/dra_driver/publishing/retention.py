@@ -31,17 +31,17 @@ from dra_driver.publishing.usage import DeviceUsage, Results
 
 _log = structlog.get_logger(__name__)
 
-_RECORD_VERSION: Final = 1
+_FILE_VERSION: Final = 1
 #: A key of the file. Without it, the file was not written when a taint was lifted.
 _TAINTS_CURRENT: Final = "taintsCurrent"
 #: Seconds between writes of the file if only attributes have changed.
 _ATTRIBUTES_INTERVAL: Final = 60.0
 
 #: Returns the devices of prepared claims, as their checkpoints describe them.
-Held = Callable[[], Mapping[DeviceId, Hardware]]
+ReadPreparedHardware = Callable[[], Mapping[DeviceId, Hardware]]
 
 
-class PublishedRecord:
+class PublishedFile:
     """Stores the last published pools in a file on the node. Errors are logged, not raised."""
 
     def __init__(self, path: Path, driver: DriverName, node: NodeName) -> None:
@@ -57,11 +57,13 @@ class PublishedRecord:
             files.remove_abandoned(abandoned)
         try:
             content = json.loads(self._path.read_bytes())
-            if content["version"] != _RECORD_VERSION:
+            if content["version"] != _FILE_VERSION:
                 raise ValueError(f"unknown file version {content['version']!r}")  # noqa: TRY301
             slices = [wire.published_slice(item) for item in content["slices"]]
             if not content.get(_TAINTS_CURRENT):
-                slices = [replace(s, devices=tuple(map(_not_evicting, s.devices))) for s in slices]
+                slices = [
+                    replace(s, devices=tuple(map(_without_no_execute, s.devices))) for s in slices
+                ]
         except FileNotFoundError:
             return []
         except (OSError, DraError, ValueError, LookupError, TypeError) as error:
@@ -93,7 +95,7 @@ class PublishedRecord:
             )
             for pool in pools
         ]
-        content = {"version": _RECORD_VERSION, _TAINTS_CURRENT: True, "slices": slices}
+        content = {"version": _FILE_VERSION, _TAINTS_CURRENT: True, "slices": slices}
         try:
             files.write_atomically(self._path, json.dumps(content).encode(), 0o600)
         except StorageError as error:
@@ -102,7 +104,7 @@ class PublishedRecord:
         return True
 
 
-def _not_evicting(device: Device) -> Device:
+def _without_no_execute(device: Device) -> Device:
     """Returns the device without its NoExecute taints, which may have been lifted since."""
     taints = tuple(t for t in device.taints if t.known_effect is not Effect.NO_EXECUTE)
     return replace(device, taints=taints)
@@ -115,13 +117,13 @@ class Retention:
         self,
         driver: DriverName,
         usage: DeviceUsage,
-        record: PublishedRecord | None,
+        published_file: PublishedFile | None,
         clock: Callable[[], float],
-        held: Held = dict,
+        prepared_hardware: ReadPreparedHardware = dict,
     ) -> None:
         self._driver = driver
-        self._record = record
-        self._held = held
+        self._file = published_file
+        self._prepared_hardware = prepared_hardware
         self._clock = clock
         self._published: dict[str, PublishedSlice] = {}
         self._last: dict[PoolName, Pool] = {}
@@ -129,8 +131,8 @@ class Retention:
         self._removed_at: dict[DeviceId, float] = {}
         self._loaded = False
         #: What the file has, or None if it must be written; and when it was written.
-        self._recorded: dict[PoolName, Pool] | None = None
-        self._recorded_at = -math.inf
+        self._saved_pools: dict[PoolName, Pool] | None = None
+        self._saved_at = -math.inf
         self.usage = usage
         #: The removed or invalid devices that claims are known to use, see :meth:`removed_pools`.
         self.removed_in_use: set[DeviceId] = set()
@@ -138,7 +140,7 @@ class Retention:
     def remember(self, published: Sequence[PublishedSlice]) -> None:
         """Remember the published devices, so that they can be restored if a slice is deleted."""
         if not self._loaded:  # not earlier: another instance may have published until now
-            self._last = {pool.name: pool for pool in self._record.read()} if self._record else {}
+            self._last = {pool.name: pool for pool in self._file.read()} if self._file else {}
             self._loaded = True
         changed: dict[PoolName, list[PublishedSlice]] = {}
         for item in published:
@@ -162,7 +164,7 @@ class Retention:
         """
         self.usage.start_round()
         self.remember(published)
-        self._remember_held()
+        self._remember_prepared()
         # All at once, so that one list of claims answers for all pools.
         removed = {
             DeviceId(self._driver, name, device)
@@ -176,12 +178,12 @@ class Retention:
         names = sorted({device.pool for device in allocations} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
-    def _remember_held(self) -> None:
+    def _remember_prepared(self) -> None:
         """Add the devices that only checkpoints describe, if the file and slices were lost."""
-        held = self._held()
-        pools = {device.pool for device in held}
+        prepared_hardware = self._prepared_hardware()
+        pools = {device.pool for device in prepared_hardware}
         remembered = {(pool, device.name) for pool in pools for device in self.last(pool).devices}
-        for device, hardware in held.items():
+        for device, hardware in prepared_hardware.items():
             if (device.pool, device.device) not in remembered:
                 last = self._last.get(device.pool) or Pool(device.pool, (), nodes=hardware.nodes)
                 # What was published since takes precedence.
@@ -244,22 +246,25 @@ class Retention:
 
     def _save(self) -> None:
         """Keep the file equal to the published pools. Changes of attributes alone may wait."""
-        if self._record is None:
+        if self._file is None:
             return
-        if self._recorded is not None and self._record.exists():
-            if self._recorded == self._last:
+        if self._saved_pools is not None and self._file.exists():
+            if self._saved_pools == self._last:
                 return
-            was_saved_recently = self._clock() < self._recorded_at + _ATTRIBUTES_INTERVAL
-            if was_saved_recently and _essentials(self._recorded) == _essentials(self._last):
+            was_saved_recently = self._clock() < self._saved_at + _ATTRIBUTES_INTERVAL
+            if was_saved_recently and _without_attributes(self._saved_pools) == _without_attributes(
+                self._last
+            ):
                 return
-        written = self._record.write(list(self._last.values()))
-        self._recorded, self._recorded_at = dict(self._last) if written else None, self._clock()
+        written = self._file.write(list(self._last.values()))
+        self._saved_pools = dict(self._last) if written else None
+        self._saved_at = self._clock()
 
 
 _essential_fields = attrgetter(*(f.name for f in fields(Device) if f.name != "attributes"))
 
 
-def _essentials(pools: Mapping[PoolName, Pool]) -> Mapping[PoolName, Any]:
+def _without_attributes(pools: Mapping[PoolName, Pool]) -> Mapping[PoolName, Any]:
     return {
         name: (replace(pool, devices=()), [_essential_fields(d) for d in pool.devices])
         for name, pool in pools.items()

@@ -32,9 +32,10 @@ from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds until an unavailable feature is tried again: if the server dropped its fields, and if the
-#: server rejected the slice.
-RETRY_DROPPED, RETRY_REJECTED = 600.0, 60.0
+#: Seconds until a feature is tried again if the server dropped its fields.
+RETRY_DROPPED: Final = 600.0
+#: Seconds until a feature is tried again if the server rejected the slice.
+RETRY_REJECTED: Final = 60.0
 #: Seconds between attempts with node-allocatable resources after a kubelet has started.
 _NODE_RETRIES: Final = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
 #: Features that may make a server reject a slice. Each dry run leaves out those of one line.
@@ -92,15 +93,19 @@ class ServerFeatures:
             self._retry_node()
         unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
         if now >= self._round_ends:
-            self._available, self._round_ends = set(), now + RETRY_DROPPED
+            self._available = set()
+            self._round_ends = now + RETRY_DROPPED
         elif len(unavailable) == len(self.unavailable):
             return
-        self.unavailable, self.round = unavailable, self.round + 1
+        self.unavailable = unavailable
+        self.round = self.round + 1
 
     def forget(self) -> None:
         """Try all features again, because the API server may have been restarted or upgraded."""
         self._is_version_current = False
-        self._available, self.unavailable, self.round = set(), {}, self.round + 1
+        self._available = set()
+        self.unavailable = {}
+        self.round = self.round + 1
 
     def forget_node(self) -> None:
         """Try node-allocatable resources again, because the kubelet may have been restarted.
@@ -171,7 +176,8 @@ class ServerFeatures:
     def _set_unavailable(self, gate: str, reason: str, seconds: float) -> None:
         self._available.discard(gate)
         self.unavailable = self.unavailable | {gate: self._clock() + seconds}
-        was_reported, self._reported[gate] = gate in self._reported, reason
+        was_reported = gate in self._reported
+        self._reported[gate] = reason
         if was_reported:  # reasons may differ each time
             return
         fields = features.fields_of(gate)

@@ -53,10 +53,8 @@ class SliceClient:
         # An empty value selects slices without nodeName.
         self._queries = {Scope.SHARED: {"fieldSelector": f"spec.driver={driver},spec.nodeName="}}
         if node:
-            own_slices, node_slices = (
-                f"spec.driver={driver},spec.nodeName={node}",
-                f"spec.nodeName={node}",
-            )
+            own_slices = f"spec.driver={driver},spec.nodeName={node}"
+            node_slices = f"spec.nodeName={node}"
             self._queries[Scope.NODE] = {
                 "fieldSelector": own_slices if others is None else node_slices
             }
@@ -126,7 +124,8 @@ class SliceClient:
                 )
             for row in page.get("rows") or []:
                 cells = dict(zip(columns, row["cells"], strict=True))
-                metadata, nodes = row["object"]["metadata"], owners(row["object"])
+                metadata = row["object"]["metadata"]
+                nodes = owners(row["object"])
                 if node := cells["Node"] or next(iter(nodes), ""):
                     created = str(metadata.get("creationTimestamp"))
                     yield NodePool(created, node, metadata["name"], cells["Pool"])
@@ -190,7 +189,7 @@ class SliceWatch:
             return
         with contextlib.suppress(NotPublishing):
             read = partial(self._api.list, self._scope)
-            for update in list_and_watch(read, self._changes, self._failed):
+            for update in list_and_watch(read, self._changes, self._back_off):
                 if isinstance(update, WatchEvent):
                     handle(update)
                     continue
@@ -206,7 +205,7 @@ class SliceWatch:
             lambda _: not self._stopping.is_set(), self._api.watch(self._scope, version)
         )
 
-    def _failed(self, error: Exception, failures: int) -> None:
+    def _back_off(self, error: Exception, failures: int) -> None:
         if not isinstance(error, ApiError | NotPublishing):
             _log.exception("unexpected error while watching slices")
         elif not isinstance(error, ApiExpired) and not self._stopping.is_set():

@@ -62,7 +62,8 @@ class SliceStore:
     def apply(self, event: WatchEvent) -> bool:
         """Store a watch event; returns whether another client has changed the slice."""
         metadata = event.object["metadata"]
-        name, uid = metadata["name"], metadata["uid"]
+        name = metadata["name"]
+        uid = metadata["uid"]
         _check(event.object)
         cached = self._items.get(name)
         if event.kind == "DELETED":
@@ -120,5 +121,6 @@ def _identity(item: Mapping[str, Any]) -> tuple[str, str]:
 
 def _newer(a: Mapping[str, Any], b: Mapping[str, Any]) -> bool:
     """Returns whether slice ``a`` is newer than ``b``, based on ``resourceVersion`` (KEP-5504)."""
-    first, second = a["metadata"]["resourceVersion"], b["metadata"]["resourceVersion"]
+    first = a["metadata"]["resourceVersion"]
+    second = b["metadata"]["resourceVersion"]
     return int(first) > int(second) if first.isdigit() and second.isdigit() else first != second

@@ -163,7 +163,8 @@ class SliceWriter:
         If another client has changed the slice since, returns the stored slice.
         """
         published = self.parse(item)
-        write, spec = self._writes.get(published.name), item["spec"]
+        write = self._writes.get(published.name)
+        spec = item["spec"]
         if write is None or (write.stored is not spec and write.stored != spec):
             return published
         known_times = taint_times.times(published.devices)

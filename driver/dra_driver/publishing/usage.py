@@ -27,14 +27,15 @@ from dra_service.process.retries import Again
 #: published, but it is forgotten only after a list of claims that was made at least this many
 #: seconds later: the scheduler may have allocated the device in the meantime.
 CHECK_INTERVAL: Final = 5.0
-#: After asking the API server, the pause is a multiple of the time that it took: one factor while
-#: it is unknown whether a removed device is in use, one while it is known.
-_PAUSE_UNKNOWN, _PAUSE_KNOWN = 4.0, 50.0
+#: After a request, the pause is this multiple of its duration while a device's use is unknown.
+_PAUSE_UNKNOWN: Final = 4.0
+#: The same multiple while its use is known.
+_PAUSE_KNOWN: Final = 50.0
 _GROUP: Final = f"/apis/{wire.API_VERSION}"
 
 Results = Sequence[AllocationResult]
 #: Returns the allocation results of the claims that are prepared on this node.
-Prepared = Callable[[], Mapping[ClaimUID, Results]]
+ReadPreparedResults = Callable[[], Mapping[ClaimUID, Results]]
 
 
 class AllocationClient:
@@ -60,7 +61,8 @@ class AllocationClient:
 
     def of(self, claim: ClaimReference) -> Results:
         """Returns the driver's allocation results in one claim; none if the claim is deleted."""
-        namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
+        namespace = quote(claim.namespace, safe="")
+        name = quote(claim.name, safe="")
         try:
             item = self._api.request(
                 "GET", f"{_GROUP}/namespaces/{namespace}/resourceclaims/{name}"
@@ -99,7 +101,7 @@ class DeviceUsage:
     """Checks whether claims still use devices that left their pool. Not thread-safe."""
 
     def __init__(
-        self, prepared: Prepared, allocated: AllocationClient, clock: Callable[[], float]
+        self, prepared: ReadPreparedResults, allocated: AllocationClient, clock: Callable[[], float]
     ) -> None:
         self._prepared = prepared
         self._api = allocated
@@ -107,7 +109,7 @@ class DeviceUsage:
         self._removed: dict[DeviceId, _Removed] = {}
         self._checked: set[DeviceId] = set()  # since the last start_round()
         self._allocated: dict[ClaimReference, Results] = {}
-        self._listed = self._next_if_unknown = self._next_if_known = -math.inf
+        self._listed_at = self._next_if_unknown = self._next_if_known = -math.inf
         #: Why claims cannot be read; empty if they can.
         self.last_error = ""
 
@@ -120,7 +122,8 @@ class DeviceUsage:
         self._removed = {d: t for d, t in self._removed.items() if d in self._checked}
         self._checked = set()
         if not self._removed:
-            self._allocated, self.last_error = {}, ""
+            self._allocated = {}
+            self.last_error = ""
 
     def prepared_devices(self) -> set[DeviceId]:
         return {r.device_id for rs in self._prepared().values() for r in rs if not r.admin_access}
@@ -137,7 +140,8 @@ class DeviceUsage:
         now = self._clock()
         for device in devices:
             state = self._removed.setdefault(device, _Removed(now))
-            state.published = now if device in published else state.published
+            if device in published:
+                state.published = now
         self._checked.update(devices)
         prepared = self._prepared()
         if now >= self._next_if_known:
@@ -155,7 +159,7 @@ class DeviceUsage:
 
         Returns whether the device is no longer tracked.
         """
-        settled = self._listed - self._removed[device].published >= CHECK_INTERVAL
+        settled = self._listed_at - self._removed[device].published >= CHECK_INTERVAL
         if settled:
             del self._removed[device]
         return settled
@@ -184,18 +188,18 @@ class DeviceUsage:
         return {device: results for device, results in matches.items() if results}
 
     def _must_list(
-        self, devices: Collection[DeviceId], found: Mapping[DeviceId, Results], now: float
+        self, devices: Collection[DeviceId], allocations: Mapping[DeviceId, Results], now: float
     ) -> bool:
         for device in devices:
             state = self._removed[device]
-            if device in found:  # further shares may be allocated, but not prepared yet
-                unknown = not state.listed and any(r.share_id for r in found[device])
+            if device in allocations:  # further shares may be allocated, but not prepared yet
+                unknown = not state.listed and any(r.share_id for r in allocations[device])
             else:
-                due = self._listed < state.published + CHECK_INTERVAL <= now
+                due = self._listed_at < state.published + CHECK_INTERVAL <= now
                 unknown = due or not state.confirmed
             if unknown and now >= self._next_if_unknown:
                 return True
-            if device not in found and now >= self._next_if_known:
+            if device not in allocations and now >= self._next_if_known:
                 return True
         return False
 
@@ -228,7 +232,8 @@ class DeviceUsage:
             self._allocated = {
                 claim: results for claim, results in listed if self._has_removed(results)
             }
-            self._listed, self.last_error = started_at, ""
+            self._listed_at = started_at
+            self.last_error = ""
             for state in self._removed.values():
                 state.listed = state.confirmed = True
         except ApiError as error:
@@ -237,8 +242,8 @@ class DeviceUsage:
         pause = max(CHECK_INTERVAL if self.last_error else 0.0, _PAUSE_UNKNOWN * duration)
         self._next_if_unknown = self._clock() + pause
 
-    def _pause(self, began: float) -> float:
+    def _pause(self, started_at: float) -> float:
         """Schedule the next routine check, and return how long this one took."""
-        duration = self._clock() - began
+        duration = self._clock() - started_at
         self._next_if_known = self._clock() + max(CHECK_INTERVAL, _PAUSE_KNOWN * duration)
         return duration

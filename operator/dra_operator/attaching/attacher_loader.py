@@ -62,9 +62,10 @@ def _entry_point(flag: str, name: str) -> EntryPoint:
         return installed[name]
     if _CLASS_PATH.fullmatch(name):
         return EntryPoint(name, name, GROUP)
-    known = ", ".join(sorted(installed)) or "none"
+    installed_names = ", ".join(sorted(installed)) or "none"
     raise InvalidValue(
-        f"{flag}: unknown attacher; installed: {known}; for your own class, use MODULE:CLASS"
+        f"{flag}: unknown attacher; installed: {installed_names}; "
+        "for your own class, use MODULE:CLASS"
     )
 
 

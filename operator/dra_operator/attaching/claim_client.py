@@ -61,7 +61,8 @@ class ClaimStatusClient:
                 "watch them"
             )
         root, _, plural = path.rpartition("/")
-        namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
+        namespace = quote(claim.namespace, safe="")
+        name = quote(claim.name, safe="")
         return f"{root}/namespaces/{namespace}/{plural}/{name}", root.rpartition("/")[2]
 
 

@@ -46,13 +46,14 @@ class ConditionWriter:
         self._api = api
         self._external = external
         self._metrics = metrics
-        for state in binding.ReportedState if external else ():
-            for result in ("written", "conflict"):
-                metrics.claim_condition_writes_total.labels(state=state.value, result=result)
+        if external:
+            for state in binding.ReportedState:
+                for result in ("written", "conflict"):
+                    metrics.claim_condition_writes_total.labels(state=state.value, result=result)
         self._now = now
         self._lock = threading.Lock()
         #: By UID of a claim. Writes for its devices would only make each other fail.
-        self._turns: weakref.WeakValueDictionary[str, threading.Lock] = (
+        self._claim_locks: weakref.WeakValueDictionary[str, threading.Lock] = (
             weakref.WeakValueDictionary()
         )
 
@@ -65,7 +66,7 @@ class ConditionWriter:
         conditions already report that the device is ready or has failed.
         """
         with self._lock:
-            claim_lock = self._turns.setdefault(target.claim.uid, threading.Lock())
+            claim_lock = self._claim_locks.setdefault(target.claim.uid, threading.Lock())
         with claim_lock:
             return self._write(target, report, deadline)
 

@@ -35,7 +35,7 @@ from dra_operator.attaching.condition_writer import ConditionWriter
 from dra_operator.attaching.device_taints import DeviceTaints
 from dra_operator.attaching.interfaces import Dependencies, Limits
 from dra_operator.attaching.reconciler import Reconciler, describe
-from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, AttachmentRecords
+from dra_operator.attaching.records import LONG_AGO, NEVER, AttachmentRecord, AttachmentRecords
 from dra_operator.cache.cluster import CachedObject
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES
@@ -93,7 +93,8 @@ class AttachmentController:
         external: ExternalConditions = {
             driver: frozenset(a.EXTERNAL_CONDITIONS) for driver, a in attachers.items()
         }
-        now, metrics = dependencies.clock.now, dependencies.metrics
+        now = dependencies.clock.now
+        metrics = dependencies.metrics
         self._records = AttachmentRecords(external, cluster, namespaces)
         self._taints = DeviceTaints(dependencies.rules, metrics, now, limits)
         self._reconciler = Reconciler(
@@ -107,8 +108,8 @@ class AttachmentController:
         )
         monotonic = dependencies.clock.monotonic
         self._running = {driver: RunningRequests(monotonic, STEPS) for driver in attachers}
-        self._list_at = dict.fromkeys(attachers, NOW)
-        self._reported_at = NOW
+        self._list_at = dict.fromkeys(attachers, LONG_AGO)
+        self._reported_at = LONG_AGO
         for driver in attachers:
             _export_zeros(metrics, driver)
 
@@ -136,7 +137,7 @@ class AttachmentController:
         with self._lock:
             for record in self._records.records.values():
                 if record.due == NEVER and record.owner.uid in claim_uids:
-                    record.due = NOW
+                    record.due = LONG_AGO
         self._dependencies.wake()
 
     # -- work
@@ -145,7 +146,7 @@ class AttachmentController:
         """Start the attach and detach calls that are due."""
         with self._lock:
             now = self._dependencies.clock.monotonic()
-            self._report(now)
+            self._update_metrics(now)
             if not self._dependencies.may_write():
                 self._records.stand_by()
                 return Again.on_change()
@@ -153,7 +154,7 @@ class AttachmentController:
             for driver, due_at in self._list_at.items():
                 if due_at <= now:
                     self._list_at[driver] = NEVER
-                    self._dependencies.submit_for(driver, partial(self._list, driver))
+                    self._dependencies.submit_for(driver, partial(self._list_attachments, driver))
             for name, uid in self._taints.expired_rules():
                 self._dependencies.submit(partial(self._delete_rule, name, uid))
             due = [
@@ -181,9 +182,10 @@ class AttachmentController:
         if self._dependencies.may_write():
             self._taints.delete_rule(name, uid)
 
-    def _list(self, driver: DriverName) -> None:
+    def _list_attachments(self, driver: DriverName) -> None:
         """List the fabric's attachments for one driver, and compare them with the claims."""
-        clock, result = self._dependencies.clock, "listed"
+        clock = self._dependencies.clock
+        result = "listed"
         listed_at = clock.monotonic()
         with self._lock:
             # Read first, because the list of attachments may be older than a later rule.
@@ -221,16 +223,17 @@ class AttachmentController:
                 # If the claim has changed in the meantime, ``due`` may already be earlier.
                 record.due = min(record.due, now + again.seconds)
             else:
-                record.due = NOW
+                record.due = LONG_AGO
 
-    def _report(self, now: float) -> None:
+    def _update_metrics(self, now: float) -> None:
         if now < self._reported_at + _REPORT_PERIOD:
             return
         self._reported_at = now
         count: Counter[tuple[str, str]] = Counter()
         oldest = dict.fromkeys(self._attachers, 0.0)
         for record in self._records.records.values():
-            driver, state = record.device.driver, _state(record)
+            driver = record.device.driver
+            state = _state(record)
             count[driver, state] += 1
             if state == "pending" and record.target is not None:
                 since = record.target.allocated_at or record.seen

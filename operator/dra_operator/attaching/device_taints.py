@@ -100,7 +100,8 @@ class DeviceTaints:
         except ApiError as error:
             if retry and error.retryable:
                 raise
-            created, reason = False, f"failed to create a DeviceTaintRule: {error}"
+            created = False
+            reason = f"failed to create a DeviceTaintRule: {error}"
         self._failures[device] = failures
         result = "tainted" if created else "no rule"
         self._metrics.temporary_taints_total.labels(result=result).inc()

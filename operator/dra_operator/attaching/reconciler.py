@@ -89,13 +89,13 @@ class Reconciler:
             return self._run_step(record, target)
         except ClaimChanged as changed:
             with self._lock:
-                self._records.take_answer(record, changed.claim, self._clock.now())
+                self._records.apply_response(record, changed.claim, self._clock.now())
             return Again.now()
         except ApiError as error:
             self._report_api_error(record, error)
             return self._retry(record, target, error)
         except Exception as error:  # noqa: BLE001 - an attacher can raise anything
-            _log.warning("attacher call failed", **_fields(record), error=describe(error))
+            _log.warning("attacher call failed", **_log_fields(record), error=describe(error))
             return self._retry(record, target, error)
 
     def _run_step(self, record: AttachmentRecord, target: AttachTarget) -> Again:
@@ -115,7 +115,7 @@ class Reconciler:
         if action is Action.FAIL:
             return self._fail(record, target)
         if action is Action.WAIT:
-            if not self._is_waiting(record):
+            if not self._waits_for_other_claim(record):
                 self._taint(record, target)
             return Again.on_change()
         return self._detach(record)
@@ -133,7 +133,7 @@ class Reconciler:
             return Again.after((min(start, self._deadline(record, target)) - now).total_seconds())
         if record.started_at is None:
             record.started_at = self._clock.monotonic()
-            _log.info("attachment started", **_fields(record), node=target.node)
+            _log.info("attachment started", **_log_fields(record), node=target.node)
             note = f"attaching {record.device} to node {target.node}"
             self._record_event(record, "Normal", "DeviceAttaching", note)
         reason = "AttachDelayed"
@@ -159,7 +159,7 @@ class Reconciler:
             return Again.now()
         ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
         try:
-            self._report(record, target, ready)
+            self._write_conditions(record, target, ready)
         except ApiError:
             record.unwritten = True
             raise
@@ -173,7 +173,7 @@ class Reconciler:
         if can_give_up and self._give_up_if_attached_elsewhere(record, target):
             return Again.now()
         message = describe(error)
-        _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
+        _log.info("device not attached yet", **_log_fields(record), reason=reason, error=message)
         self._report_progress(record, target, reason, message)
         return self._retry(record, target, error)
 
@@ -232,7 +232,7 @@ class Reconciler:
         self._set_failure(record, target, StatusReport(ReportedState.FAILED, _OTHER_CLAIM, message))
         return True
 
-    def _is_waiting(self, record: AttachmentRecord) -> bool:
+    def _waits_for_other_claim(self, record: AttachmentRecord) -> bool:
         with self._lock:
             return sharing.is_waiting(record, self._records.others(record))
 
@@ -240,7 +240,7 @@ class Reconciler:
         """Fail the allocation because of a NoExecute taint, without tainting or detaching."""
         failure = StatusReport(ReportedState.FAILED, binding.TAINTED, taint)
         if record.reported != failure:
-            self._report(record, target, failure)
+            self._write_conditions(record, target, failure)
             self._record_failure(record, failure)
         return Again.after(self._limits.poll)
 
@@ -274,7 +274,9 @@ class Reconciler:
         driver = record.device.driver
         self._metrics.attachments_finished_total.labels(driver=driver, result="attached").inc()
         self._metrics.attach_seconds_total.labels(driver=driver).inc(seconds)
-        _log.info("device attached", **_fields(record), node=target.node, seconds=round(seconds, 3))
+        _log.info(
+            "device attached", **_log_fields(record), node=target.node, seconds=round(seconds, 3)
+        )
         note = f"{record.device} attached to node {target.node} after {seconds:.1f} s"
         self._record_event(record, "Normal", "DeviceAttached", note)
 
@@ -282,8 +284,8 @@ class Reconciler:
         """Attach a ready device again if the fabric does not show it on its node alone."""
         if not (record.misplaced and target.node):
             return Again.on_change()
-        if record.lost and record.is_first(LOST):
-            _log.warning("attachment lost", **_fields(record), node=target.node)
+        if record.lost and record.mark_reported(LOST):
+            _log.warning("attachment lost", **_log_fields(record), node=target.node)
             note = (
                 f"{record.device} is no longer attached to node {target.node}; attaching it again"
             )
@@ -302,15 +304,16 @@ class Reconciler:
         device that was attached, for this claim or another, is sound: that counts as no failure.
         """
         if record.failure is None and not self._give_up_if_attached_elsewhere(record, target):
-            self._set_failure(record, target, self._timeout(record))
-        failure, api_error = record.failure, None
+            self._set_failure(record, target, self._timeout_failure(record))
+        failure = record.failure
+        api_error = None
         if failure is None:
             return Again.now()
         if failure.reason not in (_NOT_WRITTEN, _OTHER_CLAIM):
             self._taint(record, target)
         if record.reported != failure:
             try:
-                self._report(record, target, failure)
+                self._write_conditions(record, target, failure)
                 self._record_failure(record, failure)
             except ApiError as error:
                 api_error = error
@@ -319,14 +322,14 @@ class Reconciler:
             raise api_error
         return again
 
-    def _timeout(self, record: AttachmentRecord) -> StatusReport:
+    def _timeout_failure(self, record: AttachmentRecord) -> StatusReport:
         """Returns the failure to report once the deadline has passed, with its likely cause."""
         within = f"within {self._limits.deadline:g} s of the allocation"
         if record.unwritten:
             message = f"attached, but its condition could not be written {within}"
             return StatusReport(ReportedState.FAILED, _NOT_WRITTEN, message)
         own_seconds = self._clock.monotonic() - record.waited_at
-        if self._is_waiting(record) or own_seconds < self._limits.deadline / 2:
+        if self._waits_for_other_claim(record) or own_seconds < self._limits.deadline / 2:
             message = (
                 f"not attached {within}, because it was attached for another claim; run all pods "
                 "of a device on one node, also those with admin access"
@@ -335,10 +338,11 @@ class Reconciler:
         return StatusReport(ReportedState.FAILED, "AttachTimedOut", f"not attached {within}")
 
     def _record_failure(self, record: AttachmentRecord, failure: StatusReport) -> None:
-        driver, reason = record.device.driver, printable(failure.reason)
+        driver = record.device.driver
+        reason = printable(failure.reason)
         self._metrics.attachments_finished_total.labels(driver=driver, result=reason).inc()
         _log.warning(
-            "failed to attach device", **_fields(record), reason=reason, error=failure.message
+            "failed to attach device", **_log_fields(record), reason=reason, error=failure.message
         )
         note = f"failed to attach {record.device}: {reason}: {failure.message}"
         self._record_event(record, "Warning", "DeviceAttachFailed", note)
@@ -355,7 +359,7 @@ class Reconciler:
         """Stop using the attachment, and detach the device unless another claim uses it."""
         owner = record.attachment_owner
         if not self._is_used_by_others(record, owner):
-            if self._has_outdated_neighbour(record):
+            if self._is_ready_for_other_claim(record):
                 return Again.after(self._limits.poll)
             attacher = self._attachers[record.device.driver]
             progress = attacher.detach(record.device, owner, self._limits.call)
@@ -377,7 +381,7 @@ class Reconciler:
         with self._lock:
             return bool(sharing.users_of(owner, self._records.others(record)))
 
-    def _has_outdated_neighbour(self, record: AttachmentRecord) -> bool:
+    def _is_ready_for_other_claim(self, record: AttachmentRecord) -> bool:
         """Returns whether another claim of the device is ready, although the cache says pending.
 
         This asks the API server, because the previous leader may just have set the conditions.
@@ -398,7 +402,7 @@ class Reconciler:
         claim = self._conditions.find_claim(record.claim, record.device)
         if claim is not None:
             with self._lock:
-                is_applied = self._records.take_answer(record, claim, self._clock.now())
+                is_applied = self._records.apply_response(record, claim, self._clock.now())
                 return Again.on_change() if is_applied and record.target is None else Again.now()
         stays_attached = self._is_used_by_others(record, record.attachment_owner)
         again = self._detach(record)
@@ -412,13 +416,15 @@ class Reconciler:
             return Again.on_change()
         if record.listed or record.started_at is not None:
             self._metrics.detached_total.labels(driver=record.device.driver).inc()
-            _log.info("device detached", **_fields(record))
+            _log.info("device detached", **_log_fields(record))
             self._record_event(record, "Normal", "DeviceDetached", f"{record.device} detached")
         return Again.on_change()
 
     # -- conditions, logs and Events
 
-    def _report(self, record: AttachmentRecord, target: AttachTarget, report: StatusReport) -> None:
+    def _write_conditions(
+        self, record: AttachmentRecord, target: AttachTarget, report: StatusReport
+    ) -> None:
         """Write the device's conditions, and update the record from the server's response."""
         failed = report.state is ReportedState.FAILED
         deadline = None if failed else self._deadline(record, target)
@@ -428,11 +434,11 @@ class Reconciler:
                 record.reported = report
                 record.retry.reset()
                 record.reported_at = self._clock.monotonic()
-            self._records.take_answer(record, claim, self._clock.now())
+            self._records.apply_response(record, claim, self._clock.now())
 
     def _report_withdrawals(self, record: AttachmentRecord) -> None:
         with self._lock:
-            count = self._records.take_withdrawals(record.owner.uid)
+            count = self._records.pop_withdrawals(record.owner.uid)
         if not count:
             return
         note = (
@@ -440,7 +446,7 @@ class Reconciler:
             "none is tainted; if the scheduler has timed out, set "
             f"--attach-deadline ({self._limits.deadline:g} s) below its bindingTimeout"
         )
-        _log.warning("allocation withdrawn repeatedly", **_fields(record), reason=note)
+        _log.warning("allocation withdrawn repeatedly", **_log_fields(record), reason=note)
         self._record_event(record, "Warning", "DeviceAllocationWithdrawn", note)
 
     def _report_progress(
@@ -451,7 +457,7 @@ class Reconciler:
         if record.reported == report or recent:
             return
         try:
-            self._report(record, target, report)
+            self._write_conditions(record, target, report)
         except ApiError as error:  # attaching goes on at its own pace
             record.reported_at = self._clock.monotonic()
             self._report_api_error(record, error)
@@ -464,13 +470,13 @@ class Reconciler:
             reason = "DeviceConditionRefused"
             note = f"cannot write the conditions of {record.device}: {error}"
         else:
-            _log.info("API request failed, will retry", **_fields(record), error=str(error))
+            _log.info("API request failed, will retry", **_log_fields(record), error=str(error))
             return
         if isinstance(error, ApiForbidden):
             self._log_missing_permission(record.device.driver, error)
-        if record.is_first(reason):
+        if record.mark_reported(reason):
             _log.warning(
-                "binding condition not written", **_fields(record), reason=reason, note=note
+                "binding condition not written", **_log_fields(record), reason=reason, note=note
             )
             self._record_event(record, "Warning", reason, note)
 
@@ -493,7 +499,7 @@ def _check_node(target: AttachTarget) -> None:
         raise AttachFailed("NoNode", f"the allocation does not select a single node; {advice}")
 
 
-def _fields(record: AttachmentRecord) -> dict[str, str]:
+def _log_fields(record: AttachmentRecord) -> dict[str, str]:
     return {"claim": f"{record.owner.namespace}/{record.owner.name}", "device": str(record.device)}
 
 

@@ -27,9 +27,9 @@ Key = tuple[str, DeviceId]
 #: Monotonic times in the far future and the far past. A step that is due NEVER waits until the
 #: claim or the fabric changes, and one that is due in the past runs at once.
 NEVER: Final = float("inf")
-NOW: Final = float("-inf")
+LONG_AGO: Final = float("-inf")
 #: A claim gets a warning once this many of its allocations have been withdrawn.
-_WITHDRAWALS: Final = 2
+_WITHDRAWALS_UNTIL_WARNING: Final = 2
 
 
 @dataclass(slots=True)
@@ -47,15 +47,15 @@ class AttachmentRecord:
     #: The attachment that the claim uses, if one is known. Its owner can be another claim.
     attachment: Attachment | None = None
     #: When an attachment of another claim was last in the way.
-    waited_at: float = NOW
+    waited_at: float = LONG_AGO
     #: When to run the next step.
-    due: float = NOW
+    due: float = LONG_AGO
     #: Whether a step is running.
     busy: bool = False
     #: Whether the claim has changed since that step began.
-    has_news: bool = False
+    claim_changed: bool = False
     #: When the last step ended.
-    reconciled_at: float = NOW
+    reconciled_at: float = LONG_AGO
     #: When the first attempt to attach the device began.
     started_at: float | None = None
     retry: Retry = field(default_factory=Retry)
@@ -63,7 +63,7 @@ class AttachmentRecord:
     failure: StatusReport | None = None
     #: The last report that was written to the claim.
     reported: StatusReport | None = None
-    reported_at: float = NOW
+    reported_at: float = LONG_AGO
     #: The last attempt has attached and verified the device, but could not write that.
     unwritten: bool = False
     tainted: bool = False
@@ -118,15 +118,17 @@ class AttachmentRecord:
 
     def reset(self, target: AttachTarget, now: datetime) -> None:
         """Clear all progress and failures. Call this when the device has a new allocation."""
-        self.target, self.seen, self.started_at = target, now, None
+        self.target = target
+        self.seen = now
+        self.started_at = None
         self.failure = self.reported = self.attachment = None
-        self.waited_at = NOW
-        self.reported_at = self.due = NOW
+        self.waited_at = LONG_AGO
+        self.reported_at = self.due = LONG_AGO
         self.retry.reset()
         self.unwritten = self.tainted = self.misplaced = self.lost = False
         self.reported_reasons.clear()
 
-    def is_first(self, reason: str) -> bool:
+    def mark_reported(self, reason: str) -> bool:
         """Note that an Event with this reason is sent. Returns False if one was sent already."""
         if reason in self.reported_reasons:
             return False
@@ -174,7 +176,9 @@ class AttachmentRecords:
         return [self.records[uid, record.device] for uid in uids if uid != record.owner.uid]
 
     def begin_step(self, record: AttachmentRecord) -> None:
-        record.busy, record.has_news, record.due = True, False, NEVER
+        record.busy = True
+        record.claim_changed = False
+        record.due = NEVER
         self._busy.setdefault(record.owner.uid, set()).add(record.device)
         self.busy_devices.add(record.device)
 
@@ -183,7 +187,7 @@ class AttachmentRecords:
         self.busy_devices.discard(record.device)
         discard(self._busy, record.owner.uid, record.device)
 
-    def take_answer(
+    def apply_response(
         self, record: AttachmentRecord, claim: ClaimInUse | None, now: datetime
     ) -> bool:
         """Update the records from the claim that a step has read, which is None if it is deleted.
@@ -191,23 +195,27 @@ class AttachmentRecords:
         Returns False, and ignores the response, if the claim has changed since the step began: the
         response may be older than that change.
         """
-        if record.has_news:
+        if record.claim_changed:
             return False
         if claim is None:
             self.remove(record.owner.uid)
         else:
             self.update(claim, now)
-        record.has_news = False
+        record.claim_changed = False
         return True
 
-    def _note_news(self, uid: str) -> None:
+    def _note_claim_change(self, uid: str) -> None:
         for device in self._busy.get(uid, ()):
             if record := self.records.get((uid, device)):
-                record.has_news = True
+                record.claim_changed = True
 
-    def take_withdrawals(self, uid: str) -> int:
+    def pop_withdrawals(self, uid: str) -> int:
         """Returns and resets the claim's count of withdrawn allocations, or 0 while it is low."""
-        return self._withdrawals.pop(uid) if self._withdrawals[uid] >= _WITHDRAWALS else 0
+        return (
+            self._withdrawals.pop(uid)
+            if self._withdrawals[uid] >= _WITHDRAWALS_UNTIL_WARNING
+            else 0
+        )
 
     def _count_withdrawal(self, uid: str, targets: Mapping[DeviceId, AttachTarget]) -> None:
         if uid in self._failed_claims:
@@ -222,7 +230,7 @@ class AttachmentRecords:
     def update(self, claim: ClaimInUse, now: datetime) -> bool:
         """Track the claim's devices that need attaching. Returns whether it has or had any."""
         targets = binding.attach_targets(claim, self._external)
-        self._note_news(claim.uid)
+        self._note_claim_change(claim.uid)
         self._count_withdrawal(claim.uid, targets)
         self._failed_claims.discard(claim.uid)
         if targets and binding.has_failure(claim):
@@ -243,17 +251,18 @@ class AttachmentRecords:
         if record is None:
             owner = AttachmentOwner(self._cluster, claim.namespace, claim.name, claim.uid)
             record = self._add(AttachmentRecord(device, owner, now))
-        previous_target, previous_state = record.target, record.condition_state
+        previous_target = record.target
+        previous_state = record.condition_state
         record.statuses = claim.devices
         if previous_target is None or not previous_target.same_allocation(target):
             record.reset(target, now)
             return
         record.target = target
         if record.condition_state is not previous_state:
-            record.due = NOW
+            record.due = LONG_AGO
 
     def remove(self, uid: str) -> None:
-        self._note_news(uid)
+        self._note_claim_change(uid)
         self._withdrawals.pop(uid, None)
         self._failed_claims.discard(uid)
         for device in self._devices_by_claim.pop(uid, frozenset()):
@@ -261,7 +270,8 @@ class AttachmentRecords:
 
     def _release(self, uid: str, device: DeviceId) -> None:
         record = self.records[uid, device]
-        record.target, record.due = None, NOW
+        record.target = None
+        record.due = LONG_AGO
 
     def stand_by(self) -> None:
         """Forget what is attached and what waits to be detached: the leader changes both."""
@@ -309,17 +319,25 @@ class AttachmentRecords:
             return  # its next step decides whether it may join them
         record.attachment = attachment
 
-    def _compare_record(self, record: AttachmentRecord, of_device: list[Attachment]) -> None:
-        nodes = [item.node for item in of_device if item.owner.uid == record.attachment_owner.uid]
+    def _compare_record(
+        self, record: AttachmentRecord, device_attachments: list[Attachment]
+    ) -> None:
+        nodes = [
+            item.node
+            for item in device_attachments
+            if item.owner.uid == record.attachment_owner.uid
+        ]
         record.listed = bool(nodes)
         target = record.target
         if target is None:
-            record.due = NOW
+            record.due = LONG_AGO
         elif record.condition_state is ConditionState.READY:
-            record.misplaced, record.lost = nodes != [target.node], target.node not in nodes
-            record.due = NOW if record.misplaced else record.due
+            record.misplaced = nodes != [target.node]
+            record.lost = target.node not in nodes
+            if record.misplaced:
+                record.due = LONG_AGO
         elif record.listed and record.due == NEVER:
-            record.due = NOW
+            record.due = LONG_AGO
 
     def _is_ours(self, owner: AttachmentOwner) -> bool:
         return owner.cluster == self._cluster and (
@@ -327,14 +345,16 @@ class AttachmentRecords:
         )
 
 
-def _attachment_of(record: AttachmentRecord, of_device: list[Attachment]) -> Attachment | None:
+def _attachment_of(
+    record: AttachmentRecord, device_attachments: list[Attachment]
+) -> Attachment | None:
     """Returns the listed attachment that the claim uses, preferring one made for this claim.
 
     If the claim's pod may be running, another claim's attachment on the same node also counts.
     """
-    candidates = [item for item in of_device if item.owner.uid == record.owner.uid]
+    candidates = [item for item in device_attachments if item.owner.uid == record.owner.uid]
     if record.condition_state not in (ConditionState.PENDING, ConditionState.FAILED):
-        candidates += of_device
+        candidates += device_attachments
     for item in candidates:
         if record.target is None or item.node == record.target.node:
             return item

@@ -24,7 +24,7 @@ from dra_core.names import DeviceName, DriverName, PodUID, PoolName
 from dra_core.pools import taints
 from dra_core.pools.taints import EffectiveTaint, Selection, TolerationSemantics
 from dra_operator.cache.pools import (
-    Pool,
+    PoolId,
     PoolState,
     StoredPool,
     StoredSlice,
@@ -37,7 +37,7 @@ K = TypeVar("K")
 T = TypeVar("T")
 
 #: The UID of a rule or slice, and a pool. ``--pool-share`` applies to each group separately.
-EvictionGroup = tuple[str, Pool]
+EvictionGroup = tuple[str, PoolId]
 NamespacedName = tuple[str, str]
 CachedObject = Pod | ClaimInUse | SliceTaints | DeviceTaintRule
 PodUIDs = frozenset[PodUID]
@@ -76,12 +76,12 @@ class ClusterCache:
         #: The UIDs in the order of their arrival. All but the last are about to be removed.
         self._claims_by_name: dict[NamespacedName, tuple[str, ...]] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
-        self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}
-        self._slices_by_pool: dict[Pool, set[str]] = {}
-        self._tainted_slices: dict[Pool, set[str]] = {}
-        self._taints_by_pool: dict[Pool, taints.Taints] = {}
+        self._claims_by_device: dict[PoolId, dict[str, set[str]]] = {}
+        self._slices_by_pool: dict[PoolId, set[str]] = {}
+        self._tainted_slices: dict[PoolId, set[str]] = {}
+        self._taints_by_pool: dict[PoolId, taints.Taints] = {}
         #: Made when somebody asks, since a pool can have thousands of slices that arrive singly.
-        self._pools: dict[Pool, StoredPool] = {}
+        self._pools: dict[PoolId, StoredPool] = {}
 
     # -- updates
 
@@ -210,7 +210,7 @@ class ClusterCache:
         discard(self._tainted_slices, (item.driver, item.pool), uid)
         return self._pool_changed((item.driver, item.pool))
 
-    def _pool_changed(self, pool: Pool) -> PodUIDs:
+    def _pool_changed(self, pool: PoolId) -> PodUIDs:
         """Recompute the taints of a pool. Returns the pods on devices whose taints have changed."""
         old = self._taints_by_pool.get(pool)
         if old == {} and pool in self._slices_by_pool and pool not in self._tainted_slices:
@@ -262,7 +262,7 @@ class ClusterCache:
             for decision in eviction.decide(claim, [pod], taints_of, self._semantics)
         ]
 
-    def taint_awaiting(self, claim_uid: str) -> eviction.Cause | None:
+    def avoidable_taint(self, claim_uid: str) -> eviction.Cause | None:
         """Returns a NoExecute taint that the claim's pods would avoid with another allocation.
 
         Returns None unless the claim has a pod that waits to be bound, and no bound pod.
@@ -271,11 +271,11 @@ class ClusterCache:
         if claim is None:
             return None
         _, bound = self._use(claim)
-        if bound or claim_uid not in self.awaited_claims(self._pods_of_claim(claim)):
+        if bound or claim_uid not in self.claims_of_unbound_pods(self._pods_of_claim(claim)):
             return None
         return eviction.avoidable_cause(claim, self.taints_of)
 
-    def awaited_claims(self, pod_uids: PodUIDs) -> set[str]:
+    def claims_of_unbound_pods(self, pod_uids: PodUIDs) -> set[str]:
         """Returns the UIDs of the claims of those pods that are not bound yet."""
         pods = (self.pods[uid] for uid in pod_uids if not self.pods[uid].node)
         claims = (self.find_claim(pod.namespace, item.name) for pod in pods for item in pod.claims)
@@ -314,7 +314,7 @@ class ClusterCache:
             return False
         return self._now() >= since + timedelta(seconds=eviction.termination_seconds(pod))
 
-    def pods_using(self, pool: Pool) -> list[Pod]:
+    def pods_using(self, pool: PoolId) -> list[Pod]:
         pods = (self.pods[uid] for uid in self.pods_with(self._allocated((*pool, None))))
         return [pod for pod in pods if pod.node and not pod.finished]
 
@@ -362,19 +362,19 @@ class ClusterCache:
                     tainted.update(DeviceId(*pool, name) for name in names)
         return tainted
 
-    def _names(self, pool: Pool) -> frozenset[DeviceName]:
+    def _names(self, pool: PoolId) -> frozenset[DeviceName]:
         return taints.device_names(self._summaries(pool))
 
-    def _summaries(self, pool: Pool) -> list[SliceTaints]:
+    def _summaries(self, pool: PoolId) -> list[SliceTaints]:
         return [self._slices[uid].summary for uid in self._slices_by_pool.get(pool, ())]
 
-    def is_published(self, pool: Pool) -> bool:
+    def is_published(self, pool: PoolId) -> bool:
         return pool in self._slices_by_pool
 
-    def published_pools(self, selection: Selection) -> list[Pool]:
+    def published_pools(self, selection: Selection) -> list[PoolId]:
         return _pools(self._slices_by_pool, selection)
 
-    def pool(self, pool: Pool) -> StoredPool:
+    def pool(self, pool: PoolId) -> StoredPool:
         if pool not in self._slices_by_pool:
             return StoredPool(pool)
         if pool not in self._pools:
@@ -386,7 +386,7 @@ class ClusterCache:
         """Returns the published pools. An empty ``driver`` or ``name`` matches all."""
         return list(map(self.pool, self.published_pools((driver or None, name or None, None))))
 
-    def node_of(self, pool: Pool) -> str:
+    def node_of(self, pool: PoolId) -> str:
         """Returns the ``nodeName`` of one of its slices, or ""."""
         uid = next(iter(self._slices_by_pool.get(pool, ())), None)
         return self._slices[uid].summary.node if uid else ""
@@ -401,7 +401,7 @@ class ClusterCache:
         overdue = frozenset(pod for _, pods in claims for pod in pods if self._is_overdue(pod))
         return PoolState(pool, rules, rule_taints, claims, overdue)
 
-    def objects_of(self, pool: Pool) -> PoolObjects:
+    def objects_of(self, pool: PoolId) -> PoolObjects:
         """Returns a pool's slices, claims and rules. They never change, so they need no lock."""
         slices = self._summaries(pool)
         rules = (self._rules.by_key[uid] for uid in self._rules.for_pool(*pool))
@@ -436,7 +436,8 @@ class ClusterCache:
         selection = taints.selection(rule.spec)
         if selection is None:
             return RulePreview(0, 0, 0, 0)
-        published, name = 0, selection[2]
+        published = 0
+        name = selection[2]
         for pool in _pools(self._slices_by_pool, selection):
             names = self._names(pool)
             published += len(names) if name is None else name in names
@@ -457,8 +458,10 @@ class ClusterCache:
         name = selection[2]
         for pool in _pools(self._claims_by_device, selection):
             names = self._claims_by_device[pool].keys()
-            for device_name in names if name is None else names & {name}:
-                yield DeviceId(*pool, DeviceName(device_name))
+            if name is None:
+                yield from (DeviceId(*pool, DeviceName(device)) for device in names)
+            elif name in names:
+                yield DeviceId(*pool, DeviceName(name))
 
     def _claims_with(self, devices: Iterable[DeviceId]) -> list[ClaimInUse]:
         index = self._claims_by_device
@@ -469,12 +472,12 @@ class ClusterCache:
         return NO_PODS.union(*map(self._pods_of_claim, self._claims_with(devices)))
 
 
-def _pools(known: Collection[Pool], selection: Selection) -> list[Pool]:
+def _pools(pool_ids: Collection[PoolId], selection: Selection) -> list[PoolId]:
     driver, name, _ = selection
     if driver is None or name is None:
-        return [pool for pool in known if driver in (None, pool[0]) and name in (None, pool[1])]
+        return [pool for pool in pool_ids if driver in (None, pool[0]) and name in (None, pool[1])]
     pool = DriverName(driver), PoolName(name)
-    return [pool] if pool in known else []
+    return [pool] if pool in pool_ids else []
 
 
 def discard(index: dict[K, set[T]], key: K, item: T) -> None:

@@ -46,13 +46,13 @@ class Drained:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class AllClaimsCached:
     """States that the store has every claim that uses one of the selected devices."""
 
     selection: Selection
 
 
-Statement = Drained | Known
+Statement = Drained | AllClaimsCached
 
 
 def taints_of(rules: Iterable[DeviceTaintRule]) -> frozenset[tuple[str, DeviceId]]:
@@ -140,7 +140,7 @@ class Confirmations:
             self._read_if_due()
         if not self._has_answer(question):
             return self._unanswered(question)
-        if isinstance(statement, Known):
+        if isinstance(statement, AllClaimsCached):
             question.doubt = self._find_unknown_claim(statement, self._latest)
         else:
             question.doubt = self._compare(statement, self._latest)
@@ -218,8 +218,8 @@ class Confirmations:
                     return _missed_claim(claim, device)
         return None
 
-    def _find_unknown_claim(self, known: Known, read: _Read) -> Doubt | None:
-        driver, pool, name = known.selection
+    def _find_unknown_claim(self, statement: AllClaimsCached, read: _Read) -> Doubt | None:
+        driver, pool, name = statement.selection
         for pool_id, claims in read.claims.items():
             if driver not in (None, pool_id[0]) or pool not in (None, pool_id[1]):
                 continue

@@ -61,7 +61,7 @@ class ResourceDiscovery:
     ) -> None:
         self._repeat = repeat
         self._api = api
-        self._own = own
+        self._custom_plurals = own
         self._namespaces = namespaces
 
     def discover(self) -> ServedResources:
@@ -70,9 +70,13 @@ class ResourceDiscovery:
         unwatched: dict[str, str] = {}
         served = {PODS: Resource("", "v1", PODS), **self._served()}
         # These are optional. They need all namespaces, or devices in use could look drained.
-        own = maintenance.GROUP, maintenance.VERSION
-        installed = () if self._namespaces else self._plurals(*own)
-        served |= {plural: Resource(*own, plural) for plural in self._own if plural in installed}
+        group_version = maintenance.GROUP, maintenance.VERSION
+        installed = () if self._namespaces else self._plurals(*group_version)
+        served |= {
+            plural: Resource(*group_version, plural)
+            for plural in self._custom_plurals
+            if plural in installed
+        }
         for plural in dict.fromkeys((PODS, *_KINDS, *served)):
             resource = served.get(plural)
             if resource is None:
@@ -85,7 +89,7 @@ class ResourceDiscovery:
 
     def has_all(self, served: ServedResources) -> bool:
         """Returns whether no resource is missing that a further discovery could find."""
-        has_own = bool(self._namespaces) or served.watched.keys() >= set(self._own)
+        has_own = bool(self._namespaces) or served.watched.keys() >= set(self._custom_plurals)
         return has_own and not served.unwatched
 
     def _served(self) -> dict[str, Resource]:

@@ -14,7 +14,7 @@ from typing import Final
 _YOUNG_BYTES: Final = 2 * 2**20
 #: One in this many collections is a full one. It frees what was in use during the others, and
 #: takes as long as the store is large.
-_COMPLETE: Final = 128
+_FULL_COLLECTION_EVERY: Final = 128
 #: Bytes of the handlers' JSON between two collections of what has survived a young collection.
 _MIDDLE_BYTES: Final = 4 * _YOUNG_BYTES
 #: Bytes of the handlers' JSON between two complete collections, for each block of Python's heap.
@@ -29,13 +29,13 @@ class Garbage:
         self._bytes = 0
         self._collections = 0
 
-    def expect(self, size: int) -> None:
+    def count_bytes(self, size: int) -> None:
         """Count ``size`` bytes of JSON that kopf is about to get, and collect garbage if due."""
         self._bytes += size
         if self._bytes >= _YOUNG_BYTES:
             self._bytes = 0
             self._collections += 1
-            gc.collect(1 if self._collections % _COMPLETE else 2)
+            gc.collect(1 if self._collections % _FULL_COLLECTION_EVERY else 2)
 
 
 class HandlerGarbage:
@@ -50,7 +50,7 @@ class HandlerGarbage:
         #: For each generation, the value of ``_bytes`` when it was last collected.
         self._collected_at = [0, 0, 0]
 
-    def expect(self, size: int) -> None:
+    def count_bytes(self, size: int) -> None:
         """Count ``size`` bytes of JSON that kopf is about to get, and collect garbage if due."""
         self._bytes += size
         if self._bytes_since(0) < _YOUNG_BYTES:

@@ -26,11 +26,11 @@ def read_page(api: ApiClient, path: str, token: str, *, metadata_only: bool = Fa
     return checked_page(path, api.request("GET", path, query))
 
 
-def checked_page(path: str, answer: JSON) -> JSON:
+def checked_page(path: str, response: JSON) -> JSON:
     """Returns the response as a page of a list, or raises ApiUnavailable if it is not one.
 
     Any other JSON would otherwise pass for a list without objects.
     """
-    if not (answer.get("metadata") or {}).get("resourceVersion"):
+    if not (response.get("metadata") or {}).get("resourceVersion"):
         raise ApiUnavailable(f"GET {path}: the answer is not a list: it has no resourceVersion")
-    return answer | {"items": answer.get("items") or []}
+    return response | {"items": response.get("items") or []}

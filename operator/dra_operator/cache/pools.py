@@ -22,7 +22,7 @@ from dra_core.pools.taints import EffectiveTaint, Taints
 from dra_core.wire import JSON
 from dra_core.wire.versions import GROUP
 
-Pool = tuple[DriverName, PoolName]
+PoolId = tuple[DriverName, PoolName]
 
 _KIND: Final = {"apiVersion": f"{GROUP}/v1", "kind": "ResourceSlice"}
 
@@ -71,7 +71,7 @@ class StoredPool:
     Each change of a slice gives a new instance.
     """
 
-    id: Pool
+    id: PoolId
     slices: tuple[StoredSlice, ...] = ()
     #: The taints in its slices, without those of rules.
     taints: Taints = field(default_factory=dict)

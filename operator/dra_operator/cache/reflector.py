@@ -33,7 +33,7 @@ GRACE: Final = 4.0
 
 
 @dataclass(slots=True)
-class _List:
+class _RunningList:
     #: The UIDs that were known at its beginning, and have been on no page.
     missing: set[str]
     #: The UIDs that kopf has got, and not delivered yet.
@@ -67,8 +67,8 @@ class Reflector:
         #: The UIDs of the pods that have ever needed a device.
         self._wanted_pods: set[str] = set()
         #: The resourceVersion of the last list, event or bookmark.
-        self._position = 0
-        self._list: _List | None = None
+        self._last_version = 0
+        self._list: _RunningList | None = None
         self._comparison: _Comparison | None = None
         #: Whether a list has replaced what the store had.
         self.is_synced = False
@@ -111,10 +111,10 @@ class Reflector:
             return wanted
 
     def _begin_list(self, version: int) -> None:
-        if version < self._position:
+        if version < self._last_version:
             self._distrust_versions(version)
-        self._position = version
-        self._list = _List(missing=set(self._versions))
+        self._last_version = version
+        self._list = _RunningList(missing=set(self._versions))
         self._comparison = None
         self.needs_list = False
         self.needs_comparison = False
@@ -122,7 +122,7 @@ class Reflector:
     def receive_event(self, kind: str, item: JSON) -> bool:
         """Returns whether kopf is to deliver the object."""
         with self._lock:
-            self._position = max(self._position, resource_version(item["metadata"]))
+            self._last_version = max(self._last_version, resource_version(item["metadata"]))
             return kind != "BOOKMARK" and self._admit(kind, item)
 
     def _admit(self, kind: str | None, item: JSON) -> bool:
@@ -138,7 +138,7 @@ class Reflector:
         if uid in self._wanted_pods or _may_need_devices(item):
             self._wanted_pods.add(uid)
             return True
-        self._record(kind, item)
+        self._note_version(kind, item)
         return False
 
     # -- from kopf
@@ -152,14 +152,14 @@ class Reflector:
         with self._lock:
             try:
                 if uid in self._versions:  # or a list has shown since that the object is gone
-                    self._record(kind, item)
+                    self._note_version(kind, item)
                     self._store.handle(self.plural, kind, item)
             finally:
                 if self._list and kind is None:
                     self._list.undelivered.discard(uid)
                     self._replace_if_finished()
 
-    def _record(self, kind: str | None, item: Mapping[str, Any]) -> None:
+    def _note_version(self, kind: str | None, item: Mapping[str, Any]) -> None:
         uid = item["metadata"]["uid"]
         self.progressed_at = time.monotonic()
         if self._comparison:
@@ -207,7 +207,7 @@ class Reflector:
         comparison = _Comparison()
         with self._lock:
             self._comparison = comparison
-            position = self._position
+            position = self._last_version
             unlisted = dict(self._versions)
         try:
             for page in pages:
@@ -237,7 +237,7 @@ class Reflector:
                 return True
             missed = comparison.differing - comparison.changed
             since = comparison.ended_at
-            if self._position < comparison.server_version:  # it may be working off a backlog
+            if self._last_version < comparison.server_version:  # it may be working off a backlog
                 since = max(since, self.progressed_at)
             if missed and time.monotonic() < since + GRACE:
                 return False
@@ -259,11 +259,11 @@ class Reflector:
         _log.warning(
             "resourceVersion of the API server has gone backwards, listing again",
             resource=self.plural,
-            before=self._position,
+            before=self._last_version,
             now=server_version,
         )
         self._versions = dict.fromkeys(self._versions, _UNHANDLED)
-        self._position = 0
+        self._last_version = 0
         self._comparison = None
         self.is_synced = False
         self.needs_list = True

@@ -115,7 +115,8 @@ class _CurrentTls(ssl.SSLContext):
 
     @classmethod
     def of(cls, credentials: Credentials) -> _CurrentTls:
-        context, name = cls(ssl.PROTOCOL_TLS_CLIENT), credentials.server_name
+        context = cls(ssl.PROTOCOL_TLS_CLIENT)
+        name = credentials.server_name
         context.names = {urlsplit(credentials.url).hostname: name} if name else {}
         return context
 

@@ -24,7 +24,7 @@ from dra_service.kube.api_errors import api_error
 #: After this event kopf lists the one resource again.
 _EXPIRED: Final = {"type": "ERROR", "object": {"code": HTTPStatus.GONE}}
 #: A watch has failed if it ends within this many seconds, and has brought no change.
-_SHORT: Final = 1.0
+_MIN_DURATION: Final = 1.0
 #: After this many bytes of events, reading waits for kopf.
 _QUEUED_BYTES: Final = 2**20
 #: kopf has nothing to do if it delivers no object within this many turns of the event loop.
@@ -52,7 +52,7 @@ class WatchEvents:
         self._garbage = garbage
         self._on_working = on_working
         self._on_error = on_error
-        self._what = f"watch of {reflector.plural}"
+        self._description = f"watch of {reflector.plural}"
         self._has_changes = False
         #: What kopf has got since it last had nothing to do.
         self._queued_bytes = 0
@@ -79,11 +79,11 @@ class WatchEvents:
             if not isinstance(error, ApiBusy):  # resuming could meet the same line again
                 self._reflector.needs_list = True
         finally:
-            has_worked = self._has_changes or time.monotonic() >= opened_at + _SHORT
+            has_worked = self._has_changes or time.monotonic() >= opened_at + _MIN_DURATION
             if has_worked:
                 self._on_working()
         if failure or not has_worked:
-            self._on_error(failure or ApiUnavailable(f"{self._what}: it ended at once"))
+            self._on_error(failure or ApiUnavailable(f"{self._description}: it ended at once"))
         if self._reflector.needs_list:
             yield json.dumps(_EXPIRED).encode() + b"\n"
 
@@ -120,11 +120,11 @@ class WatchEvents:
                 raise self._error(item)
             is_wanted = self._reflector.receive_event(kind, item)
         except (AttributeError, LookupError, TypeError, ValueError) as error:
-            raise ApiUnavailable(f"{self._what}: a line is not an event") from error
+            raise ApiUnavailable(f"{self._description}: a line is not an event") from error
         if kind != "BOOKMARK":
             self._has_changes = True
         if is_wanted:
-            self._garbage.expect(len(line))
+            self._garbage.count_bytes(len(line))
             self._queued_bytes += len(line)
             return line
         metadata = {"resourceVersion": item["metadata"].get("resourceVersion")}
@@ -132,4 +132,4 @@ class WatchEvents:
 
     def _error(self, status: JSON) -> ApiError:
         seconds = (status.get("details") or {}).get("retryAfterSeconds", "")
-        return api_error(self._what, status["code"], status, None, str(seconds))
+        return api_error(self._description, status["code"], status, None, str(seconds))

@@ -39,7 +39,7 @@ _log = structlog.get_logger(__name__)
 #: Seconds without any request or object after which kopf has given up a watch.
 SILENCE: Final = 45.0
 #: Seconds between a page of a list and the next request.
-_GAP: Final = 3.0
+_PAGE_GAP: Final = 3.0
 #: With these, the server says that it cannot watch from that version: too old, or too large.
 _UNWATCHABLE: Final = (HTTPStatus.GONE, HTTPStatus.GATEWAY_TIMEOUT)
 
@@ -151,7 +151,7 @@ class WatchRequests:
         return {
             stream.reflector.plural
             for stream in self._streams.values()
-            if not stream.is_watching and now > stream.listed_at + _GAP
+            if not stream.is_watching and now > stream.listed_at + _PAGE_GAP
         }
 
     def given_up(self) -> set[str]:
@@ -173,7 +173,7 @@ async def _list(
     response = await _send(request, handler)
     path = request.url.path
     content = await response.read()
-    stream.garbage.expect(len(content))
+    stream.garbage.count_bytes(len(content))
     page = checked_page(path, json_object(f"GET {path}", content))
     is_first = "continue" not in request.url.query
     page["items"] = stream.reflector.receive_page(page, is_first=is_first)

@@ -36,15 +36,20 @@ _log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 
-#: Seconds between checks of kopf's requests, between discoveries of served resources, between
-#: starts or logins of kopf, and until kopf is cancelled if it does not stop.
-_CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
+#: Seconds between checks of kopf's requests.
+_CHECK_INTERVAL: Final = 1.0
+#: Seconds between discoveries of the served resources.
+_DISCOVERY_INTERVAL: Final = 20.0
+#: Seconds between two starts or logins of kopf.
+_RESTART_DELAY: Final = 2.0
+#: Seconds until kopf is cancelled if it does not stop.
+_STOP_TIMEOUT: Final = 15.0
 #: Seconds between discoveries while all is watched. In between, only the version is asked for.
 _REDISCOVERY: Final = 300.0
 #: Seconds without a watch or progress after which ``/healthz`` fails, if the API server answers.
-LIMIT = 60.0
+UNHEALTHY_AFTER = 60.0
 #: Seconds without a working watch after which the caches count as outdated.
-OUTDATED = 10.0
+OUTDATED_AFTER = 10.0
 #: What users are told about the effect of each resource that is not watched.
 _EFFECTS: Final = {
     RULES: "only taints in ResourceSlices evict pods",
@@ -52,7 +57,7 @@ _EFFECTS: Final = {
     POLICIES: "devices are not repaired",
 }
 #: Only drains and repairs need these, so evictions and attachments do not wait for their lists.
-_OWN: Final = (MAINTENANCES, POLICIES)
+_CUSTOM_PLURALS: Final = (MAINTENANCES, POLICIES)
 #: What this run of kopf is to watch. Its tasks inherit the value.
 _SERVED: Final[ContextVar[ServedResources]] = ContextVar("served")
 
@@ -109,7 +114,7 @@ class WatchStatus:
     @property
     def synced(self) -> bool:
         """Whether the store has the watched resources of Kubernetes itself."""
-        return bool(self.reflectors) and self.unsynced.issubset(_OWN)
+        return bool(self.reflectors) and self.unsynced.issubset(_CUSTOM_PLURALS)
 
     @property
     def unwatched(self) -> Mapping[str, str]:
@@ -157,7 +162,8 @@ class Watches:
         self._failing_since: float | None = None
         self._unauthorized_since: float | None = None
         #: Why the last discovery found the API server unavailable, and when it was last so.
-        self._outage, self._outage_at = "", float("-inf")
+        self._outage = ""
+        self._outage_at = float("-inf")
         #: Since when the API server has been down, and not just too busy for a request.
         self._down_since: float | None = None
         self._transports: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
@@ -181,7 +187,7 @@ class Watches:
                 asyncio.run(self._watch(served))
             except ApiError as error:
                 self._note_failure(error)
-            self._stop.wait(_RESTART)
+            self._stop.wait(_RESTART_DELAY)
 
     def _repeat(self, read: Callable[[], T]) -> T:
         """Send a request of the discovery until the server answers. Raises ApiError."""
@@ -210,27 +216,35 @@ class Watches:
         now = time.monotonic()
         served = self.status.served
         if served is None:
-            is_overdue = self._failing_since is not None and now - self._failing_since > LIMIT
+            is_overdue = (
+                self._failing_since is not None and now - self._failing_since > UNHEALTHY_AFTER
+            )
             return f"no resource can be watched: {self.status.last_error}" if is_overdue else ""
         since = self._unauthorized_since
-        if since is not None and now - since > LIMIT:
-            return f"the API server has rejected the credentials for more than {LIMIT:g} s"
-        if self._outage or now - self._outage_at <= LIMIT:
+        if since is not None and now - since > UNHEALTHY_AFTER:
+            return (
+                f"the API server has rejected the credentials for more than {UNHEALTHY_AFTER:g} s"
+            )
+        if self._outage or now - self._outage_at <= UNHEALTHY_AFTER:
             return ""
-        advancing = {plural for plural, at in self.status.alive_at.items() if now - at <= LIMIT}
-        stuck = [plural for plural in self._not_watched_for(LIMIT) if plural not in advancing]
+        advancing = {
+            plural for plural, at in self.status.alive_at.items() if now - at <= UNHEALTHY_AFTER
+        }
+        stuck = [
+            plural for plural in self._not_watched_for(UNHEALTHY_AFTER) if plural not in advancing
+        ]
         if not stuck:
             return ""
-        return f"resources not watched for more than {LIMIT:g} s: {', '.join(stuck)}"
+        return f"resources not watched for more than {UNHEALTHY_AFTER:g} s: {', '.join(stuck)}"
 
     def is_current(self) -> bool:
         """Returns whether the caches are synced, and nothing says that they are outdated."""
         down_since = self._down_since
-        if down_since is not None and time.monotonic() > down_since + OUTDATED:
+        if down_since is not None and time.monotonic() > down_since + OUTDATED_AFTER:
             return False
         if not self.status.synced or self.status.unsynced:
             return False
-        return not self._not_watched_for(OUTDATED)
+        return not self._not_watched_for(OUTDATED_AFTER)
 
     def knows_all_pods(self) -> bool:
         """Returns whether the store follows the pods and their claims at this moment."""
@@ -255,7 +269,8 @@ class Watches:
         return "; ".join(parts) or "all watches are healthy"
 
     def _not_watched_for(self, seconds: float) -> list[str]:
-        status, now = self.status, time.monotonic()
+        status = self.status
+        now = time.monotonic()
         watched = status.served.watched if status.served else ()
         return [plural for plural in watched if now - status.last_seen[plural] > seconds]
 
@@ -306,7 +321,7 @@ class Watches:
         self.status.reflectors = watched
         for reflector in set(self._reflectors.values()).difference(watched.values()):
             reflector.is_synced = False
-            if reflector.plural in _OWN:
+            if reflector.plural in _CUSTOM_PLURALS:
                 reflector.clear()  # nothing would update them
 
     def _reflector_of(self, plural: str, namespace: str) -> Reflector:
@@ -353,7 +368,7 @@ class Watches:
         finally:
             self._set_down(served, set(served.watched))
             stop.set()
-            await asyncio.wait({kopf_task}, timeout=_STOP)
+            await asyncio.wait({kopf_task}, timeout=_STOP_TIMEOUT)
             kopf_task.cancel()
             result = (await asyncio.gather(kopf_task, return_exceptions=True))[0]
             if isinstance(result, Exception):
@@ -365,15 +380,17 @@ class Watches:
             await asyncio.sleep(0)  # abort() takes effect in the next iteration of the event loop
 
     async def _supervise(
-        self, operator: asyncio.Task[None], served: ServedResources, requests: WatchRequests
+        self, kopf_task: asyncio.Task[None], served: ServedResources, requests: WatchRequests
     ) -> None:
         """Update the status of the watches every second. Returns when kopf has to stop."""
         changes = asyncio.create_task(self._wait_for_changes(served))
         try:
             while not self._stop.is_set():
-                due_at = time.monotonic() + _CHECK
+                due_at = time.monotonic() + _CHECK_INTERVAL
                 await asyncio.wait(
-                    {operator, changes}, timeout=_CHECK, return_when=asyncio.FIRST_COMPLETED
+                    {kopf_task, changes},
+                    timeout=_CHECK_INTERVAL,
+                    return_when=asyncio.FIRST_COMPLETED,
                 )
                 requests.postpone(max(0.0, time.monotonic() - due_at))
                 self._note_progress(served, requests)
@@ -381,7 +398,7 @@ class Watches:
                 self.status.last_error = requests.error
                 self._note_sync(served)
                 requests.end_outdated_watches()
-                if operator.done():
+                if kopf_task.done():
                     return
                 if changes.done():
                     changes.result()
@@ -413,7 +430,7 @@ class Watches:
         """
         loop = asyncio.get_running_loop()
         while True:
-            await asyncio.sleep(_DISCOVERY)
+            await asyncio.sleep(_DISCOVERY_INTERVAL)
             try:
                 if await loop.run_in_executor(None, self._has_changed, served):
                     _log.info("API resources or permissions changed, restarting watches")
@@ -446,7 +463,7 @@ class Watches:
     async def _create_session(self, requests: WatchRequests) -> kopf.AiohttpSession:
         """Returns a new session for kopf's login, at most once every few seconds."""
         since_last_login = time.monotonic() - self._logged_in_at
-        await asyncio.sleep(max(0.0, _RESTART - since_last_login))
+        await asyncio.sleep(max(0.0, _RESTART_DELAY - since_last_login))
         self._logged_in_at = time.monotonic()
         session = create_session(self._api, self._transports, requests)
         return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)

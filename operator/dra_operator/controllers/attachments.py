@@ -26,7 +26,8 @@ _TRIES: Final = 6
 
 
 def setup(manager: Manager) -> None:
-    settings, api = manager.settings, manager.api
+    settings = manager.settings
+    api = manager.api
     attachers = attacher_loader.load(settings.attachers, settings.attacher_options)
     for driver, name in settings.attachers.items():
         # The options are left out, because they may contain credentials.
@@ -39,7 +40,7 @@ def setup(manager: Manager) -> None:
 
     def evicting_taint(claim_uid: str) -> str:
         with manager.store.locked() as cluster:
-            return str(cluster.taint_awaiting(claim_uid) or "")
+            return str(cluster.avoidable_taint(claim_uid) or "")
 
     controller = AttachmentController(
         attachers,
@@ -67,11 +68,11 @@ def setup(manager: Manager) -> None:
             controller.update(change.item)
 
     def taints_changed(change: Change) -> None:
-        if claim_uids := manager.store.cluster.awaited_claims(change.pods):
+        if claim_uids := manager.store.cluster.claims_of_unbound_pods(change.pods):
             controller.note_taints(claim_uids)
 
     manager.store.subscribe(NAME, changed, RULES)
     if attachers:
         manager.store.subscribe(NAME, changed, CLAIMS)
         manager.store.subscribe(NAME, taints_changed, RULES, SLICES)
-    manager.add(NAME, controller.run_due, When.SYNCED, vital=True)
+    manager.add(NAME, controller.run_due, When.SYNCED, checks_liveness=True)

@@ -25,7 +25,7 @@ from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, SliceTaints
 from dra_core.names import DriverName
 from dra_core.pools import taints
-from dra_operator.cache.pools import Pool
+from dra_operator.cache.pools import PoolId
 from dra_operator.cache.store import Change, Store, Stored
 from dra_operator.controllers.pod_waits import PodWaits
 from dra_operator.manager import Manager, When
@@ -68,8 +68,9 @@ class _Classes:
     """Returns the DeviceClasses. They are rarely needed, so they are listed and not watched."""
 
     def __init__(self, manager: Manager) -> None:
-        self._api, self._clock = manager.api, manager.clock
-        self._known: list[DeviceClass] = []
+        self._api = manager.api
+        self._clock = manager.clock
+        self._device_classes: list[DeviceClass] = []
         self._due = float("-inf")
 
     def __call__(self) -> Sequence[DeviceClass]:
@@ -78,11 +79,11 @@ class _Classes:
             path = f"{snapshots.RESOURCES}/deviceclasses"
             try:
                 objects = map(wire.read, snapshots.list_objects(self._api, path, "DeviceClass"))
-                self._known = [item for item in objects if isinstance(item, DeviceClass)]
+                self._device_classes = [item for item in objects if isinstance(item, DeviceClass)]
             except DraError as error:
                 effect = "pods that wait for extended resources may not be counted"
                 _log.warning("failed to list DeviceClasses", error=str(error), effect=effect)
-        return self._known
+        return self._device_classes
 
 
 class DeviceCounts:
@@ -99,11 +100,11 @@ class DeviceCounts:
         self._store = store
         self._metrics = metrics
         #: The store's lock guards these two: pools to count again, and the waiting pods.
-        self._outdated: set[Pool] = set()
+        self._outdated: set[PoolId] = set()
         self._waits = PodWaits(clock)
         #: By UID of a claim: whose binding conditions it waits for. The same lock guards it.
         self._awaited: dict[str, set[DriverName]] = {}
-        self._by_pool: dict[Pool, Counts] = {}
+        self._by_pool: dict[PoolId, Counts] = {}
         self._total = Counts(Counter(), Counter())
         #: What is exported; empty on an instance that does not lead, which counts nothing.
         self._series: dict[Gauge, dict[Any, int]] = {}
@@ -119,7 +120,7 @@ class DeviceCounts:
         if item != change.before:
             self._outdated.update(self._pools(change.before), self._pools(item))
 
-    def _pools(self, item: Stored | None) -> Iterable[Pool]:
+    def _pools(self, item: Stored | None) -> Iterable[PoolId]:
         if isinstance(item, SliceTaints):
             return [(item.driver, item.pool)]
         if isinstance(item, ClaimInUse):
@@ -132,14 +133,17 @@ class DeviceCounts:
     def report(self, *, export: bool) -> None:
         """Count the pools that changed and update the metrics, or clear them without ``export``."""
         with self._store.locked() as cluster:
-            outdated, self._outdated = self._outdated, set()
+            outdated = self._outdated
+            self._outdated = set()
             if export and not self._series:
                 outdated = set(cluster.published_pools((None, None, None)))
             binding_waits = self._waits.measure_binding(cluster)
         if not export:
             for gauge in list(self._series):
                 self._replace(gauge, {})
-            self._series, self._by_pool, self._total = {}, {}, Counts(Counter(), Counter())
+            self._series = {}
+            self._by_pool = {}
+            self._total = Counts(Counter(), Counter())
             return
         for pool in outdated:
             with ErrorBoundary(self._metrics, NAME, pool="/".join(pool)):
@@ -161,7 +165,7 @@ class DeviceCounts:
         longest_waits = {(driver,): seconds for driver, seconds in binding_waits.items()}
         self._replace(self._metrics.binding_wait_seconds, longest_waits)
 
-    def _count(self, pool: Pool) -> None:
+    def _count(self, pool: PoolId) -> None:
         if before := self._by_pool.pop(pool, None):
             _subtract(self._total.states, before.states)
             _subtract(self._total.in_use, before.in_use)
@@ -239,10 +243,10 @@ def _notable_waits(waits: Mapping[tuple[str, str], int]) -> dict[tuple[str, str]
     return long_waits | dict(Counter(waits).most_common(_LONGEST_WAITS))
 
 
-def _largest(found: Counter[tuple[str, str]]) -> Mapping[tuple[str, str], int]:
+def _largest(counts: Counter[tuple[str, str]]) -> Mapping[tuple[str, str], int]:
     """Limits the number of series, by summing up the smallest counts under :data:`OTHERS`."""
-    if len(found) <= SERIES_MAX:
-        return found
-    ordered = sorted(found.items(), key=lambda item: (-item[1], item[0]))
+    if len(counts) <= SERIES_MAX:
+        return counts
+    ordered = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
     kept = dict(ordered[: SERIES_MAX - 1])
-    return kept | {OTHERS: found.total() - sum(kept.values())}
+    return kept | {OTHERS: counts.total() - sum(kept.values())}

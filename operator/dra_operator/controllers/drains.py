@@ -20,7 +20,8 @@ _THREADS_MAX: Final = 64
 
 
 def setup(manager: Manager) -> None:
-    api, watches = manager.api, manager.watches
+    api = manager.api
+    watches = manager.watches
     controller = MaintenanceController(
         Dependencies(
             client=MaintenanceClient(api, manager.path),

@@ -7,7 +7,7 @@ from typing import Final
 
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.pools import taints
-from dra_operator.cache.confirmations import Known
+from dra_operator.cache.confirmations import AllClaimsCached
 from dra_operator.eviction.controller import ATTEMPTS, NAME, EvictionController, Limits
 from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
 from dra_operator.eviction.pod_client import PodClient
@@ -23,8 +23,11 @@ _EVENT_THREADS: Final = 4
 
 
 def setup(manager: Manager) -> None:
-    settings, api, status = manager.settings, manager.api, manager.watches.status
-    mode_selector, events = _setup_mode(manager), manager.events("Evict")
+    settings = manager.settings
+    api = manager.api
+    status = manager.watches.status
+    mode_selector = _setup_mode(manager)
+    events = manager.events("Evict")
     dependencies = Dependencies(
         pods=PodClient(api),
         taints=TaintClient(api, manager.path),
@@ -32,7 +35,7 @@ def setup(manager: Manager) -> None:
         metrics=manager.metrics,
         clock=manager.clock,
         submit=manager.workers(NAME, "event", _EVENT_THREADS),
-        start=manager.workers(NAME, "attempt", ATTEMPTS, growing=True),
+        submit_attempt=manager.workers(NAME, "attempt", ATTEMPTS, growing=True),
         mode=lambda: mode_selector.mode,
         may_write=manager.may_write,
         wake=manager.waker(NAME),
@@ -46,7 +49,7 @@ def setup(manager: Manager) -> None:
         report_pending_after=settings.report_pending_after,
     )
     evictions = EvictionController(manager.store, dependencies, limits)
-    manager.add(NAME, evictions.run_due, When.SYNCED, vital=True)
+    manager.add(NAME, evictions.run_due, When.SYNCED, checks_liveness=True)
 
     def update_mode() -> None:
         if served := status.served:
@@ -86,7 +89,7 @@ def _is_current(manager: Manager, rule: DeviceTaintRule) -> bool:
         return True
     if manager.settings.namespaces:  # a confirmation needs the claims of all namespaces
         return True
-    return manager.confirmations.doubt(Known(selection)) is None
+    return manager.confirmations.doubt(AllClaimsCached(selection)) is None
 
 
 def _setup_mode(manager: Manager) -> ModeSelector:

@@ -28,8 +28,10 @@ _log = structlog.get_logger(__name__)
 
 NAME: Final = "pending pods"
 DEVICES_UNAVAILABLE: Final = "DevicesUnavailable"
-#: How many pods one call explains at most, and after how many seconds a pod is explained again.
-_PODS_MAX, _REPEAT = 20, 3600.0
+#: How many pods one call explains at most.
+_PODS_MAX: Final = 20
+#: Seconds after which a pod is explained again.
+_REPEAT_AFTER: Final = 3600.0
 #: Reading the cluster stops at this part of the memory limit. Explaining needs some of the rest.
 _MEMORY_SHARE: Final = 0.6
 _PENDING: Final = {"fieldSelector": "status.phase=Pending,spec.nodeName="}
@@ -105,7 +107,7 @@ class PendingPods:
             self._errors.inc()
         except _TooLarge as error:
             _log.warning("pending pods not explained", reason=str(error))
-            pause = max(pause, _REPEAT)
+            pause = max(pause, _REPEAT_AFTER)
         if due:
             gc.collect()  # a snapshot has cycles, and would still be there beside the next one
         return pause
@@ -122,7 +124,7 @@ class PendingPods:
     def _find_due(self) -> list[JSON]:
         pods = {pod["metadata"]["uid"]: pod for pod in self._overdue()}
         self._explained = {uid: at for uid, at in self._explained.items() if uid in pods}
-        cutoff = self._clock.monotonic() - _REPEAT
+        cutoff = self._clock.monotonic() - _REPEAT_AFTER
         due = [pod for uid, pod in pods.items() if self._explained.get(uid, cutoff) <= cutoff]
         return due[:_PODS_MAX]
 

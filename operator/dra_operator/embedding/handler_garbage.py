@@ -91,7 +91,7 @@ async def _watch(
 ) -> AsyncIterator[Any]:
     async for event in watch(**arguments):
         if download := _DOWNLOAD.get(None):
-            garbage.expect(download.take_new_bytes())
+            garbage.count_bytes(download.take_new_bytes())
             if isinstance(event, dict) and event["type"] == "MODIFIED":
                 download.note_change(event["object"].get("metadata", {}).get("uid"))
         yield event

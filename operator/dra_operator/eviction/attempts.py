@@ -26,14 +26,18 @@ from dra_operator.process.interfaces import Dependencies, EvictionRefused
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds until the next attempt if the taint was not found, and if the pod was not found. In the
-#: meantime a resync updates the cache.
-_NO_TAINT, _NO_POD = 5.0, 30.0
-#: Failures with the same type of error until an Event reports the error, and until the Event is
-#: repeated. That takes less than an hour, after which API servers delete Events.
-_REPORT, _REPEAT = 4, 60
+#: Seconds until the next attempt if the taint was not found. Meanwhile, a resync updates the cache.
+_NO_TAINT_PAUSE: Final = 5.0
+#: The same if the pod was not found.
+_NO_POD_PAUSE: Final = 30.0
+#: Failures with the same type of error until an Event reports it.
+_FAILURES_UNTIL_EVENT: Final = 4
+#: Further failures until the Event is repeated. They take less than an hour, after which API
+#: servers delete Events.
+_FAILURES_BETWEEN_EVENTS: Final = 60
 #: The values of ``AttemptResult.result`` that the controller treats differently.
-EVICTED, BLOCKED = "evicted", "blocked"
+EVICTED: Final = "evicted"
+BLOCKED: Final = "blocked"
 RESULTS: Final = (EVICTED, BLOCKED, "failed", "not found", "no taint", "not leading")
 EVICTION: Final = "DeviceTaintEviction"
 EVICTION_BLOCKED: Final = "DeviceTaintEvictionBlocked"
@@ -66,8 +70,8 @@ class EvictionAttempts:
             # webhook can also refuse evictions with status 404 or 409.
             _log.info("pod not found", pod=str(plan.pod), uid=plan.uid, error=str(error))
             self._dependencies.request_resync()
-            self._report_error(plan, error, _REPORT)
-            return AttemptResult("not found", _NO_POD)
+            self._report_error(plan, error, _FAILURES_UNTIL_EVENT)
+            return AttemptResult("not found", _NO_POD_PAUSE)
         except DraError as error:
             return self._handle_error(plan, error)
         except Exception:  # noqa: BLE001 - must not end the thread
@@ -77,11 +81,11 @@ class EvictionAttempts:
     def _try(self, plan: PlannedEviction) -> AttemptResult:
         dependencies = self._dependencies
         if not dependencies.may_write():
-            return AttemptResult("not leading", _NO_TAINT)
+            return AttemptResult("not leading", _NO_TAINT_PAUSE)
         if not dependencies.taints.has_taint(plan.cause):
             _log.info("taint is gone, pod not evicted", pod=str(plan.pod), reason=str(plan.cause))
             dependencies.request_resync()
-            return AttemptResult("no taint", _NO_TAINT)
+            return AttemptResult("no taint", _NO_TAINT_PAUSE)
         self._evict(plan)
         delay = (dependencies.clock.now() - plan.due).total_seconds()
         _log.info(
@@ -135,17 +139,22 @@ class EvictionAttempts:
         refused = isinstance(error, EvictionRefused)
         # One denied request is not logged as an error: an API server that has just started denies
         # all requests until it has read its RBAC roles.
-        lasting = plan.errors[type(error)] >= _REPORT and not error.retryable
-        log = _log.info if refused else _log.error if lasting else _log.warning
+        lasting = plan.errors[type(error)] >= _FAILURES_UNTIL_EVENT and not error.retryable
+        if refused:
+            log = _log.info
+        elif lasting:
+            log = _log.error
+        else:
+            log = _log.warning
         log("failed to evict pod", pod=str(plan.pod), uid=plan.uid, error=str(error))
         if not isinstance(error, ApiUnreachable):
-            self._report_error(plan, error, 1 if refused else _REPORT)
+            self._report_error(plan, error, 1 if refused else _FAILURES_UNTIL_EVENT)
         return AttemptResult(BLOCKED if refused else "failed", error=error)
 
     def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
         """Count the error, and send an Event at the given number of ``failures`` of its type."""
         plan.errors[type(error)] += 1
-        if plan.errors[type(error)] % _REPEAT == failures:
+        if plan.errors[type(error)] % _FAILURES_BETWEEN_EVENTS == failures:
             note = _failure_note(plan, error)
             self._dependencies.events.record(plan.pod, "Warning", EVICTION_BLOCKED, note)
 

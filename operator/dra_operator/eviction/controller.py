@@ -5,9 +5,9 @@ An eviction is due when the pod no longer tolerates the taint. It starts as soon
 with exponential backoff. A namespace whose requests hang comes last, and leaves threads to others.
 
 The store reports changes in the thread of the watches, the manager calls
-:meth:`EvictionController.run_due`, and attempts run in the threads of ``start``. The store's lock
-also guards the planned evictions, so that they always match the store. It is never held during a
-request to the API server.
+:meth:`EvictionController.run_due`, and attempts run in the threads of ``submit_attempt``. The
+store's lock also guards the planned evictions, so that they always match the store. It is never
+held during a request to the API server.
 """
 
 from __future__ import annotations
@@ -48,15 +48,17 @@ from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds until the next check if no pool allows another eviction, and between updates of metrics.
-_NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
+#: Seconds until the next check if no pool allows another eviction.
+_NO_ROOM_PAUSE: Final = 1.0
+#: Seconds between updates of the metrics.
+_REPORT_PERIOD: Final = 1.0
 #: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
 _MAX_PAUSE: Final = 10.0
 #: An API server can recover at any moment. Only a PodDisruptionBudget takes longer.
 _BACKOFF: Final = Backoff(maximum=_MAX_PAUSE)
 _BLOCKED_BACKOFF: Final = Backoff(maximum=60.0)
 #: Seconds after which kube-controller-manager should have evicted a pod that is due.
-_OVERDUE: Final = 30.0
+_OVERDUE_AFTER: Final = 30.0
 #: How many attempts all namespaces together may have running.
 ATTEMPTS: Final = 16
 NAME: Final = "evictions"
@@ -98,11 +100,11 @@ class EvictionController:
         self._reported_at = float("-inf")
         for state in EvictionState:
             dependencies.metrics.evictions.labels(state=state.value)
-        store.subscribe(NAME, self._changed)
+        store.subscribe(NAME, self._on_change)
 
     # -- watched objects
 
-    def _changed(self, change: Change) -> None:
+    def _on_change(self, change: Change) -> None:
         if isinstance(change.item, DeviceTaintRule):
             self._held_rules.update(change.item, listed=change.listed)
         if _is_deletion_undone(change) and (plan := self._queue.plans.get(change.uid)):
@@ -239,8 +241,10 @@ class EvictionController:
         """Start the evictions that are due."""
         with self._lock:
             clock = self._dependencies.clock
-            now, monotonic = clock.now(), clock.monotonic()
-            previous_mode, self._mode = self._mode, self._dependencies.mode()
+            now = clock.now()
+            monotonic = clock.monotonic()
+            previous_mode = self._mode
+            self._mode = self._dependencies.mode()
             if self._mode is not Mode.OBSERVE and previous_mode is Mode.OBSERVE:
                 self._queue.retry_observed(monotonic)
             self._queue.promote_due(now, monotonic)
@@ -250,7 +254,7 @@ class EvictionController:
             elif self._mode is Mode.EVICT and self._dependencies.may_write():
                 self._export_counters()
                 wait = self._start_due(monotonic)
-            self._report(monotonic)
+            self._update_metrics(monotonic)
             return Again.after(min(wait, self._queue.seconds_until_next(now, monotonic)))
 
     def is_overdue(self) -> bool:
@@ -259,7 +263,7 @@ class EvictionController:
         with self._lock:
             return any(
                 plan.state is EvictionState.OBSERVED
-                and (now - plan.due).total_seconds() >= _OVERDUE
+                and (now - plan.due).total_seconds() >= _OVERDUE_AFTER
                 for plan in self._queue.plans.values()
             )
 
@@ -303,9 +307,9 @@ class EvictionController:
                 and self._shares.has_room(plan.group, now)
             ]
             if not allowed:
-                return _NO_ROOM
+                return _NO_ROOM_PAUSE
             plan = min(allowed, key=self._order)
-            if self._spare(plan, now):
+            if self._postpone_if_futile(plan, now):
                 continue
             self._replacements.record_eviction(plan.pod)
             self._rate.record_start(now)
@@ -313,7 +317,9 @@ class EvictionController:
             plan.state = EvictionState.ATTEMPTING
             attempt = partial(self._attempt, plan)
             wake = self._dependencies.wake
-            self._dependencies.start(self._running.counted(plan.pod.namespace, attempt, wake))
+            self._dependencies.submit_attempt(
+                self._running.counted(plan.pod.namespace, attempt, wake)
+            )
 
     def _order(self, plan: PlannedEviction) -> tuple[bool, int, int, Order]:
         """Returns the sort key of a due eviction: slow namespaces last, then low priority first.
@@ -325,9 +331,10 @@ class EvictionController:
         is_slow = self._running.is_slow(namespace)
         return is_slow, plan.pod.priority, self._running.count(namespace), plan.order
 
-    def _spare(self, plan: PlannedEviction, now: float) -> bool:
+    def _postpone_if_futile(self, plan: PlannedEviction, now: float) -> bool:
         """Postpone the eviction and return True if a replacement pod would get the same device."""
-        previous_advice, plan.advice = plan.advice, self._replacements.advice(plan.pod)
+        previous_advice = plan.advice
+        plan.advice = self._replacements.advice(plan.pod)
         if not plan.advice:
             return False
         self._queue.retry(plan, now + _MAX_PAUSE)
@@ -362,7 +369,7 @@ class EvictionController:
         # Changes of the pod, its claims or taints were ignored during the attempt.
         self._schedule_all([plan.uid])
 
-    def _report(self, now: float) -> None:
+    def _update_metrics(self, now: float) -> None:
         if now < self._reported_at + _REPORT_PERIOD:
             return
         self._reported_at = now

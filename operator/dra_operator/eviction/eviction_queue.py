@@ -111,7 +111,9 @@ class EvictionQueue:
 
     def remove(self, plan: PlannedEviction) -> None:
         removed = self.plans.pop(plan.uid, None)
-        for uid in removed.rules if removed else ():
+        if removed is None:
+            return
+        for uid in removed.rules:
             discard(self._pods_by_rule, uid, plan.uid)
 
     def promote_due(self, now: datetime, monotonic: float) -> None:
@@ -146,7 +148,8 @@ class EvictionQueue:
 
     def _enter(self, plan: PlannedEviction) -> None:
         self._entries += 1
-        plan.state, plan.entry = EvictionState.SCHEDULED, self._entries
+        plan.state = EvictionState.SCHEDULED
+        plan.entry = self._entries
         self.plans[plan.uid] = plan
 
     def _promote(self, uid: str, entry: int) -> None:

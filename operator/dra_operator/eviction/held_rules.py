@@ -27,11 +27,11 @@ _log = structlog.get_logger(__name__)
 
 HELD: Final = "DeviceTaintEvictionHeld"
 #: A rule that would evict up to this many pods is never held.
-_FEW: Final = 10
+_NEVER_HELD_PODS: Final = 10
 #: Seconds for which the total number of pods is cached.
 _COUNT_AGE: Final = 1.0
 #: UID and generation of a rule.
-Version = tuple[str, int | None]
+RuleVersion = tuple[str, int | None]
 
 
 class HeldRules:
@@ -48,29 +48,31 @@ class HeldRules:
         self._queue = queue
         self._dependencies = dependencies
         self._share = share
-        self._held: set[Version] = set()
+        self._held: set[RuleVersion] = set()
         #: How many pods a rule would evict when it was last checked and not held.
-        self._allowed: dict[Version, int] = {}
-        self._total = float("-inf"), 0
+        self._allowed: dict[RuleVersion, int] = {}
+        self._total_pods = 0
+        self._counted_at = float("-inf")
         #: By UID of a rule whose annotation was not "true" when last seen: its generation then.
-        self._without_true: dict[str, int | None] = {}
+        self._unconfirmed_generations: dict[str, int | None] = {}
         #: By UID of a rule: the generation that "true" confirms.
-        self._true_for: dict[str, int | None] = {}
+        self._confirmed_generations: dict[str, int | None] = {}
 
     def update(self, rule: DeviceTaintRule, *, listed: bool) -> None:
         """Note a rule's confirmation. If it is ``listed``, earlier changes may have been missed."""
         uid, generation = _version(rule)
         if rule.metadata.annotations.get(CONFIRMED) != "true":
-            self._without_true[uid] = generation
-            self._true_for.pop(uid, None)
+            self._unconfirmed_generations[uid] = generation
+            self._confirmed_generations.pop(uid, None)
             return
-        annotation_appeared = uid in self._without_true
-        if (
-            (annotation_appeared and (self._without_true.pop(uid) == generation or not listed))
-            or generation in (None, 1)
-            or any(item.message == CONFIRMED_TRUE for item in _conditions(rule))
-        ):
-            self._true_for[uid] = generation
+        saw_confirmation = False
+        if uid in self._unconfirmed_generations:
+            last_generation = self._unconfirmed_generations.pop(uid)
+            saw_confirmation = last_generation == generation or not listed
+        is_first_generation = generation in (None, 1)
+        is_in_condition = any(item.message == CONFIRMED_TRUE for item in _conditions(rule))
+        if saw_confirmation or is_first_generation or is_in_condition:
+            self._confirmed_generations[uid] = generation
 
     def confirmation(self, uid: str) -> str:
         """Returns the value of the annotation that confirms the rule, or that would do so."""
@@ -87,7 +89,9 @@ class HeldRules:
         if rule is None:
             return False
         generation = rule.metadata.generation
-        is_confirmed_by_true = uid in self._true_for and self._true_for[uid] == generation
+        is_confirmed_by_true = (
+            uid in self._confirmed_generations and self._confirmed_generations[uid] == generation
+        )
         return is_confirmed_by_true or rule.metadata.annotations.get(CONFIRMED) == str(generation)
 
     def is_held(self, uid: str) -> bool:
@@ -106,8 +110,8 @@ class HeldRules:
     def remove(self, uid: str) -> None:
         self._held = {version for version in self._held if version[0] != uid}
         self._allowed = {v: pods for v, pods in self._allowed.items() if v[0] != uid}
-        self._without_true.pop(uid, None)
-        self._true_for.pop(uid, None)
+        self._unconfirmed_generations.pop(uid, None)
+        self._confirmed_generations.pop(uid, None)
 
     def hold_wide_rules(self, plans: Iterable[PlannedEviction], now: float) -> list[str]:
         """Make rules that would evict too many pods wait for confirmation; returns their UIDs."""
@@ -118,13 +122,15 @@ class HeldRules:
         rule = self._cluster.find_rule(source.uid)
         if rule is None or self.is_confirmed(source.uid) or self.is_held(source.uid):
             return False
-        version, pods = _version(rule), self._queue.count(source.uid)
+        version = _version(rule)
+        pods = self._queue.count(source.uid)
         if pods <= self._allowed.get(version, 0):
             return False
-        if now >= self._total[0] + _COUNT_AGE:
-            self._total = now, self._cluster.count_pods()
-        total = self._total[1]
-        if pods <= _FEW or pods <= self._share * total:
+        if now >= self._counted_at + _COUNT_AGE:
+            self._total_pods = self._cluster.count_pods()
+            self._counted_at = now
+        total = self._total_pods
+        if pods <= _NEVER_HELD_PODS or pods <= self._share * total:
             self._allowed[version] = pods
             return False
         self._held.add(version)
@@ -144,14 +150,16 @@ class HeldRules:
         return True
 
 
-def _version(rule: DeviceTaintRule) -> Version:
+def _version(rule: DeviceTaintRule) -> RuleVersion:
     return rule.metadata.uid, rule.metadata.generation
 
 
 def _conditions(rule: DeviceTaintRule) -> list[Condition]:
     """Returns the condition EvictionInProgress, if it is about the current spec."""
+    if not rule.status:
+        return []
     return [
         item
-        for item in (rule.status.conditions if rule.status else ())
+        for item in rule.status.conditions
         if (item.type, item.observed_generation) == (rule_conditions.TYPE, rule.metadata.generation)
     ]

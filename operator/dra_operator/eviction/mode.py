@@ -26,8 +26,12 @@ _log = structlog.get_logger(__name__)
 
 #: If this many test rules get no condition, the device taint eviction controller is not running.
 PROBES: Final = 2
-#: Seconds to wait for the condition, between checks of it, and after an error.
-_TIMEOUT, _INTERVAL, _AFTER_ERROR = 30.0, 1.0, 10.0
+#: Seconds to wait for the condition.
+_TIMEOUT: Final = 30.0
+#: Seconds between checks of the condition.
+_INTERVAL: Final = 1.0
+#: Seconds to wait after an error.
+_AFTER_ERROR: Final = 10.0
 #: The first minor version in which the device taint eviction controller never ignores rules.
 DETECTABLE: Final = 37
 _HINT: Final = (
@@ -47,6 +51,15 @@ class Decision:
     mode: Mode
     reason: str
     probed: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class _Detection:
+    """A decision, with the leader's term and the obstacle at the time when it was made."""
+
+    term: int
+    obstacle: str
+    decision: Decision
 
 
 #: Waits for the given seconds. Returns False if the operator stops or is no longer the leader.
@@ -182,8 +195,7 @@ class ModeSelector:
         self._probe = probe
         self._term = term
         self._on_change = on_change
-        #: The last decision, preceded by the term and the obstacle at that time.
-        self._decided: tuple[int, str, Decision] | None = None
+        self._decided: _Detection | None = None
         self._decided_at = float("-inf")
         self._invalidated = False
         self._reported: Mode | None = None
@@ -195,9 +207,9 @@ class ModeSelector:
         if self._configured is not Mode.AUTO:
             return self._configured
         decided = self._decided
-        if decided is None or decided[0] != self._term() or self._invalidated:
+        if decided is None or decided.term != self._term() or self._invalidated:
             return None
-        return decided[2].mode
+        return decided.decision.mode
 
     @property
     def in_tree_evictor_is_off(self) -> bool:
@@ -205,12 +217,13 @@ class ModeSelector:
         return self._configured is Mode.AUTO and self.mode is Mode.EVICT
 
     def __str__(self) -> str:
-        decided, mode = self._decided, self.mode
+        decided = self._decided
+        mode = self.mode
         if self._configured is not Mode.AUTO:
             return str(self._configured.value)
         if decided is None or mode is None:
             return "auto: undecided" + ("" if self._term() is not None else ", not leading")
-        return f"auto: {mode.value}, because {decided[2].reason}"
+        return f"auto: {mode.value}, because {decided.decision.reason}"
 
     def invalidate(self) -> None:
         """Pause evictions until a new check shows that kube-controller-manager evicts no pods."""
@@ -236,9 +249,11 @@ class ModeSelector:
             self._probe.metrics.mode.labels(mode=candidate.value).set(mode is candidate)
 
     def _is_due(self, term: int, obstacle: str, *, is_overdue: bool) -> bool:
-        if self._decided is None or self._decided[:2] != (term, obstacle):
+        if self._decided is None:
             return True
-        if not self._decided[2].probed:
+        if self._decided.term != term or self._decided.obstacle != obstacle:
+            return True
+        if not self._decided.decision.probed:
             valid_for = self.UNPROBED_FOR
         elif is_overdue:
             valid_for = self.OVERDUE_FOR
@@ -254,8 +269,9 @@ class ModeSelector:
         if decision is None:
             pause_while_leading(_AFTER_ERROR)
             return
-        changed = self._decided is None or self._decided[2] != decision
-        self._decided, self._invalidated = (term, obstacle, decision), False
+        changed = self._decided is None or self._decided.decision != decision
+        self._decided = _Detection(term, obstacle, decision)
+        self._invalidated = False
         self._decided_at = self._probe.monotonic()
         if changed:
             log = _log.info if decision.probed else _log.warning

@@ -33,7 +33,8 @@ class PodClient:
             self._api.request("POST", f"{_path(pod)}/eviction", query, body)
         except ApiBusy as error:
             refused = EvictionRefused(str(error), error.retry_after)
-            refused.status, refused.detail = error.status, error.detail
+            refused.status = error.status
+            refused.detail = error.detail
             raise refused from error
         except ApiConflict as error:
             if _OTHER_UID not in str(error):

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, discard
-from dra_operator.cache.pools import Pool
+from dra_operator.cache.pools import PoolId
 
 #: Seconds for which the count of a pool is cached: counting takes long with thousands of pods.
 _COUNT_AGE: Final = 1.0
@@ -40,7 +40,7 @@ class PoolShares:
         self._attempted: dict[EvictionGroup, set[str]] = {}
         #: The UIDs in ``_attempted``, of all groups.
         self._attempted_pods: set[str] = set()
-        self._counts: dict[Pool, _PoolCount] = {}
+        self._counts: dict[PoolId, _PoolCount] = {}
 
     def has_room(self, group: EvictionGroup, now: float) -> bool:
         """Returns whether the rule or slice may evict another pod from the pool now."""
@@ -51,7 +51,7 @@ class PoolShares:
         leaving = self._attempted.get(group, NO_PODS) | count.terminating.get(source, NO_PODS)
         return len(leaving - count.ignored) < max(1, math.floor(self._share * count.pods))
 
-    def _count(self, pool: Pool, now: float) -> _PoolCount:
+    def _count(self, pool: PoolId, now: float) -> _PoolCount:
         pods = self._cluster.pods_using(pool)
         terminating: dict[str, set[str]] = {}
         for pod in pods:

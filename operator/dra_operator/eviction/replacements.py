@@ -26,8 +26,8 @@ _TOLERATED: Final = (
 _Key = tuple[DeviceId, str, str, datetime]
 
 
-def _key(device: DeviceId, found: EffectiveTaint) -> _Key:
-    return device, found.taint.key, found.taint.value, found.since
+def _key(device: DeviceId, effective: EffectiveTaint) -> _Key:
+    return device, effective.taint.key, effective.taint.value, effective.since
 
 
 class Replacements:
@@ -66,7 +66,8 @@ class Replacements:
 
     def _advice(self, pod: Pod, cause: Cause) -> str:
         claim = self._cluster.find_claim(pod.namespace, cause.claim)
-        due, created = cause.evict_at, pod.created
+        due = cause.evict_at
+        created = pod.created
         if claim is None or due is None or created is None or created < due.replace(microsecond=0):
             return ""
         originals = self._originals.get(_key(cause.device, cause.taint))

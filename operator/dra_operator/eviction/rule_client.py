@@ -70,7 +70,8 @@ class RuleStatusClient(_RuleClient):
 
     def read(self, name: str) -> RuleCondition:
         data = self._api.request("GET", self._path(name))
-        metadata, condition = data["metadata"], _condition(data)
+        metadata = data["metadata"]
+        condition = _condition(data)
         return RuleCondition(
             uid=str(metadata["uid"]),
             generation=int(metadata.get("generation") or 0),

@@ -66,7 +66,7 @@ def in_progress(progress: EvictionProgress, generation: int, before: Condition |
     return _condition("False", "NotStarted", "No pods to evict", generation)
 
 
-def rests_on_absence(condition: Condition) -> bool:
+def needs_complete_cache(condition: Condition) -> bool:
     """Returns whether a pod that the store lacks would make the condition wrong."""
     return condition.status == "False" and condition.reason not in (_NOT_SUPPORTED, _OTHER_EFFECT)
 
@@ -122,8 +122,8 @@ def is_same(one: Condition | None, other: Condition) -> bool:
     return one is not None and _content(one) == _content(other)
 
 
-def _content(it: Condition) -> tuple[str, str, str, int | None]:
-    return it.status, it.reason, it.message, it.observed_generation
+def _content(condition: Condition) -> tuple[str, str, str, int | None]:
+    return condition.status, condition.reason, condition.message, condition.observed_generation
 
 
 def _condition(status: str, reason: str, message: str, generation: int) -> Condition:

@@ -49,7 +49,11 @@ PREVIEW: Final = 60.0
 #: Field manager of kube-controller-manager's device taint eviction controller.
 IN_TREE: Final = "device-taint-eviction-controller"
 #: Name prefixes of the rules that the operator creates; they get no condition.
-_OWN: Final = ("dragoman-probe-", "dragoman-maintenance-", *temporary_taints.NAME_PREFIXES)
+_OWN_RULE_PREFIXES: Final = (
+    "dragoman-probe-",
+    "dragoman-maintenance-",
+    *temporary_taints.NAME_PREFIXES,
+)
 UNSUPPORTED: Final = "DeviceTaintRuleNotSupported"
 
 
@@ -116,7 +120,9 @@ class RuleStatusWriter:
         self._unsupported: dict[str, tuple[list[str], bool]] = {}
 
     def write_due(self, may_write: bool) -> None:
-        rules = [r for r in self._evictions.rules() if not r.metadata.name.startswith(_OWN)]
+        rules = [
+            r for r in self._evictions.rules() if not r.metadata.name.startswith(_OWN_RULE_PREFIXES)
+        ]
         self._report_unsupported(rules, may_write)
         if not may_write:
             self._last.clear()
@@ -131,9 +137,11 @@ class RuleStatusWriter:
             self._write_if_due(rule)
 
     def _report_unsupported(self, rules: Iterable[DeviceTaintRule], may_write: bool) -> None:
-        previous, self._unsupported = self._unsupported, {}
+        previous = self._unsupported
+        self._unsupported = {}
         for rule in rules:
-            metadata, fields = rule.metadata, unsupported_fields(rule.spec)
+            metadata = rule.metadata
+            fields = unsupported_fields(rule.spec)
             if not fields:
                 continue
             logged_fields, has_event = previous.get(metadata.uid, ([], False))
@@ -148,7 +156,8 @@ class RuleStatusWriter:
                 self._events.record(source, "Warning", UNSUPPORTED, note)
 
     def _write_if_due(self, rule: DeviceTaintRule) -> None:
-        uid, now = rule.metadata.uid, self._clock.monotonic()
+        uid = rule.metadata.uid
+        now = self._clock.monotonic()
         last = self._last.get(uid)
         changed = last is None or last.rule != rule
         if last is not None and not changed and now < last.next_at:
@@ -179,7 +188,8 @@ class RuleStatusWriter:
         self._last[uid] = _LastWrite(rule, progress, now + (PERIOD if evicting else PREVIEW))
 
     def _write(self, rule: DeviceTaintRule, progress: EvictionProgress | None) -> None:
-        name, uid = rule.metadata.name, rule.metadata.uid
+        name = rule.metadata.name
+        uid = rule.metadata.uid
         stored = self._status.read(name)
         if (stored.uid, stored.generation) != (uid, rule.metadata.generation or 0):
             return  # the cache will be updated soon
@@ -193,37 +203,41 @@ class RuleStatusWriter:
         wanted = self._condition(rule, stored, progress)
         if rule_conditions.is_same(stored.condition, wanted):
             return
-        if rule_conditions.rests_on_absence(wanted) and not self._is_still_so(rule, progress):
+        if rule_conditions.needs_complete_cache(wanted) and not self._is_progress_current(
+            rule, progress
+        ):
             raise _StoreOutdated
         transitioned_at = transition_time(stored.condition, wanted.status, self._clock.now())
         wanted = replace(wanted, last_transition_time=transitioned_at)
         self._status.apply(name, uid, wanted, force=has_other_manager)
         self._metrics.rule_condition_writes_total.inc()
 
-    def _is_still_so(self, rule: DeviceTaintRule, progress: EvictionProgress | None) -> bool:
+    def _is_progress_current(
+        self, rule: DeviceTaintRule, progress: EvictionProgress | None
+    ) -> bool:
         """Returns whether the store is current, and still shows this progress for the rule."""
         if not self._is_current(rule):
             return False
         return progress is None or progress == self._evictions.progress(rule.metadata.uid)
 
     def _condition(
-        self, rule: DeviceTaintRule, found: RuleCondition, progress: EvictionProgress | None
+        self, rule: DeviceTaintRule, stored: RuleCondition, progress: EvictionProgress | None
     ) -> Condition:
         if fields := unsupported_fields(rule.spec):
-            return rule_conditions.unsupported(fields, found.generation)
+            return rule_conditions.unsupported(fields, stored.generation)
         if progress is not None:
-            progress = replace(progress, taken_over=self._taken_over[found.uid])
-            return rule_conditions.in_progress(progress, found.generation, found.condition)
+            progress = replace(progress, taken_over=self._taken_over[stored.uid])
+            return rule_conditions.in_progress(progress, stored.generation, stored.condition)
         if rule.spec.taint.effect == Effect.NONE.value:
-            return rule_conditions.no_effect(self._evictions.preview(rule), found.generation)
-        return rule_conditions.other_effect(found.generation)
+            return rule_conditions.no_effect(self._evictions.preview(rule), stored.generation)
+        return rule_conditions.other_effect(stored.generation)
 
-    def _may_overwrite(self, rule: DeviceTaintRule, found: RuleCondition) -> bool:
-        if found.manager != IN_TREE:
-            owner = found.manager or "an unknown field manager"
+    def _may_overwrite(self, rule: DeviceTaintRule, stored: RuleCondition) -> bool:
+        if stored.manager != IN_TREE:
+            owner = stored.manager or "an unknown field manager"
             self._skip(rule, f"the condition belongs to {owner}")
             return False
-        transitioned_at = found.condition.last_transition_time if found.condition else None
+        transitioned_at = stored.condition.last_transition_time if stored.condition else None
         if transitioned_at is not None and transitioned_at > self._writing_since:
             self._skip(
                 rule,

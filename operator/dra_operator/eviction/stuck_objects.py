@@ -19,7 +19,7 @@ import structlog
 from dra_core.control.eviction import termination_seconds, uses
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_operator.cache.cluster import ClusterCache
-from dra_operator.cache.pools import Pool
+from dra_operator.cache.pools import PoolId
 from dra_operator.process.interfaces import Dependencies
 
 _log = structlog.get_logger(__name__)
@@ -95,7 +95,7 @@ class StuckObjects:
         late = self._dependencies.clock.now() - since >= self._pending_limit
         return late and bool(self._unpublished_pools(pod))
 
-    def _unpublished_pools(self, pod: Pod) -> list[Pool]:
+    def _unpublished_pools(self, pod: Pod) -> list[PoolId]:
         claims = (self._cluster.find_claim(pod.namespace, named.name) for named in pod.claims)
         pools = {
             (result.driver, result.pool)

@@ -13,7 +13,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.matching import Matcher
-from dra_operator.cache.pools import Pool, StoredPool, StoredSlice
+from dra_operator.cache.pools import PoolId, StoredPool, StoredSlice
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class Selection:
     """What the selectors of a maintenance match in one version of their pools."""
 
     selectors: Sequence[Selector]
-    pools: Mapping[Pool, StoredPool]
+    pools: Mapping[PoolId, StoredPool]
     #: Each with the digests of the selectors that match it.
     devices: Mapping[DeviceId, set[str]]
     #: Selectors for devices that are allocated, but not published any more.
@@ -105,7 +105,7 @@ class Selectors:
             if not item.node or item.pool in ("", item.node)
         }
 
-    def pools(self, cache: ClusterCache) -> dict[Pool, StoredPool]:
+    def pools(self, cache: ClusterCache) -> dict[PoolId, StoredPool]:
         """Returns those in which a device can match."""
         return {
             pool.id: pool
@@ -114,7 +114,7 @@ class Selectors:
             if pool.may_serve(item.node)
         }
 
-    def select(self, pools: Mapping[Pool, StoredPool]) -> Selection:
+    def select(self, pools: Mapping[PoolId, StoredPool]) -> Selection:
         """This can take long, so the store must not be locked."""
         found: list[tuple[Selector, Collection[DeviceId]]] = []
         errors = set()

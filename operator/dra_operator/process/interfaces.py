@@ -137,4 +137,4 @@ class Dependencies:
     #: Requests a comparison of the cache with the API server.
     request_resync: Callable[[], None] = lambda: None
     #: Starts an attempt, without waiting for a free thread. ``submit`` is for Events.
-    start: Submit = run_now
+    submit_attempt: Submit = run_now

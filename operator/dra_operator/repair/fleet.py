@@ -15,7 +15,7 @@ from dra_core.pools.cards import Card, spelling
 from dra_core.repair.repair_policy import Spec
 from dra_core.repair.repair_progress import Repair
 from dra_operator.cache.matching import Matcher
-from dra_operator.cache.pools import Pool, StoredPool
+from dra_operator.cache.pools import PoolId, StoredPool
 
 
 class _Layout:
@@ -85,7 +85,7 @@ class Fleet:
         self._layouts = layouts
         self._pools = {pool.id: pool for pool in pools}
 
-    def pool(self, pool: Pool) -> StoredPool:
+    def pool(self, pool: PoolId) -> StoredPool:
         return self._pools.get(pool) or StoredPool(pool)
 
     def with_pools(self, pools: Iterable[StoredPool]) -> Fleet:
@@ -97,11 +97,11 @@ class Fleet:
         pools = self._pools.values()
         return [p for p in pools if p.id[0] == repair.device.driver and p.may_serve(repair.node)]
 
-    def _layout(self, pool: Pool) -> _Layout:
+    def _layout(self, pool: PoolId) -> _Layout:
         return self._layouts.of(self.pool(pool))
 
     @cached_property
-    def _all(self) -> Mapping[Pool, _Layout]:
+    def _all(self) -> Mapping[PoolId, _Layout]:
         return {name: self._layouts.of(pool) for name, pool in self._pools.items()}
 
     def warnings(self) -> Iterator[str]:
@@ -115,7 +115,7 @@ class Fleet:
         elif names and not any(layout.has_attribute for layout in layouts):
             yield f"spec.together.attributes: no device has the attribute {' or '.join(names)}"
 
-    def cards(self, pool: Pool) -> Mapping[DeviceId, Card]:
+    def cards(self, pool: PoolId) -> Mapping[DeviceId, Card]:
         return self.pool(pool).cards
 
     def among(self, selectors: Iterable[Selector]) -> frozenset[DeviceId]:
@@ -196,5 +196,5 @@ class Fleet:
         return Selector.of_card(card) or Selector(*min(card.devices))
 
 
-def pool_of(selector: Selector) -> Pool:
+def pool_of(selector: Selector) -> PoolId:
     return DriverName(selector.driver), PoolName(selector.pool)

@@ -21,7 +21,7 @@ from dra_core.repair.repair_states import Remedy
 from dra_core.wire import JSON
 from dra_core.wire.metadata import label_of
 from dra_core.wire.pods import is_deleting
-from dra_operator.cache.pools import Pool
+from dra_operator.cache.pools import PoolId
 from dra_operator.repair.faults import Fault, Symptom, Target
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.nodes import NodeState
@@ -215,7 +215,7 @@ class LatchReader:
 
 def _merged(known: Sequence[Latch], noted: Iterable[Latch], fleet: Fleet) -> list[Latch]:
     merged = list(known)
-    places: dict[Pool, list[int]] = {}
+    places: dict[PoolId, list[int]] = {}
     for at, latch in enumerate(known):
         places.setdefault(latch.device.pool_id, []).append(at)
     for new in noted:

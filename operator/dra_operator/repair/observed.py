@@ -19,7 +19,7 @@ from dra_core.repair.repair_policy import Policy, Spec
 from dra_core.repair.repair_progress import Repair
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended
-from dra_operator.cache.pools import Pool, PoolState
+from dra_operator.cache.pools import PoolId, PoolState
 from dra_operator.repair.alerts import Alerts
 from dra_operator.repair.card_state import CardState
 from dra_operator.repair.dependencies import RepairSettings
@@ -96,7 +96,7 @@ class Observed:
     # -- what is watched
     fleet: Fleet
     #: Of the pools with a repair, a request or a fault, and the others of a repair's node.
-    pools: Mapping[Pool, PoolState]
+    pools: Mapping[PoolId, PoolState]
     #: All of them, by name.
     maintenances: Mapping[str, JSON]
     taints: Sequence[tuple[DeviceId, EffectiveTaint]]

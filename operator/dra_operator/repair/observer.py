@@ -19,7 +19,7 @@ from dra_core.repair.repair_states import Phase
 from dra_core.wire import JSON, reduced
 from dra_core.wire.versions import to_v1
 from dra_operator.cache.custom_objects import CustomObject, policies_of
-from dra_operator.cache.pools import Pool, PoolState
+from dra_operator.cache.pools import PoolId, PoolState
 from dra_operator.repair import adoption, node_faults, nodes, pod_runs, sources
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.faults import faults_of
@@ -325,7 +325,7 @@ def _needs_classes(repair: Repair) -> bool:
     return repair.phase is Phase.TESTING and not repair.pod.uid
 
 
-def _witnesses(repairs: Iterable[Repair], pools: Mapping[Pool, PoolState]) -> Iterator[str]:
+def _witnesses(repairs: Iterable[Repair], pools: Mapping[PoolId, PoolState]) -> Iterator[str]:
     for repair in repairs:
         pool = pools[repair.device.pool_id]
         if repair.revocable and repair.fault.from_pods and repair.device not in pool.unhealthy:

@@ -56,7 +56,7 @@ class RecentFaults:
             driver: f"{count} of {max(cards, count)} cards of {driver} have failed within an hour"
             for driver, moments in by_driver.items()
             for cards in [self._most.get(driver, (now, 0))[1]]
-            if (count := mass_faults.together(moments, cards, percent))
+            if (count := mass_faults.mass_fault_size(moments, cards, percent))
         }
 
     def _each_node_once(self, failed: dict[Selector, datetime]) -> dict[Selector, datetime]:

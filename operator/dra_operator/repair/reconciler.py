@@ -55,7 +55,7 @@ class RepairReconciler:
         self._is_paused = observed.is_paused(repair)
         self._card = observed.card_of(repair)
         self._pauses = Pauses(observed, repair)
-        self._run = PodRun(observed, self._card)
+        self._pod_run = PodRun(observed, self._card)
 
     def decide(self) -> Step:
         """Returns the repair's next state, and the API requests that the caller has to send."""
@@ -71,7 +71,7 @@ class RepairReconciler:
             if item["metadata"]["name"] == self._repair.name:
                 return replace(self._repair, maintenance_uid=item["metadata"]["uid"])
             if item["metadata"]["name"] == self._repair.pod_name:
-                return self._run.started(item)
+                return self._pod_run.started(item)
         if isinstance(result, Wait):
             result = self._wait(result)
         if result is None or result is self._repair:
@@ -80,7 +80,7 @@ class RepairReconciler:
         if (
             is_new_verdict
             and result.reason is Reason.NOT_RECOVERED
-            and self._is_left_with_fault_of_node()
+            and self._has_only_node_faults()
         ):
             why = repair_steps.without_advice(result.message)
             result = repair_steps.give_up(result.with_reboot(is_needed=True), why, self._now)
@@ -142,7 +142,7 @@ class RepairReconciler:
         return since is not None and since <= latest
 
     @property
-    def _takes_over(self) -> bool:
+    def _is_successor(self) -> bool:
         """Whether this repair is the successor of another repair, whose card it takes over."""
         return any(other.successor == self._repair.name for other in self._observed.policy.repairs)
 
@@ -151,7 +151,7 @@ class RepairReconciler:
         """Whether a handover between two repairs waits for a card that is not published."""
         if self._card.published or self._is_paused:
             return False
-        return bool(self._repair.successor) or self._takes_over
+        return bool(self._repair.successor) or self._is_successor
 
     @property
     def _has_maintenance(self) -> bool:
@@ -193,9 +193,9 @@ class RepairReconciler:
             return Step(repair)
         steps = {
             Phase.DRAINING: self._drain,
-            Phase.REPAIRING: self._run.step,
+            Phase.REPAIRING: self._pod_run.step,
             Phase.RESTARTING: self._restart,
-            Phase.TESTING: self._run.step,
+            Phase.TESTING: self._pod_run.step,
             Phase.RECOVERING: lambda: Step(self._recover()),
             Phase.RETURNING: self._return,
         }
@@ -208,7 +208,7 @@ class RepairReconciler:
         repair = self._repair
         if maintenance := self._observed.maintenances.get(repair.name):
             return Step(replace(repair, maintenance_uid=maintenance["metadata"]["uid"]))
-        if self._card.other_holder() and not self._takes_over:
+        if self._card.other_holder() and not self._is_successor:
             return Step(None)  # another policy has noticed the fault at the same time
         body = maintenance_of(repair, self._observed.policy.name, self._spec)
         return Step(repair, [CreateMaintenance(body)])
@@ -276,7 +276,7 @@ class RepairReconciler:
         has_never_registered = self._card.cards and not repair.node_seen
         if exists is None or has_never_registered:
             return None
-        if self._run.has_pod:
+        if self._pod_run.has_pod:
             repair = repair.with_pod(rerun_reason=f"node {repair.node} was deleted")
         repair = repair.with_attempt(is_tested=False)
         return Step(replace(repair, node_deleted=self._now, waiting_since=None, revocable=False))
@@ -302,7 +302,7 @@ class RepairReconciler:
         if missing := [item for item in repair.selectors if item not in drained_selectors]:
             body = supplement_of(repair, self._observed.policy.name, self._spec, missing)
             return Step(repair, [CreateMaintenance(body)])
-        published = repair if self._run.has_pod else card.as_published()
+        published = repair if self._pod_run.has_pod else card.as_published()
         return None if published == repair else Step(published)
 
     def _follow_boot(self) -> Repair:
@@ -321,11 +321,11 @@ class RepairReconciler:
                 text = f"node {repair.node} has rebooted, and publishes no card yet"
                 return replace(repair, message=text, waiting_since=since)
         updated = repair_steps.after_boot(repair, self._spec, boot_id, self._now)
-        if updated.phase is not repair.phase and self._has_forgone_reset():
+        if updated.phase is not repair.phase and self._has_skipped_reset():
             return replace(updated, mode=Mode.TEST_FIRST)
         return updated
 
-    def _has_forgone_reset(self) -> bool:
+    def _has_skipped_reset(self) -> bool:
         """Returns whether the card has a further fault, whose reset gave way to the reboot."""
         repair = self._repair
         if repair.reason is not Reason.NEEDS_REBOOT or repair.reboot.is_needed:
@@ -343,7 +343,7 @@ class RepairReconciler:
             evidence = f"pod {repair.reset_name} cannot be killed"
             return repair_steps.beyond_reset(repair, Remedy.REBOOT, evidence, self._now)
         is_held_up = repair.is_postponed or (
-            repair.phase is not Phase.FAILED and not self._run.has_pod
+            repair.phase is not Phase.FAILED and not self._pod_run.has_pod
         )
         if is_held_up and (client := restarts.hanging_client(self._observed, repair)):
             evidence = f"pod {client['metadata']['name']} cannot be killed"
@@ -359,7 +359,7 @@ class RepairReconciler:
         may_evict = self._spec.limit(self._observed.fleet.group_count()) > 0
         return repair.with_retry(awaits_reboot=is_blocked and may_evict)
 
-    def _is_left_with_fault_of_node(self) -> bool:
+    def _has_only_node_faults(self) -> bool:
         """Returns whether all remaining faults are those of the node, and not of this card.
 
         A card that is missing while the node's other cards are published has a fault of its own.
@@ -376,7 +376,7 @@ class RepairReconciler:
         It does not wait for the card's paused clients, because they may never start.
         """
         repair = self._repair
-        is_due = repair.phase not in (Phase.DRAINING, Phase.FAILED) and not self._run.has_pod
+        is_due = repair.phase not in (Phase.DRAINING, Phase.FAILED) and not self._pod_run.has_pod
         if repair.give_up_message and is_due:
             return repair_steps.give_up(repair, repair.give_up_message, self._now)
         return repair
@@ -425,7 +425,8 @@ class RepairReconciler:
         card = self._card
         # No pod will start on such a card, so devices that may be part of it do not matter.
         is_gone = repair.give_up_message and not (card.published or card.state.uses(card.devices))
-        if obstacle := card.other_holder() if is_gone else card.obstacle():
+        obstacle = card.other_holder() if is_gone else card.obstacle()
+        if obstacle:
             return Step(obstacle)
         is_tainted = bool(card.fault_taints(self._spec))
         if repair.mode is Mode.TEST_ONLY and self._has_lost_card:
@@ -479,9 +480,9 @@ class RepairReconciler:
             return repair_steps.after_new_fault(
                 repair, self._spec, repair.attempt.new_fault_at, self._now
             )
-        if wait := self._broken():
+        if wait := self._health_obstacle():
             return wait
-        if self._run.needs_probe():
+        if self._pod_run.needs_probe():
             why = "waits until the status of a pod calls the device Healthy"
             return repair.rerun(Phase.TESTING, self._now, why).with_pod(is_probe=True)
         return repair.enter(Phase.RETURNING, self._now)
@@ -490,7 +491,7 @@ class RepairReconciler:
     def _lacks_test(self) -> bool:
         return self._spec.test is not None and not self._repair.attempt.is_tested
 
-    def _broken(self) -> Wait | None:
+    def _health_obstacle(self) -> Wait | None:
         """Returns why the card does not count as healthy yet, or None if it does."""
         repair = self._repair
         if wait := self._card.broken(self._spec):
@@ -507,7 +508,7 @@ class RepairReconciler:
         repair = self._repair
         if is_deleting(self._observed.maintenances[repair.name]):
             return Step(Wait(f"DeviceMaintenance {repair.name} is being deleted"))
-        if repair.attempt.new_fault_at or self._lacks_test or self._broken():
+        if repair.attempt.new_fault_at or self._lacks_test or self._health_obstacle():
             return Step(repair.enter(Phase.RECOVERING, self._now))
         return Step(repair, [DeleteMaintenance(repair.name)])
 

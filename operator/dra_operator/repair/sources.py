@@ -19,7 +19,7 @@ from dra_core.repair.latches import Latch
 from dra_core.repair.repair_policy import Spec
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Remedy
-from dra_operator.cache.pools import Pool, StoredPool
+from dra_operator.cache.pools import PoolId, StoredPool
 from dra_operator.repair import alerts, latching
 from dra_operator.repair.card_state import NO_FAULTS
 from dra_operator.repair.dependencies import Dependencies
@@ -53,7 +53,7 @@ class Sources:
         self._unplaced: list[Alert] = []
         self._unplaced_until = float("-inf")
         #: The pools with an open repair, as they were last published.
-        self._last_pools: dict[Pool, StoredPool] = {}
+        self._last_pools: dict[PoolId, StoredPool] = {}
 
     def _note(self, fleet: Fleet, symptom: Symptom) -> None:
         if fleet.is_selected(symptom.device):

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dra_core.names import ClaimUID, DriverName
-from dra_driver.claims.cdi_folder import CdiFolder
+from dra_driver.claims.cdi_directory import CdiDirectory
 from dra_testing.driver_harness import DriverHarness
 from dra_testing.driver_process import DriverProcess
 from testcluster import kubeconfig
@@ -36,7 +36,7 @@ def test_a_removed_registration_socket_is_created_again(
 
 
 def test_a_removed_cdi_folder_is_created_again(tmp_path: Path) -> None:
-    folder = CdiFolder(tmp_path / "cdi", DriverName("gpu.example.com"))
+    folder = CdiDirectory(tmp_path / "cdi", DriverName("gpu.example.com"))
     folder.open()
     (tmp_path / "cdi").rmdir()
     folder.write(ClaimUID("u1"), {})

@@ -181,7 +181,7 @@ def test_healthz_fails_for_a_blocked_event_loop_but_not_for_a_long_handler(harne
 
 
 def test_liveness_fails_with_the_operator(harness):
-    impatient = "from dra_operator.cache import watches\nwatches.LIMIT = 1.0\n"
+    impatient = "from dra_operator.cache import watches\nwatches.UNHEALTHY_AFTER = 1.0\n"
     with contextlib.closing(FaultProxy(administrator(harness.cluster), harness.folder)) as proxy:
         proxy.add(lambda _: True, status=401)
         with Replica(

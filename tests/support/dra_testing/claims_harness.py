@@ -92,7 +92,7 @@ class ClaimsHarness:
             ClaimClient(self.server),
             self.folder / "plugin",
             node=node,
-            cdi_folder=self.folder / "cdi",
+            cdi_directory=self.folder / "cdi",
             timeout=60,
             orphans=orphans or OrphanPolicy(3600, unprepare=False),
             edits_changed=self.edits_changed,

@@ -61,7 +61,7 @@ class Node:
             None,
             self.folder,
             node=NODE,
-            cdi_folder=self.cdi,
+            cdi_directory=self.cdi,
             timeout=30.0,
             orphans=OrphanPolicy(60.0, False),
             edits_changed=self._changed,
@@ -89,7 +89,7 @@ class Node:
             self.controller.preparer.mark_outdated()
             for claim in self.claims.values():
                 with contextlib.suppress(PreparationFailed):
-                    self.controller.preparer.set_up(claim)
+                    self.controller.preparer.ensure_prepared(claim)
 
     def run(self, name, device, **more):
         """Prepares a claim for a device, and returns the paths that it gets."""
@@ -101,12 +101,12 @@ class Node:
                 "status": {"allocation": {"devices": {"results": [result]}}},
             }
         )
-        self.controller.preparer.set_up(claim)
+        self.controller.preparer.ensure_prepared(claim)
         self.claims[name] = claim
         return self.paths(name)
 
     def end(self, name):
-        self.controller.preparer.undo(self.claims.pop(name).reference)
+        self.controller.preparer.unprepare_claim(self.claims.pop(name).reference)
 
     def edits(self, name):
         file = self.cdi / f"k8s.{DRIVER}-claim_{self.claims[name].reference.uid}.json"

@@ -162,7 +162,7 @@ def running(tmp_path, monkeypatch):
         made = server.world = World(ApiClient.connect(tmp_path / "config", "test"))
         for module in (watches, watch_requests, reflector):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: made.now))
-        monkeypatch.setattr(watches, "_CHECK", 0.001)
+        monkeypatch.setattr(watches, "_CHECK_INTERVAL", 0.001)
         monkeypatch.setattr(watches.kopf_settings, "PAGE_SIZE", PAGE)
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield made

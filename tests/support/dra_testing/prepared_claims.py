@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from dra_core.claims import records
+from dra_core.claims import checkpoints
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
@@ -96,7 +96,7 @@ class Node:
         """Make the records of a stopped driver look as after a reboot; the CDI folder is empty."""
         for path in (self.harness.plugin_dir / "claims").glob("*.json"):
             path.write_bytes(
-                records.encode(replace(records.decode(path.read_bytes()), boot_id=boot_id))
+                checkpoints.encode(replace(checkpoints.decode(path.read_bytes()), boot_id=boot_id))
             )
         for path in self.harness.cdi.iterdir():
             path.unlink()

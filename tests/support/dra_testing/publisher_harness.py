@@ -16,7 +16,7 @@ from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.publisher import Publisher
-from dra_driver.publishing.retention import PublishedRecord, Retention
+from dra_driver.publishing.retention import PublishedFile, Retention
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import DeviceUsage
@@ -156,7 +156,7 @@ class MemorySlices(SliceClient):
 class PublisherHarness:
     """A publisher on ``node``, or for None without a node; ``start`` restarts the publisher."""
 
-    def __init__(self, record: PublishedRecord | None = None, node: NodeName | None = NODE) -> None:
+    def __init__(self, record: PublishedFile | None = None, node: NodeName | None = NODE) -> None:
         self._record = record
         self.node = node
         self.now = 1000.0

@@ -109,11 +109,18 @@ def report_publishing(driver):
 
 
 def report_node(driver):
-    StorageCheck([Path(__file__)], withhold=Mock(), report=driver("storage").report).check()
+    StorageCheck(
+        [Path(__file__)], limit_to_devices_in_use=Mock(), report=driver("storage").report
+    ).check()
     clock = iter([0, 60]).__next__
     report = driver("unregistered").report
     RegistrationWait(
-        threading.Event(), Path("/k"), 30, withhold=Mock(), report=report, clock=clock
+        threading.Event(),
+        Path("/k"),
+        30,
+        limit_to_devices_in_use=Mock(),
+        report=report,
+        clock=clock,
     ).check()
 
 

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from dra_core import wire
-from dra_core.claims import records
+from dra_core.claims import checkpoints
 from dra_core.errors import ApiInvalid, PreparationFailed
 from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import Device
@@ -44,9 +44,9 @@ def test_a_record_is_not_that_of_a_claim_with_one_change_in_its_allocation(serve
     claim = wire.claim_from_json(server.claims["a"])
     changed = copy.deepcopy(server.claims["a"])
     results(changed)[0][part] = "other"
-    record = records.new(claim, "boot")
-    assert records.has_allocation(record, claim, DRIVER)
-    assert not records.has_allocation(record, wire.claim_from_json(changed), DRIVER)
+    record = checkpoints.new(claim, "boot")
+    assert checkpoints.has_allocation(record, claim, DRIVER)
+    assert not checkpoints.has_allocation(record, wire.claim_from_json(changed), DRIVER)
 
 
 @pytest.mark.parametrize("part", ["pool", "device", "condition"])

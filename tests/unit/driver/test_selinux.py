@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from dra_driver import api
-from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_driver.profiles.gpu_containers import write_description
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs extended attributes")
@@ -46,7 +46,7 @@ def kernel(monkeypatch):
 
 
 def write_files(plugin_dir):
-    metadata = MetadataFolder(plugin_dir / "metadata")
+    metadata = MetadataDirectory(plugin_dir / "metadata")
     metadata.write("uid", {"a": b"{}", "b": b"{}"})
     description = write_description(plugin_dir, SimpleNamespace(index=0, uuid="GPU-0"))
     return [metadata.path("uid", "a"), metadata.path("uid", "b"), str(description)]

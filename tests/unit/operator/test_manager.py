@@ -41,7 +41,7 @@ def manager(monkeypatch, election, control):
     watches.status = Mock(synced=True, reflectors={}, unwatched={})
     monkeypatch.setattr(module, "Watches", lambda *_, **__: watches)
     monkeypatch.setattr(module.ApiClient, "connect", lambda *_: RecordingClient())
-    monkeypatch.setattr(module, "_PAUSE", 0.005)
+    monkeypatch.setattr(module, "_DEFAULT_PAUSE", 0.005)
     return Manager(config.parse([]), control, Mock())
 
 
@@ -147,14 +147,14 @@ def test_nothing_is_written_from_the_signal_on(manager, control):
     assert not manager.may_write()
 
 
-@pytest.mark.parametrize("vital", [True, False])
+@pytest.mark.parametrize("checks_liveness", [True, False])
 def test_healthz_fails_for_a_vital_controller_that_stalls_and_for_the_watches(
-    manager, monkeypatch, vital
+    manager, monkeypatch, checks_liveness
 ):
-    manager.add("c", Mock(), vital=vital)
+    manager.add("c", Mock(), checks_liveness=checks_liveness)
     assert not failing(manager.health())
     monkeypatch.setattr(module, "time", Mock(monotonic=lambda: time.monotonic() + 30))
-    assert failing(manager.health()) == (["MainLoopRunning"] if vital else [])
+    assert failing(manager.health()) == (["MainLoopRunning"] if checks_liveness else [])
     manager.watches.find_fault = lambda: "pods are not watched"
     assert "WatchesHealthy" in failing(manager.health())
 

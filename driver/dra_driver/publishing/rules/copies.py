@@ -31,38 +31,38 @@ def copy_pool(pool: Pool, previous: Pool | None) -> Pool:
     return replace(
         pool,
         devices=tuple(devices),
-        shared_counters=_value(pool.shared_counters),
-        nodes=_value(pool.nodes),
-        skip_node_operations=_value(pool.skip_node_operations),
+        shared_counters=_copy_value(pool.shared_counters),
+        nodes=_copy_value(pool.nodes),
+        skip_node_operations=_copy_value(pool.skip_node_operations),
         fallbacks=dict(pool.fallbacks),
         problems=dict(pool.problems),
     )
 
 
 def copy_device(device: Device) -> Device:
-    copied: Device = _part(device)
+    copied: Device = _copy_dataclass(device)
     return copied
 
 
-def _value(value: Any) -> Any:
+def _copy_value(value: Any) -> Any:
     if type(value) in _SIMPLE:
         return value
     if isinstance(value, Mapping):
-        return {key: _value(item) for key, item in value.items()}
+        return {key: _copy_value(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return tuple([_value(item) for item in value])
+        return tuple([_copy_value(item) for item in value])
     if isinstance(value, RawAttribute):
         return RawAttribute(deepcopy(dict(value.data)))
-    return _part(value) if is_dataclass(value) else value
+    return _copy_dataclass(value) if is_dataclass(value) else value
 
 
-def _part(part: Any) -> Any:
+def _copy_dataclass(part: Any) -> Any:
     copied_fields = {}
     for name in part.__dataclass_fields__:
         value = getattr(part, name)
         if type(value) in _SIMPLE or value is EMPTY or (type(value) is tuple and not value):
             continue
-        copy = deepcopy(dict(value)) if name == "unknown" else _value(value)
+        copy = deepcopy(dict(value)) if name == "unknown" else _copy_value(value)
         if copy is not value:  # parts that cannot change are shared, and so compare quickly
             copied_fields[name] = copy
     return replace(part, **copied_fields) if copied_fields else part

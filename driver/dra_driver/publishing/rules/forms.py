@@ -64,9 +64,9 @@ def remaining(
     """
     if not origin.device.allow_multiple_allocations:
         return [device for device in current if device.name in in_use]
-    taken = {name: _taken(origin, name, former) for name in origin.device.capacity}
+    taken = {name: _used_capacity(origin, name, former) for name in origin.device.capacity}
     if len(current) == 1 and current[0].allow_multiple_allocations:
-        return _smaller(current[0], taken, used=current[0].name in in_use)
+        return _with_reduced_capacity(current[0], taken, used=current[0].name in in_use)
     sizes = {name: _size(origin, current[0].name, name).nanos for name in taken}
     surplus = max(
         (-(-taken[name].nanos // size) for name, size in sizes.items() if size), default=0
@@ -75,7 +75,7 @@ def remaining(
     return [device for device in current if device.name not in free[:surplus]]
 
 
-def _taken(origin: Origin, capacity: str, former: Allocations) -> Quantity:
+def _used_capacity(origin: Origin, capacity: str, former: Allocations) -> Quantity:
     """Returns how much of a capacity claims use through the device's former forms."""
     total = Quantity.whole(0)
     for form, results in former.items():
@@ -87,26 +87,30 @@ def _taken(origin: Origin, capacity: str, former: Allocations) -> Quantity:
 
 def _size(origin: Origin, form: DeviceName, capacity: str) -> Quantity:
     """How much of a capacity a copy stands for: its own, or what a claim gets by default."""
-    copy, whole = origin.replacements.get(form), origin.device.capacity[capacity]
+    copy = origin.replacements.get(form)
+    whole = origin.device.capacity[capacity]
     if copy is not None and capacity in copy.capacity:
         return copy.capacity[capacity].value
     default = whole.request_policy.default if whole.request_policy else None
     return whole.value if default is None else default
 
 
-def _smaller(device: Device, taken: Mapping[str, Quantity], *, used: bool) -> list[Device]:
+def _with_reduced_capacity(
+    device: Device, taken: Mapping[str, Quantity], *, used: bool
+) -> list[Device]:
     """Returns the device with its remaining capacity, or nothing if it is unused and too small."""
     capacities = dict(device.capacity)
     for name in taken.keys() & capacities.keys():
         whole = capacities[name]
-        left, least = whole.value.sub(taken[name]), _least(whole.request_policy)
+        left = whole.value.sub(taken[name])
+        least = _minimum_capacity(whole.request_policy)
         if not used and (left < least or left.sign() <= 0):
             return []
         capacities[name] = _limited(whole, max(left, least))
     return [replace(device, capacity=capacities)]
 
 
-def _least(policy: RequestPolicy | None) -> Quantity:
+def _minimum_capacity(policy: RequestPolicy | None) -> Quantity:
     """Returns the smallest valid capacity. The API server refuses one below the default request."""
     return Quantity.whole(0) if policy is None or policy.default is None else policy.default
 
@@ -122,7 +126,9 @@ def _limited(capacity: Capacity, value: Quantity) -> Capacity:
 
 
 def _limited_range(allowed: RequestRange, value: Quantity) -> RequestRange:
-    low, high, step = allowed.minimum, allowed.maximum, allowed.step
+    low = allowed.minimum
+    high = allowed.maximum
+    step = allowed.step
     if low is not None and step is not None and value < low.add(step):
         return replace(allowed, maximum=low, step=None)
     return replace(allowed, maximum=None) if high is not None and value < high else allowed

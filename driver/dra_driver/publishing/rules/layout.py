@@ -90,7 +90,8 @@ def fits_one_slice(devices: Devices) -> bool:
 
 def _slice_size(devices: Devices, start: int) -> int:
     """Returns how many of the devices from ``start`` on fit into one slice."""
-    limit, selector_bytes = MAX_DEVICES, 0
+    limit = MAX_DEVICES
+    selector_bytes = 0
     for size, device in enumerate(devices[start : start + MAX_DEVICES]):
         if limit == MAX_DEVICES and is_advanced(device):
             if size >= MAX_ADVANCED_DEVICES:

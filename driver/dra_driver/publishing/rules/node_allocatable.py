@@ -20,8 +20,10 @@ from dra_core.model.slices import Pool
 from dra_core.quantity import Quantity
 
 _ONE: Final = Quantity.parse("1")
-#: Minor versions of Kubernetes 1 that introduced the older and the newer field.
-_FIRST, _FIRST_137 = 36, 37
+#: The minor version that introduced ``nodeAllocatableResourceMappings``.
+_OLD_FIELD_SINCE: Final = 36
+#: The minor version that introduced ``nodeAllocatableResources``.
+_NEW_FIELD_SINCE: Final = 37
 
 
 def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
@@ -61,18 +63,18 @@ def convert(pool: Pool, minor: int) -> ConvertedPool:
     if not any(d.node_allocatable or d.node_allocatable_136 for d in pool.devices):
         return ConvertedPool(pool)
     unsupported: dict[str, None] = {}
-    devices = tuple(_device(device, minor, unsupported) for device in pool.devices)
+    devices = tuple(_convert_device(device, minor, unsupported) for device in pool.devices)
     return ConvertedPool(replace(pool, devices=devices), tuple(unsupported))
 
 
-def _device(device: Device, minor: int, unsupported: dict[str, None]) -> Device:
+def _convert_device(device: Device, minor: int, unsupported: dict[str, None]) -> Device:
     resources = {name: to_137(mapping) for name, mapping in device.node_allocatable_136.items()}
     resources |= device.node_allocatable
     if not resources:
         return device
-    if minor >= _FIRST_137:
+    if minor >= _NEW_FIELD_SINCE:
         return replace(device, node_allocatable=resources, node_allocatable_136={})
-    if minor < _FIRST:
+    if minor < _OLD_FIELD_SINCE:
         unsupported[f"Kubernetes 1.{minor} does not count node resources of devices"] = None
         return replace(device, node_allocatable={}, node_allocatable_136={})
     mappings_136 = {}
@@ -85,12 +87,12 @@ def _device(device: Device, minor: int, unsupported: dict[str, None]) -> Device:
     return replace(device, node_allocatable={}, node_allocatable_136=mappings_136)
 
 
-def accounting(minor: int, inactive_reason: str = "") -> str:
+def describe_accounting(minor: int, inactive_reason: str = "") -> str:
     """Returns a text for ``/readyz`` that says who counts the node resources of devices."""
     if inactive_reason:
         return f"inactive: {inactive_reason}"
-    if minor < _FIRST:
+    if minor < _OLD_FIELD_SINCE:
         return f"inactive: not supported by Kubernetes 1.{minor}"
-    if minor < _FIRST_137:
+    if minor < _NEW_FIELD_SINCE:
         return f"scheduler only: in Kubernetes 1.{minor} the kubelet sets no cgroup"
     return "scheduler and kubelet"

@@ -75,65 +75,76 @@ def plan(
     caller passes what it remembers of them: the pool's generation in ``last_generation``, and the
     ``timeAdded`` of taints in ``taint_memory``.
     """
-    existing_slices = sorted(
-        (s for s in actual if s.pool == pool.name), key=lambda s: (s.generation, s.name)
-    )
-    known_times = dict(taint_memory or {}) | taint_times.times(
-        d for s in existing_slices for d in s.devices
-    )
-    desired_pool = replace(pool, devices=taint_times.with_known_times(pool.devices, known_times))
-    generation = max((s.generation for s in existing_slices), default=last_generation)
-    same = _same_generation(desired_pool, existing_slices, generation, name, strict=strict)
-    if same is not None:
-        return same
-    fresh = layout.split_pool(desired_pool.devices, desired_pool.shared_counters)
-    following = max(generation, last_generation) + 1
-    if following <= MAX_GENERATION:
-        return _writes(desired_pool, existing_slices, following, fresh, name)
-    # There is no higher generation: delete all slices and start again with 1.
-    restart = _writes(desired_pool, [], 1, fresh, name)
-    return Plan(1, (*(Delete(s.name) for s in existing_slices), *restart.writes))
+    existing_slices = [item for item in actual if item.pool == pool.name]
+    existing_slices.sort(key=lambda item: (item.generation, item.name))
+    pool = _with_taint_times(pool, existing_slices, taint_memory or {})
+    generation = max((item.generation for item in existing_slices), default=last_generation)
+    current_slices = generations.current(existing_slices)
 
+    # The generation stays if all slices were deleted, and only have to be restored.
+    if not existing_slices and 0 < generation <= MAX_GENERATION:
+        return _writes(pool, [], generation, _new_layout(pool), name)
 
-def _same_generation(
-    pool: Pool,
-    mine: Sequence[PublishedSlice],
-    generation: int,
-    name: Callable[[int], str],
-    *,
-    strict: bool,
-) -> Plan | None:
-    if not mine:
-        if not 0 < generation <= MAX_GENERATION:
-            return None
-        again = layout.split_pool(pool.devices, pool.shared_counters)
-        return _writes(pool, mine, generation, again, name)  # all slices were deleted
-    current = generations.current(mine)
-    in_place = _changed_in_place(pool, current)
-    if in_place is not None:
-        found = _writes(pool, mine, generation, in_place, name)
-        changed = [w for w in found.writes if not isinstance(w, Delete)]
-        allowed = 0 if strict or len(current) == 1 else 1
-        if len(changed) <= allowed and all(isinstance(w, Update) for w in changed):
-            return found
-    completed = _completed(pool, current)
-    if completed is not None:
-        found = _writes(pool, mine, generation, completed, name)
-        right = {s.name for s in current}
+    # It stays if nothing changes, or if one update changes one of several slices.
+    contents = _layout_with_one_change(pool, current_slices)
+    if contents is not None:
+        update = _writes(pool, existing_slices, generation, contents, name)
+        updates_allowed = 0 if strict or len(current_slices) == 1 else 1
+        if _only_updates(update, at_most=updates_allowed):
+            return update
+
+    # It stays if the generation only lacks slices, and those that it has are right.
+    contents = _layout_with_missing_slices(pool, current_slices)
+    if contents is not None:
+        completion = _writes(pool, existing_slices, generation, contents, name)
         # Otherwise the pool could look complete before all existing slices are changed.
-        if right.isdisjoint(w.name for w in found.writes if isinstance(w, Delete)) and (
-            right.isdisjoint(w.slice.name for w in found.writes if isinstance(w, Update))
-        ):
-            return found
-    return None
+        if not _changes_any(completion, current_slices):
+            return completion
+
+    # It rises for any other change.
+    next_generation = max(generation, last_generation) + 1
+    if next_generation <= MAX_GENERATION:
+        return _writes(pool, existing_slices, next_generation, _new_layout(pool), name)
+
+    # It starts again at 1 if there is no higher number. All slices are deleted first.
+    deletions = [Delete(item.name) for item in existing_slices]
+    restart = _writes(pool, [], 1, _new_layout(pool), name)
+    return Plan(1, (*deletions, *restart.writes))
 
 
-def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
+def _with_taint_times(
+    pool: Pool, existing_slices: Sequence[PublishedSlice], remembered_times: Times
+) -> Pool:
+    """Returns the pool with the known ``timeAdded`` of its taints, preferring that in a slice."""
+    published_devices = (device for item in existing_slices for device in item.devices)
+    known_times = dict(remembered_times) | taint_times.times(published_devices)
+    return replace(pool, devices=taint_times.with_known_times(pool.devices, known_times))
+
+
+def _new_layout(pool: Pool) -> Layout:
+    return layout.split_pool(pool.devices, pool.shared_counters)
+
+
+def _only_updates(candidate: Plan, *, at_most: int) -> bool:
+    """Returns whether the plan creates no slice and has few enough updates. It may delete."""
+    if any(isinstance(write, Create) for write in candidate.writes):
+        return False
+    return sum(isinstance(write, Update) for write in candidate.writes) <= at_most
+
+
+def _changes_any(candidate: Plan, slices: Sequence[PublishedSlice]) -> bool:
+    """Returns whether the plan updates or deletes one of the slices."""
+    deleted = {write.name for write in candidate.writes if isinstance(write, Delete)}
+    updated = {write.slice.name for write in candidate.writes if isinstance(write, Update)}
+    return any(item.name in deleted or item.name in updated for item in slices)
+
+
+def _layout_with_one_change(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
     """Tries to apply a change of the pool by updating only one of its slices.
 
     Returns the new contents of all slices, or None if one update is not enough.
     """
-    contents_by_index = _indexed(current)
+    contents_by_index = _contents_by_index(current)
     count = len(current)
     if not contents_by_index or list(contents_by_index) != list(range(count)):
         return None
@@ -146,15 +157,16 @@ def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout |
     contents = [part.devices for part in device_parts]
     if not contents and not pool.devices:
         return counters
-    devices = _one_replaced(pool.devices, contents, alone=count == 1)
+    devices = _change_one_slice(pool.devices, contents, is_only_slice=count == 1)
     return None if devices is None else [*counters, *map(SliceContent, devices)]
 
 
-def _one_replaced(
-    wanted: Devices, contents: Sequence[Devices], *, alone: bool
+def _change_one_slice(
+    wanted: Devices, contents: Sequence[Devices], *, is_only_slice: bool
 ) -> list[Devices] | None:
     """Distributes the devices so that only one slice changes, or returns None."""
-    devices_before, changed_index = 0, 0
+    devices_before = 0
+    changed_index = 0
     for devices in contents[:-1]:
         if wanted[devices_before : devices_before + len(devices)] != devices:
             break
@@ -164,17 +176,17 @@ def _one_replaced(
     changed_devices = wanted[devices_before : len(wanted) - devices_after]
     proposal = [*contents[:changed_index], changed_devices, *contents[changed_index + 1 :]]
     # Only the single slice of a pool may be empty.
-    if not layout.fits_one_slice(changed_devices) or not (changed_devices or alone):
+    if not layout.fits_one_slice(changed_devices) or not (changed_devices or is_only_slice):
         return None
     return proposal if tuple(d for c in proposal for d in c) == wanted else None
 
 
-def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
+def _layout_with_missing_slices(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
     """Works out what the missing slices of a partly written pool must contain.
 
     Returns the contents of all slices, or None if the existing slices do not match the pool.
     """
-    contents_by_index = _indexed(current)
+    contents_by_index = _contents_by_index(current)
     counts = {s.slice_count for s in current}
     if not contents_by_index or len(counts) != 1:
         return None
@@ -190,11 +202,11 @@ def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
     }
     if not all(existing.values()):
         return None
-    devices = _gaps_filled(pool.devices, existing, count - first_device_slice)
+    devices = _fill_gaps(pool.devices, existing, count - first_device_slice)
     return None if devices is None else [*counters, *map(SliceContent, devices)]
 
 
-def _gaps_filled(
+def _fill_gaps(
     wanted: Devices, existing: Mapping[int, Devices], count: int
 ) -> list[Devices] | None:
     """Distributes the devices over ``count`` slices, keeping the existing ones, or returns None."""
@@ -218,7 +230,7 @@ def _gaps_filled(
     return None if rest is None else [*contents, *rest]
 
 
-def _indexed(slices: Sequence[PublishedSlice]) -> dict[int, SliceContent] | None:
+def _contents_by_index(slices: Sequence[PublishedSlice]) -> dict[int, SliceContent] | None:
     """Returns the contents of the slices by index, or None if an index is invalid or repeated."""
     contents: dict[int, SliceContent] = {}
     for published in slices:
@@ -231,14 +243,14 @@ def _indexed(slices: Sequence[PublishedSlice]) -> dict[int, SliceContent] | None
 
 def _writes(
     pool: Pool,
-    mine: Sequence[PublishedSlice],
+    existing_slices: Sequence[PublishedSlice],
     generation: int,
     parts: Layout,
     name: Callable[[int], str],
 ) -> Plan:
     """Returns the writes that turn the existing slices into ``parts`` with this generation."""
     by_index: dict[int | None, PublishedSlice] = {}
-    for published in sorted(mine, key=lambda s: s.generation != generation):
+    for published in sorted(existing_slices, key=lambda s: s.generation != generation):
         by_index.setdefault(slice_index(published.name), published)
     handled_names: set[str] = set()
     writes: list[Write] = []
@@ -256,7 +268,7 @@ def _writes(
             if existing != wanted:
                 writes.append(Update(wanted))
         handled_names.add(wanted.name)
-    writes.extend(Delete(s.name) for s in mine if s.name not in handled_names)
+    writes.extend(Delete(s.name) for s in existing_slices if s.name not in handled_names)
     return Plan(generation, tuple(writes))
 
 

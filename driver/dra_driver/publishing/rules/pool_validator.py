@@ -85,12 +85,17 @@ class PoolValidator:
         self._check_pool(pool)
         checked = self._check_devices(pool, bare)
         self._checked[pool.name] = _Checked(bare, self.server, checked)
-        valid, rejected, taints, problems = [], {}, {}, dict(pool.problems)
+        valid = []
+        rejected = {}
+        taints = {}
+        problems = dict(pool.problems)
         counters = {s.name: s.counters for s in pool.shared_counters}
         for name, (reported, original_reason) in checked.items():
-            device, reason = reported, original_reason
+            device = reported
+            reason = original_reason
             if reason and (repaired := self._with_valid_taints(reported)) and repaired != reported:
-                device, reason = repaired, self._reason(repaired, pool)
+                device = repaired
+                reason = self._invalid_reason(repaired, pool)
                 shown = ", ".join(str(t) for t in repaired.taints if t not in reported.taints)
                 problems[f"taints of device {pool.name}/{name}"] = (
                     f"{original_reason}; published as {shown or 'those with the strongest effects'}"
@@ -130,7 +135,7 @@ class PoolValidator:
                 continue
             reason = ""
             if not any(has_same_verdict(device, other) for other in references):
-                reason = self._reason(device, pool)
+                reason = self._invalid_reason(device, pool)
                 if not reason:
                     references = [device, *references[: _REFERENCES - 1]]
             verdicts[name] = (device, reason)
@@ -153,7 +158,7 @@ class PoolValidator:
         if problems:
             raise InvalidValue(f"pool {pool.name!r}: {_sentences(problems)}")
 
-    def _reason(self, device: Device, pool: Pool) -> str:
+    def _invalid_reason(self, device: Device, pool: Pool) -> str:
         try:
             if reason := _wrong_type(device) or _named_twice(device, self.driver):
                 return reason

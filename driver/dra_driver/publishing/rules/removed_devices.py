@@ -70,7 +70,7 @@ def retained_devices(
     devices = []
     for device in last.devices:
         if device.name in taints:
-            kept = _typed(_placed(device, last, pool, node), pool)
+            kept = _with_partition_type(_with_node_fields(device, last, pool, node), pool)
             if taint := taints[device.name]:
                 kept = with_taint(kept, taint)
             devices.append(kept)
@@ -115,7 +115,7 @@ def replaced_taint(driver: DriverName) -> DeviceTaint:
     return DeviceTaint(f"{driver}/{REPLACED}", Effect.NO_SCHEDULE.value)
 
 
-def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
+def _with_node_fields(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
     """Updates the node fields of a removed device, e.g. ``nodeName``, to suit the current pool.
 
     Only devices in a pool with ``Nodes.EACH_DEVICE`` have such fields, and there they are required.
@@ -131,7 +131,7 @@ def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> De
     return replace(device, all_nodes=True)
 
 
-def _typed(device: Device, pool: Pool) -> Device:
+def _with_partition_type(device: Device, pool: Pool) -> Device:
     """Gives a removed partition the type attribute that the pool requires, if it lacks one."""
     name = pool.partition_type_attribute
     if name is None or not device.consumes_counters or name in device.attributes:

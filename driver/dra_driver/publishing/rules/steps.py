@@ -59,14 +59,14 @@ class Facts:
     #: The allocations of these devices. Also has the devices that were published a moment ago.
     allocations: forms.Allocations = field(default_factory=dict)
     #: The driver cannot prepare claims, so it publishes only the devices in use.
-    is_withholding: bool = False
+    only_devices_in_use: bool = False
 
     def rejected(self, pool: Pool) -> dict[str, Rejection]:
-        known = self.rejections
+        rejections = self.rejections
         return {
             device.name: rejection
             for device in pool.devices
-            if (rejection := known.get(device.name)) and rejection.matches(device)
+            if (rejection := rejections.get(device.name)) and rejection.matches(device)
         }
 
 
@@ -115,9 +115,9 @@ def drop_missing_features(draft: Draft, facts: Facts) -> Draft:
     return replace(draft, pool=adapted.pool) if adapted.pool else replace(draft, publishable=False)
 
 
-def taint_while_withholding(draft: Draft, facts: Facts) -> Draft:
+def taint_if_only_in_use(draft: Draft, facts: Facts) -> Draft:
     """Keeps further claims away from the devices that stay published."""
-    if not facts.is_withholding or features.TAINTS in facts.missing_gates:
+    if not facts.only_devices_in_use or features.TAINTS in facts.missing_gates:
         return draft
     taint = removed_devices.unregistered_taint()
     devices = tuple(removed_devices.with_taint(device, taint) for device in draft.pool.devices)
@@ -134,7 +134,7 @@ def drop_rejected_devices(draft: Draft, facts: Facts) -> Draft:
     return replace(draft, pool=pool, rejected={name: r.reason for name, r in rejected.items()})
 
 
-def count_former_forms(draft: Draft, facts: Facts) -> Draft:
+def subtract_use_of_former_forms(draft: Draft, facts: Facts) -> Draft:
     """Subtracts from each device what claims use of it under a former name."""
     if not facts.allocations:
         return draft
@@ -146,9 +146,11 @@ def count_former_forms(draft: Draft, facts: Facts) -> Draft:
             former = {
                 name: facts.allocations[name] for name, other in origins.items() if other is origin
             }
-            left = {d.name: d for d in forms.remaining(origin, current, former, facts.in_use)}
-            gone = {d.name for d in current} - left.keys()
-            devices = {name: left.get(name, d) for name, d in devices.items() if name not in gone}
+            remaining = {d.name: d for d in forms.remaining(origin, current, former, facts.in_use)}
+            used_up = {d.name for d in current} - remaining.keys()
+            devices = {
+                name: remaining.get(name, d) for name, d in devices.items() if name not in used_up
+            }
             replaced += former.keys() & facts.in_use.keys()
     pool = replace(draft.pool, devices=tuple(devices.values()))
     return replace(draft, pool=pool, replaced=tuple(sorted(replaced)))
@@ -168,7 +170,7 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     retained_pool = drop_missing_features(
         convert_node_resources(Draft(retained_pool), facts), facts
     ).pool
-    retained_pool = taint_while_withholding(Draft(retained_pool), facts).pool
+    retained_pool = taint_if_only_in_use(Draft(retained_pool), facts).pool
     try:
         valid = facts.validator.validate(retained_pool)
     except InvalidValue as error:
@@ -186,12 +188,14 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
 
     While the driver reports the hardware, it has the reported taints and no others evict its pods.
     """
-    driver, reported = facts.validator.driver, facts.reported
+    driver = facts.validator.driver
+    reported = facts.reported
     missing = facts.in_use.keys() - {device.name for device in draft.pool.devices}
     origins = forms.origins(reported.pool, missing)
     retained: list[tuple[Device, DeviceTaint | None]] = []
     for device in facts.last.devices:
-        name, grace = device.name, None
+        name = device.name
+        grace = None
         if name not in missing or name in draft.replaced:
             continue
         if name in origins:
@@ -199,7 +203,8 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
         elif name in reported.rejected:
             taints = reported.rejected_taints.get(name, device.taints)
         else:
-            taints, grace = device.taints, reported.pool.evict_after(device)
+            taints = device.taints
+            grace = reported.pool.evict_after(device)
         taints = removed_devices.without_retention_taints(taints, driver)
         taint = removed_devices.removed_taint(driver, facts.in_use[name], grace)
         marked = removed_devices.marked(device, removed=features.TAINTS in facts.missing_gates)
@@ -213,8 +218,8 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
     return retained
 
 
-def drop_unused_while_withholding(draft: Draft, facts: Facts) -> Draft:
-    if not facts.is_withholding:
+def drop_unused_if_only_in_use(draft: Draft, facts: Facts) -> Draft:
+    if not facts.only_devices_in_use:
         return draft
     unused = frozenset(device.name for device in draft.pool.devices).difference(facts.in_use)
     return replace(draft, pool=removed_devices.without_devices(draft.pool, unused), unused=unused)
@@ -223,11 +228,11 @@ def drop_unused_while_withholding(draft: Draft, facts: Facts) -> Draft:
 STEPS: Final = (
     convert_node_resources,
     drop_missing_features,
-    taint_while_withholding,
+    taint_if_only_in_use,
     drop_rejected_devices,
-    count_former_forms,
+    subtract_use_of_former_forms,
     retain_devices_in_use,
-    drop_unused_while_withholding,
+    drop_unused_if_only_in_use,
 )
 
 

@@ -36,7 +36,8 @@ def strongest(taints: Sequence[DeviceTaint], count: int) -> tuple[DeviceTaint, .
 
 def _repaired(taint: DeviceTaint, driver: DriverName) -> DeviceTaint:
     raw_value: object = taint.value
-    key, value = str(taint.key), "" if raw_value is None else str(raw_value)
+    key = str(taint.key)
+    value = "" if raw_value is None else str(raw_value)
     if names.label_key(key, _NO_PATH):
         key = f"{driver.lower()}/{_label(key.rpartition('/')[2]) or 'taint'}"
     return replace(taint, key=key, value=valid_value(value))

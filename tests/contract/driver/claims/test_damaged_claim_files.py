@@ -15,15 +15,15 @@ from pathlib import Path
 import grpc
 import pytest
 
-from dra_core.claims import cdi, records
-from dra_core.claims.records import ClaimRecord
+from dra_core.claims import cdi, checkpoints
+from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import DeviceInUse
 from dra_core.names import ClaimUID, DriverName
-from dra_driver.claims.cdi_folder import CdiFolder
-from dra_driver.claims.device_holds import DeviceHolds
-from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.claims.cdi_directory import CdiDirectory
+from dra_driver.claims.checkpoint_directory import CheckpointDirectory
+from dra_driver.claims.device_reservations import DeviceReservations
+from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_protos import dra_v1_pb2
 from dra_testing.driver_process import DriverProcess
@@ -73,7 +73,7 @@ class Disk:
     """The files of one prepared claim."""
 
     def __init__(self, folder: Path) -> None:
-        self.record = records.decode(RECORD.read_bytes())
+        self.record = checkpoints.decode(RECORD.read_bytes())
         self.uid = self.record.claim.reference.uid
         self._folders = folder / "claims", folder / "cdi"
         for path in self._folders:
@@ -86,10 +86,10 @@ class Disk:
         claims, cdi_folder = self._folders
         found = PreparedClaims(
             DRIVER,
-            RecordFolder(claims),
-            CdiFolder(cdi_folder, DRIVER),
-            DeviceHolds(lambda _: None, lambda *_: False),
-            metadata=MetadataFolder(Path("/nonexistent")),
+            CheckpointDirectory(claims),
+            CdiDirectory(cdi_folder, DRIVER),
+            DeviceReservations(lambda _: None, lambda *_: False),
+            metadata=MetadataDirectory(Path("/nonexistent")),
             others_run=lambda: False,
             report=lambda *_: None,
         )
@@ -100,7 +100,7 @@ class Disk:
         return not any(path for folder in self._folders for path in folder.iterdir())
 
 
-def other_claim(record: ClaimRecord) -> ClaimRecord:
+def other_claim(record: Checkpoint) -> Checkpoint:
     """Another claim with the same device."""
     metadata = replace(record.claim.metadata, name="other", uid=ClaimUID("other"))
     return replace(record, claim=replace(record.claim, metadata=metadata), cdi={})

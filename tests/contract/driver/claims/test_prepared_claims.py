@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from dra_core.claims import cdi, records
+from dra_core.claims import cdi, checkpoints
 from dra_testing.driver_harness import VENDOR, Result, open_gate
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
@@ -365,7 +365,7 @@ def test_a_claim_that_is_prepared_again_keeps_the_counters_of_a_removed_device(n
     (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
     node.start("--option=card=yes")
     assert node.prepare(whole) == ""
-    record = records.decode(node.harness.record(whole[2]).read_bytes())
+    record = checkpoints.decode(node.harness.record(whole[2]).read_bytes())
     assert [device.device for device in record.hardware] == ["part-whole"]
 
 

@@ -25,7 +25,7 @@ def node(tmp_path, monkeypatch):
     monkeypatch.setattr(recovery, "INTERVAL", TICK)
     monkeypatch.setattr(orphans, "INTERVAL", TICK)
     monkeypatch.setattr(preparer, "_READ_TIMEOUT", 0)
-    monkeypatch.setattr(device_statuses, "_RETRIES", Backoff(TICK, TICK))
+    monkeypatch.setattr(device_statuses, "_BACKOFF", Backoff(TICK, TICK))
     harness = ClaimsHarness(tmp_path)
     harness.start()
     assert harness.prepare("a", "gpu-0") == harness.prepare("healthy", "gpu-1") == ""

@@ -14,14 +14,14 @@ def rounds(count, *, orphan="", blocking=()):
     """Returns the UIDs that each check reads, and the claims that are reported."""
     read, reported = [], []
 
-    def take_blocking():
+    def pop_blocking_claims():
         read.append([])
         if len(read) == count:
             orphans.stop()
         return blocking if len(read) == 1 else ()
 
     prepared = Mock(claims=list, unconfirmed=list, unrecorded=lambda: CLAIMS)
-    prepared.take_blocking = take_blocking
+    prepared.pop_blocking_claims = pop_blocking_claims
     prepared.report_orphan = lambda claim, **_: reported.append(claim.uid)
     repairs = SimpleNamespace(is_orphan=lambda c, _: read[-1].append(c.uid) or c.uid == orphan)
     orphans = Orphans(repairs, prepared, OrphanPolicy(0.001, unprepare=False), Metrics())

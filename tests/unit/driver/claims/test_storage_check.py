@@ -13,7 +13,12 @@ def test_a_lasting_fault_is_reported_twice_an_hour_and_a_single_failure_never(
     calls = Mock()
     calls.clock.return_value = 0
     folders = [tmp_path / "not-made-yet", tmp_path]
-    storage = StorageCheck(folders, withhold=calls.withhold, report=calls.report, clock=calls.clock)
+    storage = StorageCheck(
+        folders,
+        limit_to_devices_in_use=calls.limit_to_devices_in_use,
+        report=calls.report,
+        clock=calls.clock,
+    )
 
     def check(*, full):
         with monkeypatch.context() as patch:
@@ -32,5 +37,8 @@ def test_a_lasting_fault_is_reported_twice_an_hour_and_a_single_failure_never(
     assert [call.args[0] for call in calls.report.call_args_list] == ["StorageFailed"] * 2
     check(full=False)
     assert storage.error == ""
-    assert [call.args for call in calls.withhold.call_args_list] == [(True,), (False,)]
+    assert [call.args for call in calls.limit_to_devices_in_use.call_args_list] == [
+        (True,),
+        (False,),
+    ]
     assert not list(tmp_path.iterdir())

@@ -10,7 +10,7 @@ import pytest
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.health import Health
 from dra_driver.claims.operations import ClaimResult
-from dra_driver.claims.preparer import PreparedDevice
+from dra_driver.claims.preparer import KubeletDevice
 from dra_driver.kubelet import health, services
 from dra_driver.kubelet.unix_server import EventLoop, UnixServer
 from dra_protos import dra_health_v1_pb2, dra_health_v1_pb2_grpc
@@ -64,7 +64,7 @@ def kubelet(short_path, preparer):
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 def test_an_answer_has_the_devices_or_the_error_of_each_claim(kubelet, preparer, version):
     preparer.results = {
-        "uid": ClaimResult((PreparedDevice(SHARE, ("a/b=c",)),)),
+        "uid": ClaimResult((KubeletDevice(SHARE, ("a/b=c",)),)),
         "bad": ClaimResult(error="no" + "é" * 20_000),
     }
     answers = kubelet.prepare(CLAIM, version=version, timeout=30)

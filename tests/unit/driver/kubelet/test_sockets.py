@@ -18,7 +18,7 @@ DRIVER = "gpu.example.com"
 @pytest.fixture
 def own(short_path):
     found = sockets.paths(short_path / "plugins" / DRIVER, short_path / "registry", DRIVER, "own")
-    sockets.make_folders(found)
+    sockets.make_directories(found)
     return found
 
 
@@ -33,7 +33,7 @@ def leave_socket(path):
 
 
 def test_the_folders_are_made_empty_and_closed_to_others(own):
-    sockets.make_folders(own)
+    sockets.make_directories(own)
     for folder in (own.service.parent, own.registration.parent):
         assert stat.S_IMODE(folder.stat().st_mode) & 0o027 == 0
         assert not list(folder.iterdir())
@@ -42,13 +42,13 @@ def test_the_folders_are_made_empty_and_closed_to_others(own):
 def test_a_folder_that_cannot_be_used_is_named_with_a_fix(own, monkeypatch):
     shutil.rmtree(own.service.parent)
     with pytest.raises(StorageError, match="start the kubelet"):
-        sockets.check_folder(own.service.parent)
+        sockets.check_directory(own.service.parent)
     own.service.parent.touch()
     with pytest.raises(StorageError, match="choose another folder"):
-        sockets.make_folders(own)
-    monkeypatch.setattr(sockets, "make_folder", lambda _: None)  # as if it were read-only
+        sockets.make_directories(own)
+    monkeypatch.setattr(sockets, "make_directory", lambda _: None)  # as if it were read-only
     with pytest.raises(StorageError, match=f"in folder {own.service.parent}: Not a directory"):
-        sockets.make_folders(own)
+        sockets.make_directories(own)
 
 
 @pytest.mark.parametrize("which", ["service", "registration"])
@@ -107,4 +107,4 @@ def test_a_denied_folder_names_the_selinux_type(tmp_path, monkeypatch):
 
     monkeypatch.setattr("pathlib.Path.touch", deny)
     with pytest.raises(StorageError, match=r"run as root.*SELinux.*spc_t"):
-        sockets.check_folder(tmp_path)
+        sockets.check_directory(tmp_path)

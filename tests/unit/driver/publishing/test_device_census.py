@@ -8,7 +8,7 @@ from dra_core.errors import ApiForbidden
 from dra_core.model.devices import DeviceId
 from dra_driver import api
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_driver.publishing.retention import PublishedRecord
+from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_testing.metric_values import values
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, pool
@@ -16,7 +16,7 @@ from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, pool
 
 @pytest.fixture
 def harness(tmp_path):
-    harness = PublisherHarness(PublishedRecord(tmp_path / "published.json", DRIVER, NODE))
+    harness = PublisherHarness(PublishedFile(tmp_path / "published.json", DRIVER, NODE))
     harness.publish(pool("a", "used", "idle"))
     harness.prepared = {"used"}
     return harness
@@ -95,7 +95,7 @@ def test_an_interface_in_its_pod_is_present(harness):
 
 
 def test_a_driver_that_cannot_prepare_claims_has_withdrawn_its_devices(harness):
-    harness.publisher.withhold(True)
+    harness.publisher.limit_to_devices_in_use(True)
     harness.step()
     assert census(harness) == {"withdrawn": 2}
 

@@ -20,7 +20,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, PoolName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_driver.publishing.retention import PublishedRecord
+from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.rules import removed_devices
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
@@ -38,7 +38,7 @@ def counters(**values: str) -> dict[str, Counter]:
 
 @pytest.fixture
 def harness(tmp_path: Path) -> PublisherHarness:
-    return PublisherHarness(PublishedRecord(tmp_path / "published.json", DRIVER, NODE))
+    return PublisherHarness(PublishedFile(tmp_path / "published.json", DRIVER, NODE))
 
 
 def tainted(harness: PublisherHarness) -> list[str]:
@@ -93,10 +93,10 @@ def test_a_retained_device_has_only_the_taint_of_the_present_reason(harness) -> 
     harness.publish(pool("a", "x"))
     harness.allocated = {identity("a", "x")}
     assert keys_after(DiscoveryResult()) == [TAINT]
-    harness.publisher.withhold(True)
+    harness.publisher.limit_to_devices_in_use(True)
     assert keys_after(DiscoveryResult()) == [TAINT, *unregistered]
     assert keys_after(DiscoveryResult((pool("a", "x"),))) == unregistered
-    harness.publisher.withhold(False)
+    harness.publisher.limit_to_devices_in_use(False)
     assert keys_after(DiscoveryResult(error="after the registration")) == []
     assert keys_after(DiscoveryResult()) == [TAINT]
 

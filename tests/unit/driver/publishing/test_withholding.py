@@ -17,7 +17,7 @@ def harness():
     made = PublisherHarness()
     made.publish(pool("a", "used", "free"), pool("b", "idle"))
     made.allocated = {DeviceId(DRIVER, "a", "used")}
-    made.publisher.withhold(True)
+    made.publisher.limit_to_devices_in_use(True)
     return made
 
 
@@ -34,7 +34,7 @@ def test_taints_and_attributes_follow_the_driver(harness):
     assert taints(harness) == {"used": WITHHELD}
     assert harness.api.devices("a")[0]["attributes"] == {"firmware": {"int": 2}}
     assert not harness.notes
-    harness.publisher.withhold(False)
+    harness.publisher.limit_to_devices_in_use(False)
     harness.step()
     assert taints(harness) == {"used": {}, "free": {}}
 
@@ -54,7 +54,7 @@ def test_the_grace_of_a_removed_device_begins_at_its_removal(harness):
 )
 def test_free_devices_are_withdrawn_without_a_valid_report(harness, report):
     harness.start()
-    harness.publisher.withhold(True)
+    harness.publisher.limit_to_devices_in_use(True)
     if report:
         harness.publisher.handle(report)
     harness.step()

@@ -216,7 +216,7 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
 
     monkeypatch.setattr(kopf, "operator", run_kopf)
     monkeypatch.setattr(watch_requests.WatchRequests, "not_working", lambda _: set())
-    monkeypatch.setattr(module, "_DISCOVERY", 0.01)
+    monkeypatch.setattr(module, "_DISCOVERY_INTERVAL", 0.01)
     server = Server()
     watches = watches_of(server)
     thread = threading.Thread(target=watches.run)
@@ -268,7 +268,7 @@ def test_a_missing_watch_is_a_fault_only_while_the_api_server_answers(
         await stop_flag.wait()
 
     monkeypatch.setattr(kopf, "operator", run_kopf)
-    for name in ("LIMIT", "_DISCOVERY", "_RESTART", "_CHECK"):
+    for name in ("UNHEALTHY_AFTER", "_DISCOVERY_INTERVAL", "_RESTART_DELAY", "_CHECK_INTERVAL"):
         monkeypatch.setattr(module, name, 0.01)
     server = Server()
     server.released.set()
@@ -288,7 +288,7 @@ def test_a_missing_watch_is_a_fault_only_while_the_api_server_answers(
 
 
 def test_only_a_discovery_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LIMIT", 0.0)
+    monkeypatch.setattr(module, "UNHEALTHY_AFTER", 0.0)
     server = Server()
     watches = watches_of(server)
     assert watches.find_fault() == "", "it may take long"

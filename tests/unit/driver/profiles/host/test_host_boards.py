@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dra_driver.publishing.retention import PublishedRecord
+from dra_driver.publishing.retention import PublishedFile
 from dra_testing.host_driver import DRIVER, NODE, Host
 from dra_testing.host_kernel import GPU, NPU
 from dra_testing.host_node import Node
@@ -193,7 +193,7 @@ def store_as_released(node, stored):
     (node.folder / "host-devices.json").write_text(json.dumps(stored["history"]))
     (holding,) = node.folder.glob("host-claims/*.json")
     holding.write_text(json.dumps(stored["claim"]))
-    PublishedRecord(node.folder / "published.json", DRIVER, NODE).write([node.pool])
+    PublishedFile(node.folder / "published.json", DRIVER, NODE).write([node.pool])
 
 
 @pytest.mark.parametrize("stored", STORED)

@@ -31,7 +31,7 @@ from dra_driver.profiles.host import HostProfile
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery
 from dra_driver.publishing.publisher import Publisher
-from dra_driver.publishing.retention import PublishedRecord, Retention
+from dra_driver.publishing.retention import PublishedFile, Retention
 from dra_driver.publishing.slice_client import Relisted
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage
@@ -103,7 +103,7 @@ class Instance:
             ClaimClient(node.claims),
             node.folder,
             node=NODE,
-            cdi_folder=node.root / "cdi",
+            cdi_directory=node.root / "cdi",
             timeout=30.0,
             orphans=OrphanPolicy(60.0, False),
             edits_changed=threading.Event(),
@@ -120,7 +120,7 @@ class Instance:
         usage = DeviceUsage(
             self.claims.prepared.results, AllocationClient(node.claims, DRIVER), clock
         )
-        record = PublishedRecord(node.folder / "published.json", DRIVER, NODE)
+        record = PublishedFile(node.folder / "published.json", DRIVER, NODE)
         self.publisher = Publisher(
             DRIVER,
             NODE,

@@ -149,7 +149,7 @@ def test_no_container_starts_while_its_device_is_absent(tmp_path, meanwhile):
     node.start_driver() if meanwhile == "restart" else node.see()
     assert node.paths("a") is None
     with pytest.raises(PreparationFailed, match="is not plugged in"):
-        node.controller.preparer.set_up(node.claims["a"])
+        node.controller.preparer.ensure_prepared(node.claims["a"])
     node.see(30)
     assert node.evict_after("line-meter001") == 0
     node.configure(LINES)

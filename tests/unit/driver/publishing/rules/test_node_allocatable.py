@@ -17,8 +17,8 @@ from dra_core.names import DeviceName, PoolName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.rules.node_allocatable import (
     ConvertedPool,
-    accounting,
     convert,
+    describe_accounting,
     to_136,
     to_137,
 )
@@ -105,7 +105,7 @@ def test_mappings_of_136_are_converted_to_137() -> None:
 
 
 def test_which_components_count_resources() -> None:
-    assert accounting(35) == "inactive: not supported by Kubernetes 1.35"
-    assert accounting(36).startswith("scheduler only")
-    assert accounting(37) == "scheduler and kubelet"
-    assert accounting(37, "the gate is off") == "inactive: the gate is off"
+    assert describe_accounting(35) == "inactive: not supported by Kubernetes 1.35"
+    assert describe_accounting(36).startswith("scheduler only")
+    assert describe_accounting(37) == "scheduler and kubelet"
+    assert describe_accounting(37, "the gate is off") == "inactive: the gate is off"

@@ -25,7 +25,7 @@ FindHardware = Callable[[DeviceId], Hardware | None]
 _RETRY: Final = "the kubelet will retry"
 
 
-class HeldByOthers(DeviceInUse):
+class ReservedByOthers(DeviceInUse):
     """Raised if the claims ``holders`` have reserved hardware that another claim needs."""
 
     def __init__(self, message: str, holders: Sequence[ClaimUID]) -> None:
@@ -34,7 +34,7 @@ class HeldByOthers(DeviceInUse):
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class Reservation:
     """The devices reserved for a claim. ``results`` is None if the devices are unknown.
 
     ``hardware`` has what the claim's checkpoint says about the devices.
@@ -50,7 +50,7 @@ class Hold:
         return any(exclusivity.same_device(r.device_id, device) for r in self.results or ())
 
 
-class DeviceHolds:
+class DeviceReservations:
     """Tracks in memory which devices are reserved for each claim. Thread-safe.
 
     ``find`` is asked about devices whose hardware is not in a checkpoint. ``is_same`` returns
@@ -65,15 +65,15 @@ class DeviceHolds:
     ) -> None:
         self._reported = reported
         #: The claims that hold a device of this name, in any pool.
-        self._by_name: dict[str, set[ClaimUID]] = {}
-        self._find = find
+        self._claims_by_device_name: dict[str, set[ClaimUID]] = {}
+        self._find_hardware = find
         self._is_same = is_same
         self._lock = threading.Lock()
-        self._holds: dict[ClaimUID, Hold] = {}
-        self._unknown: set[ClaimUID] = set()
+        self._reservations: dict[ClaimUID, Reservation] = {}
+        self._with_unknown_devices: set[ClaimUID] = set()
         self._blocking: set[str] = set()
 
-    def reserve(self, uid: ClaimUID, hold: Hold, *, discovered: bool) -> bool:
+    def reserve(self, uid: ClaimUID, reservation: Reservation, *, discovered: bool) -> bool:
         """Reserve all of the devices or none. Raises DeviceInUse if other claims use the hardware.
 
         Returns False if the claim already had a reservation. Devices that the claim had already
@@ -81,152 +81,178 @@ class DeviceHolds:
         whether the driver has reported its devices.
         """
         with self._lock:
-            existing = self._holds.get(uid)
+            existing = self._reservations.get(uid)
             if existing is None:
                 self._check_unknown(uid)
             new_uses = [
                 use
-                for use in self._uses(hold)
+                for use in self._uses(reservation)
                 if not (existing and existing.has(use.result.device_id))
             ]
             self._check(uid, new_uses, discovered=discovered)
-            self._set(uid, hold)
+            self._set(uid, reservation)
             return existing is None
 
     def check(self, uid: ClaimUID, *, discovered: bool) -> None:
         """Raises DeviceInUse if other claims use the hardware that this one has reserved."""
         with self._lock:
             self._check_unknown(uid)
-            self._check(uid, self._uses(self._holds[uid]), discovered=discovered)
+            self._check(uid, self._uses(self._reservations[uid]), discovered=discovered)
 
-    def get(self, uid: ClaimUID) -> Hold | None:
+    def get(self, uid: ClaimUID) -> Reservation | None:
         with self._lock:
-            return self._holds.get(uid)
+            return self._reservations.get(uid)
 
-    def add(self, uid: ClaimUID, hold: Hold) -> None:
+    def add(self, uid: ClaimUID, reservation: Reservation) -> None:
         """Record the devices that a claim already uses, without checking for conflicts."""
         with self._lock:
-            self._set(uid, hold)
+            self._set(uid, reservation)
 
     def release(self, uid: ClaimUID) -> None:
         with self._lock:
             self._unindex(uid)
-            self._holds.pop(uid, None)
-            self._unknown.discard(uid)
+            self._reservations.pop(uid, None)
+            self._with_unknown_devices.discard(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
         """Allow new reservations again, although the devices of this claim are still unknown."""
         with self._lock:
-            self._unknown.discard(uid)
+            self._with_unknown_devices.discard(uid)
 
     def claims(self) -> frozenset[ClaimUID]:
         with self._lock:
-            return frozenset(self._holds)
+            return frozenset(self._reservations)
 
-    def take_blocking(self) -> frozenset[ClaimUID]:
+    def pop_blocking_claims(self) -> frozenset[ClaimUID]:
         with self._lock:
-            names, self._blocking = self._blocking, set()
-            return frozenset(uid for uid, hold in self._holds.items() if hold.claim in names)
+            names = self._blocking
+            self._blocking = set()
+            return frozenset(
+                uid for uid, reservation in self._reservations.items() if reservation.claim in names
+            )
 
     def with_new_hardware(self) -> frozenset[ClaimUID]:
         """Returns the claims whose checkpoint lacks hardware that is now known."""
         with self._lock:
             return frozenset(
                 uid
-                for uid, hold in self._holds.items()
-                for result in hold.results or ()
-                if result.device_id not in hold.hardware and self._find(result.device_id)
+                for uid, reservation in self._reservations.items()
+                for result in reservation.results or ()
+                if result.device_id not in reservation.hardware
+                and self._find_hardware(result.device_id)
             )
 
     def results(self) -> dict[ClaimUID, Sequence[AllocationResult]]:
         with self._lock:
-            return {uid: hold.results or () for uid, hold in self._holds.items()}
+            return {
+                uid: reservation.results or () for uid, reservation in self._reservations.items()
+            }
 
     def hardware(self) -> dict[DeviceId, Hardware]:
         """Returns what the checkpoints say about the devices in use, without admin access."""
         with self._lock:
             return {
                 result.device_id: hardware
-                for hold in self._holds.values()
-                for result in hold.results or ()
-                if not result.admin_access and (hardware := hold.hardware.get(result.device_id))
+                for reservation in self._reservations.values()
+                for result in reservation.results or ()
+                if not result.admin_access
+                and (hardware := reservation.hardware.get(result.device_id))
             }
 
     def pod_interfaces(self) -> set[DeviceId]:
         with self._lock:
-            return {device for hold in self._holds.values() for device in hold.pod_interfaces}
+            return {
+                device
+                for reservation in self._reservations.values()
+                for device in reservation.pod_interfaces
+            }
 
     def _check_unknown(self, uid: ClaimUID) -> None:
         """Raise DeviceInUse while the devices of another claim are unknown."""
-        for unknown in self._unknown - {uid}:
+        for unknown in self._with_unknown_devices - {uid}:
             raise DeviceInUse(
-                f"the record of claim {self._holds[unknown].claim} is damaged; no new claim can be "
-                "prepared until the driver learns that claim's devices from the API server; "
-                f"{_RETRY}"
+                f"the record of claim {self._reservations[unknown].claim} is damaged; "
+                "no new claim can be prepared until the driver learns that claim's devices from "
+                f"the API server; {_RETRY}"
             )
 
     def _check(self, uid: ClaimUID, wanted: Sequence[Use], *, discovered: bool) -> None:
         for pool in dict.fromkeys(use.result.pool for use in wanted):
             wanted_uses = [use for use in wanted if use.result.pool == pool]
-            others = self._rivals(uid, wanted_uses, pool)
-            existing_uses = [use for hold in others for use in self._uses(hold, pool)]
-            conflict = exclusivity.conflict(wanted_uses, existing_uses) or exclusivity.renamed(
-                wanted_uses, existing_uses, self._is_same
+            others = self._possible_conflicts(uid, wanted_uses, pool)
+            existing_uses = [use for reservation in others for use in self._uses(reservation, pool)]
+            conflict = (
+                exclusivity.conflict(wanted_uses, existing_uses)
+                or exclusivity.renamed(wanted_uses, existing_uses, self._is_same)
+                or exclusivity.possible_conflict(wanted_uses, existing_uses, discovered=discovered)
             )
-            if conflict := conflict or exclusivity.possible_conflict(
-                wanted_uses, existing_uses, discovered=discovered
-            ):
+            if conflict:
                 self._blocking.update(conflict.holders)
                 until = "that claim is" if len(conflict.holders) == 1 else "those claims are"
-                raise HeldByOthers(
+                raise ReservedByOthers(
                     f"device {conflict.device} {conflict.problem} on this node by claim "
                     f"{listed(conflict.holders)}, until {until} unprepared; {_RETRY}",
                     [
                         other
-                        for other, hold in self._holds.items()
-                        if hold.claim in conflict.holders
+                        for other, reservation in self._reservations.items()
+                        if reservation.claim in conflict.holders
                     ],
                 )
 
-    def _rivals(self, uid: ClaimUID, wanted: Sequence[Use], pool: PoolName) -> list[Hold]:
+    def _possible_conflicts(
+        self, uid: ClaimUID, wanted: Sequence[Use], pool: PoolName
+    ) -> list[Reservation]:
         """Returns the other reservations that can conflict with the wanted devices.
 
         A reported device without counters can conflict only with its own name, or with a name that
         the driver no longer reports.
         """
-        names, reported = {use.result.device for use in wanted}, self._reported(pool)
+        names = {use.result.device for use in wanted}
+        reported = self._reported(pool)
         if names <= reported and all(map(_has_no_counters, wanted)):
-            candidate_names = names | (self._by_name.keys() - reported)
+            candidate_names = names | (self._claims_by_device_name.keys() - reported)
             claims = sorted(
-                {other for name in candidate_names for other in self._by_name.get(name, ())}
+                {
+                    other
+                    for name in candidate_names
+                    for other in self._claims_by_device_name.get(name, ())
+                }
             )
-            return [self._holds[other] for other in claims if other != uid]
-        return [hold for other, hold in self._holds.items() if other != uid]
+            return [self._reservations[other] for other in claims if other != uid]
+        return [reservation for other, reservation in self._reservations.items() if other != uid]
 
     def _unindex(self, uid: ClaimUID) -> None:
-        existing = self._holds.get(uid)
-        for name in {result.device for result in (existing and existing.results) or ()}:
-            self._by_name[name].remove(uid)
-            if not self._by_name[name]:
-                del self._by_name[name]
+        existing = self._reservations.get(uid)
+        if existing is None:
+            return
+        for name in {result.device for result in existing.results or ()}:
+            self._claims_by_device_name[name].remove(uid)
+            if not self._claims_by_device_name[name]:
+                del self._claims_by_device_name[name]
 
-    def _uses(self, hold: Hold, pool: str = "") -> list[Use]:
+    def _uses(self, reservation: Reservation, pool: str = "") -> list[Use]:
         """Returns the reserved devices with their hardware. An unknown pool counts as ``pool``."""
         uses = []
-        for result in hold.results or ():
+        for result in reservation.results or ():
             device = DeviceId(result.driver, result.pool or PoolName(pool), result.device)
-            uses.append(Use(hold.claim, result, hold.hardware.get(device) or self._find(device)))
+            uses.append(
+                Use(
+                    reservation.claim,
+                    result,
+                    reservation.hardware.get(device) or self._find_hardware(device),
+                )
+            )
         return uses
 
-    def _set(self, uid: ClaimUID, hold: Hold) -> None:
+    def _set(self, uid: ClaimUID, reservation: Reservation) -> None:
         self._unindex(uid)
-        self._holds[uid] = hold
-        for result in hold.results or ():
-            self._by_name.setdefault(result.device, set()).add(uid)
-        if hold.results is None:
-            self._unknown.add(uid)
+        self._reservations[uid] = reservation
+        for result in reservation.results or ():
+            self._claims_by_device_name.setdefault(result.device, set()).add(uid)
+        if reservation.results is None:
+            self._with_unknown_devices.add(uid)
         else:
-            self._unknown.discard(uid)
+            self._with_unknown_devices.discard(uid)
 
 
 def _has_no_counters(use: Use) -> bool:

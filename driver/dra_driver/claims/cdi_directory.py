@@ -17,35 +17,35 @@ from dra_driver.linux import files
 from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, write_atomically
 
 
-class CdiFolder:
+class CdiDirectory:
     """Reads and writes the CDI files of claims. Methods may raise StorageError."""
 
-    def __init__(self, folder: Path, driver: DriverName) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, driver: DriverName) -> None:
+        self._directory = directory
         self._driver = driver
 
     @property
-    def folder(self) -> Path:
-        return self._folder
+    def directory(self) -> Path:
+        return self._directory
 
     def open(self) -> None:
         """Create the directory, and delete temporary files that a crash left behind."""
         try:
-            self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-            for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
+            self._directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+            for path in self._directory.glob(f".*{TEMPORARY_SUFFIX}"):
                 name = path.name.removeprefix(".").removesuffix(TEMPORARY_SUFFIX).rpartition(".")[0]
                 if cdi.claim_of_file(self._driver, name) is not None:
                     remove_abandoned(path)
-            if not os.access(self._folder, os.W_OK):
+            if not os.access(self._directory, os.W_OK):
                 raise PermissionError(13, "not writable")
         except OSError as error:
             raise StorageError(
-                f"CDI folder {self._folder} cannot be used: {error.strerror}"
+                f"CDI folder {self._directory} cannot be used: {error.strerror}"
             ) from error
 
     def claims(self) -> frozenset[ClaimUID]:
         try:
-            uids = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._folder)]
+            uids = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._directory)]
         except OSError:
             return frozenset()
         return frozenset(uid for uid in uids if uid and (names.is_uuid(uid) or self._read_own(uid)))
@@ -76,7 +76,8 @@ class CdiFolder:
 
         The file is not synced to disk, because it can be restored from the claim's checkpoint.
         """
-        path, content = self._path(claim), cdi.encode(document)
+        path = self._path(claim)
+        content = cdi.encode(document)
         if os.access(path, os.F_OK):
             if self._read(claim) == content:
                 return
@@ -108,15 +109,15 @@ class CdiFolder:
             raise StorageError(f"cannot remove {path}: {error.strerror}") from error
 
     def _path(self, claim: ClaimUID) -> str:
-        return f"{self._folder}/{cdi.file_name(self._driver, claim)}"
+        return f"{self._directory}/{cdi.file_name(self._driver, claim)}"
 
     def last_error(self) -> str:
         """Returns an error message if the CDI directory is unusable, otherwise an empty string."""
         try:
-            if self._folder.stat().st_nlink == 0:
-                return f"CDI folder {self._folder} was removed on the host"
+            if self._directory.stat().st_nlink == 0:
+                return f"CDI folder {self._directory} was removed on the host"
         except FileNotFoundError:
             return ""  # write() creates the directory again
         except OSError as error:
-            return f"CDI folder {self._folder} cannot be used: {error.strerror}"
+            return f"CDI folder {self._directory} cannot be used: {error.strerror}"
         return ""

@@ -15,39 +15,41 @@ from pathlib import Path
 from typing import Final
 
 from dra_core import names
-from dra_core.claims import records
-from dra_core.claims.records import ClaimRecord
+from dra_core.claims import checkpoints
+from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import InvalidObject, StorageError
 from dra_core.names import ClaimUID
 from dra_driver.linux import files
 from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, sync_folder, write_atomically
 
-_RECORD, _UNDO, _DAMAGED = ".json", ".undo", ".damaged"
-_SUFFIXES: Final = (_RECORD, _UNDO, _DAMAGED)
+_CHECKPOINT: Final = ".json"
+_UNDO: Final = ".undo"
+_DAMAGED: Final = ".damaged"
+_SUFFIXES: Final = (_CHECKPOINT, _UNDO, _DAMAGED)
 #: macOS, where the sandbox runs drivers too, lacks it.
 _EUCLEAN: Final = getattr(errno, "EUCLEAN", errno.EIO)
 #: Errors of a file whose content is lost or that is no file, while the rest of the disk works.
-_DAMAGE: Final = (errno.EIO, _EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP, errno.ENXIO)
+_DAMAGE_ERRNOS: Final = (errno.EIO, _EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP, errno.ENXIO)
 
 
-class RecordFolder:
+class CheckpointDirectory:
     """Reads and writes the checkpoint files of claims. Methods may raise StorageError."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
 
     @property
-    def folder(self) -> Path:
-        return self._folder
+    def directory(self) -> Path:
+        return self._directory
 
     def open(self) -> None:
         """Create the directory, and delete temporary files that a crash left behind."""
         try:
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
+            self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for path in self._directory.glob(f".*{TEMPORARY_SUFFIX}"):
                 remove_abandoned(path)
         except OSError as error:
-            raise self._error("use", self._folder, error) from error
+            raise self._error("use", self._directory, error) from error
 
     def claims(self) -> frozenset[ClaimUID]:
         """Returns the claims that have a checkpoint file: ``.json``, ``.undo`` or ``.damaged``."""
@@ -62,7 +64,7 @@ class RecordFolder:
 
     def parent_stamp(self) -> files.Stamp | None:
         """Returns a value that changes when a driver instance creates or removes its socket."""
-        return self._stamp(f"{os.path.dirname(self._folder)}/")
+        return self._stamp(f"{os.path.dirname(self._directory)}/")
 
     def _stamp(self, path: str) -> files.Stamp | None:
         try:
@@ -72,57 +74,57 @@ class RecordFolder:
 
     def _list(self) -> list[tuple[ClaimUID, str]]:
         try:
-            file_names = map(os.path.splitext, os.listdir(self._folder))
+            file_names = map(os.path.splitext, os.listdir(self._directory))
         except FileNotFoundError:
             return []
         except OSError as error:
-            raise self._error("read", self._folder, error) from error
+            raise self._error("read", self._directory, error) from error
         candidates = [(ClaimUID(uid), suffix) for uid, suffix in file_names if suffix in _SUFFIXES]
         return [
             (claim, suffix)
             for claim, suffix in candidates
-            if names.is_uuid(claim) or self._has_own_record(claim)
+            if names.is_uuid(claim) or self._has_own_checkpoint(claim)
         ]
 
-    def _has_own_record(self, claim: ClaimUID) -> bool:
+    def _has_own_checkpoint(self, claim: ClaimUID) -> bool:
         try:
             return self.read(claim) is not None
         except (InvalidObject, StorageError):
             return False
 
-    def read(self, claim: ClaimUID) -> ClaimRecord | None:
+    def read(self, claim: ClaimUID) -> Checkpoint | None:
         """Returns the claim's checkpoint, or None. Raises InvalidObject if it is damaged."""
-        for suffix in (_RECORD, _UNDO):
+        for suffix in (_CHECKPOINT, _UNDO):
             path = self._path(claim, suffix)
             try:
-                record = records.decode(files.read_regular(path))
+                checkpoint = checkpoints.decode(files.read_regular(path))
             except FileNotFoundError:
                 continue
             except OSError as error:
-                if error.errno in _DAMAGE:
+                if error.errno in _DAMAGE_ERRNOS:
                     raise InvalidObject(f"record {path}: {error.strerror}") from error
                 raise self._error("read", path, error) from error
             except InvalidObject as error:
                 raise InvalidObject(f"record {path} cannot be used: {error}") from error
-            if (owner := record.claim.reference).uid != claim:
+            if (owner := checkpoint.claim.reference).uid != claim:
                 raise InvalidObject(f"record {path} is that of another claim, {owner}")
-            return record if suffix == _RECORD else replace(record, cdi={})
+            return checkpoint if suffix == _CHECKPOINT else replace(checkpoint, cdi={})
         return None
 
     def has(self, claim: ClaimUID) -> bool:
         return any(self._stamp(self._path(claim, suffix)) for suffix in _SUFFIXES)
 
-    def write(self, record: ClaimRecord) -> None:
+    def write(self, checkpoint: Checkpoint) -> None:
         """Write the checkpoint atomically. Sync it to disk only if the claim is fully prepared."""
-        path = self._path(record.claim.reference.uid, _RECORD)
-        write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
+        path = self._path(checkpoint.claim.reference.uid, _CHECKPOINT)
+        write_atomically(path, checkpoints.encode(checkpoint), 0o600, durable=bool(checkpoint.cdi))
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
-        self._rename(claim, _RECORD, _UNDO)
+        self._rename(claim, _CHECKPOINT, _UNDO)
 
     def set_aside(self, claim: ClaimUID) -> None:
         """Rename a damaged checkpoint, so that it is no longer read."""
-        self._rename(claim, _RECORD, _DAMAGED)
+        self._rename(claim, _CHECKPOINT, _DAMAGED)
         self._rename(claim, _UNDO, _DAMAGED)
 
     def remove(self, claim: ClaimUID) -> None:
@@ -132,12 +134,13 @@ class RecordFolder:
         try:
             for path in paths:
                 files.remove(path)
-            sync_folder(self._folder)
+            sync_folder(self._directory)
         except OSError as error:
-            raise self._error("remove", self._path(claim, _RECORD), error) from error
+            raise self._error("remove", self._path(claim, _CHECKPOINT), error) from error
 
-    def _rename(self, claim: ClaimUID, before: str, after: str) -> None:
-        path, target = self._path(claim, before), self._path(claim, after)
+    def _rename(self, claim: ClaimUID, old_suffix: str, new_suffix: str) -> None:
+        path = self._path(claim, old_suffix)
+        target = self._path(claim, new_suffix)
         try:
             try:
                 os.rename(path, target)
@@ -152,7 +155,7 @@ class RecordFolder:
             raise self._error("rename", path, error) from error
 
     def _path(self, claim: ClaimUID, suffix: str) -> str:
-        return f"{self._folder}/{claim}{suffix}"
+        return f"{self._directory}/{claim}{suffix}"
 
     def _error(self, verb: str, path: str | Path, error: OSError) -> StorageError:
         return StorageError(f"cannot {verb} {path}: {error.strerror}")

@@ -32,7 +32,7 @@ _compact: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).
 
 
 @dataclass(frozen=True, slots=True)
-class ClaimRecord:
+class Checkpoint:
     """The on-disk state of a claim that the driver has prepared or is preparing.
 
     ``boot_id`` is the node's boot ID at the time of preparation. ``cdi`` is the claim's CDI
@@ -67,9 +67,9 @@ def skips_unprepare(claim: Claim, driver: DriverName) -> bool:
     return True
 
 
-def has_allocation(record: ClaimRecord, claim: Claim, driver: DriverName) -> bool:
+def has_allocation(checkpoint: Checkpoint, claim: Claim, driver: DriverName) -> bool:
     """Whether the claim's devices, configuration and node are still those of the checkpoint."""
-    return _allocation(record.claim, driver) == _allocation(claim, driver)
+    return _allocation(checkpoint.claim, driver) == _allocation(claim, driver)
 
 
 def _allocation(claim: Claim, driver: DriverName) -> tuple[object, ...]:
@@ -85,7 +85,7 @@ def allocated_at(claim: Claim, driver: DriverName) -> str:
     return f"{timestamp.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
+def new(claim: Claim, boot_id: str, old: Checkpoint | None = None) -> Checkpoint:
     """Returns the checkpoint to write to disk before the driver prepares a claim.
 
     If the claim was prepared before, the unknown fields of its ``old`` record are kept.
@@ -93,30 +93,33 @@ def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimReco
     metadata = claim.metadata
     others = {k: v for k, v in metadata.unknown.items() if k != "managedFields"}
     stored = replace(claim, metadata=replace(metadata, unknown=others))
-    return ClaimRecord(stored, boot_id, unknown=old.unknown if old else EMPTY)
+    return Checkpoint(stored, boot_id, unknown=old.unknown if old else EMPTY)
 
 
-def encode(record: ClaimRecord) -> bytes:
-    parts = [_once(record, "claim", wire.write)]
-    if record.hardware:
-        parts.append(_once(record, "hardware", _all_hardware_to_json))
-    data = {**record.unknown, "bootID": record.boot_id, "cdi": dict(record.cdi)}
-    if record.unconfirmed:
+def encode(checkpoint: Checkpoint) -> bytes:
+    parts = [_once(checkpoint, "claim", wire.write)]
+    if checkpoint.hardware:
+        parts.append(_once(checkpoint, "hardware", _all_hardware_to_json))
+    data = {**checkpoint.unknown, "bootID": checkpoint.boot_id, "cdi": dict(checkpoint.cdi)}
+    if checkpoint.unconfirmed:
         data["unconfirmed"] = True
-    if record.allocated_at:
-        data["allocatedAt"] = record.allocated_at
-    if record.details.generation:
-        details = {"devices": record.details.devices, "generation": record.details.generation}
-        data["details"] = {**details, "of": _preparation(record.boot_id, record.cdi)}
+    if checkpoint.allocated_at:
+        data["allocatedAt"] = checkpoint.allocated_at
+    if checkpoint.details.generation:
+        details = {
+            "devices": checkpoint.details.devices,
+            "generation": checkpoint.details.generation,
+        }
+        data["details"] = {**details, "of": _preparation(checkpoint.boot_id, checkpoint.cdi)}
     body = f"{{{','.join(parts)},{_compact(data)[1:]}"
     checksum = hashlib.sha256(body.encode()).hexdigest()
     return f'{{"version": {VERSION}, "sha256": "{checksum}"}}\n{body}\n'.encode()
 
 
-def _once(record: ClaimRecord, name: str, convert: Callable[[Any], object]) -> str:
-    value, known = getattr(record, name), record.converted.get(name)
+def _once(checkpoint: Checkpoint, name: str, convert: Callable[[Any], object]) -> str:
+    value, known = getattr(checkpoint, name), checkpoint.converted.get(name)
     if known is None or known[0] is not value:
-        known = record.converted[name] = value, f'"{name}":{_compact(convert(value))}'
+        known = checkpoint.converted[name] = value, f'"{name}":{_compact(convert(value))}'
     return known[1]
 
 
@@ -127,7 +130,7 @@ def _all_hardware_to_json(found: Mapping[DeviceId, Hardware]) -> list[JSON]:
     ]
 
 
-def decode(content: bytes) -> ClaimRecord:
+def decode(content: bytes) -> Checkpoint:
     """Parses a claim checkpoint. Raises InvalidObject if it is damaged or of an unknown version."""
     first, _, rest = content.partition(b"\n")
     try:
@@ -148,7 +151,7 @@ def decode(content: bytes) -> ClaimRecord:
         data = json.loads(body)
         listed = [(item, hardware_from_json(item)) for item in data.pop("hardware", None) or ()]
         details = _details(data.pop("details", None), data.get("bootID") or "", data.get("cdi"))
-        return ClaimRecord(
+        return Checkpoint(
             details=details,
             claim=wire.claim_from_json(data.pop("claim")),
             boot_id=data.pop("bootID", None) or "",

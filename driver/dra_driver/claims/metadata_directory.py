@@ -13,18 +13,18 @@ from dra_driver.linux import files, selinux
 from dra_service.process.folders import describe, remove_tree
 
 
-class MetadataFolder:
+class MetadataDirectory:
     """Writes a file ``UID/REQUEST/metadata.json`` for each request of a claim.
 
     The path has the claim's UID, because a new claim can take its name while it is still prepared.
     Methods may raise StorageError.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
 
     def path(self, claim: ClaimUID, request: str) -> str:
-        return f"{self._folder}/{claim}/{request}/metadata.json"
+        return f"{self._directory}/{claim}/{request}/metadata.json"
 
     def write(self, claim: ClaimUID, contents: Mapping[str, bytes]) -> None:
         """Write the file of each request, without fsync: the checkpoint can restore them."""
@@ -39,14 +39,14 @@ class MetadataFolder:
             selinux.label_for_pods(path)
 
     def remove(self, claim: ClaimUID) -> None:
-        path = f"{self._folder}/{claim}"
+        path = f"{self._directory}/{claim}"
         if os.path.lexists(path) and (errors := remove_tree(Path(path))):
             raise StorageError(f"cannot remove {describe(errors[0])}")
 
     def remove_others(self, is_known: Callable[[ClaimUID], bool]) -> None:
         """Remove the files of claims that an older release or ``dra state`` has unprepared."""
         with contextlib.suppress(OSError, StorageError):
-            for name in os.listdir(self._folder):
+            for name in os.listdir(self._directory):
                 if not is_known(name):
                     self.remove(name)
 
