@@ -29,6 +29,7 @@ from dra_operator.cache.pages import read_page
 from dra_operator.cache.resync import Resync
 from dra_operator.cache.store import Store
 from dra_operator.cache.watches import Handlers, Watches
+from dra_operator.process import lease_namespace
 from dra_operator.process.config import Settings
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.events import KubeEventRecorder
@@ -145,8 +146,10 @@ class Manager:
             on_outdated=self.resync.request,
         )
         self._election: LeaderElection | None = None
+        self.lease_namespace = settings.lease_namespace
         if settings.leader_election:
-            lease = LeaseClient(self.api, settings.lease_namespace, settings.lease_name)
+            self.lease_namespace = lease_namespace.choose(self.api, settings.lease_namespace)
+            lease = LeaseClient(self.api, self.lease_namespace, settings.lease_name)
             self._election = LeaderElection(
                 lease, settings.identity, self.metrics.leading, time.monotonic, self._wake_all
             )

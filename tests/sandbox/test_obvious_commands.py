@@ -6,7 +6,9 @@ import pytest
 
 from dra_core.errors import ApiNotFound
 from dra_docs import sessions
+from dra_operator.process import lease_namespace
 from dra_service.kube.client import ApiClient
+from testcluster import kubeconfig as kubeconfigs
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation
@@ -40,19 +42,17 @@ def test_a_script_finds_the_lease_in_the_namespace_that_it_creates(short_path, n
         assert lease["metadata"]["namespace"] == namespace
 
 
-@pytest.mark.parametrize(
-    ("api", "kind", "namespace"),
-    [("v1", "ConfigMap", "dragoman-system"), ("coordination.k8s.io/v1", "Lease", "other")],
-)
-def test_other_objects_still_need_their_namespace(dra_sandbox, api, kind, namespace):
-    item = {"apiVersion": api, "kind": kind, "metadata": {"name": "a"}}
-    with pytest.raises(ApiNotFound, match=f'"{namespace}" not found'):
-        dra_sandbox.apply(item, namespace=namespace)
+def test_the_lease_moves_only_in_a_sandbox_and_only_from_the_usual_namespace(dra_sandbox, tmp_path):
+    api = ApiClient.connect(dra_sandbox.kubeconfig, "test")
+    assert lease_namespace.choose(api, "dragoman-system") == "default"
+    assert lease_namespace.choose(api, "mine") == "mine"
+    other = ApiClient.connect(kubeconfigs.write(tmp_path / "config", api.url), "test")
+    assert lease_namespace.choose(other, "dragoman-system") == "dragoman-system"
 
 
 def test_an_operator_in_a_test_leads_and_logs_its_attachers(dra_sandbox):
     dra_sandbox.run("operator", "dra_operator", "--attacher=my.example.com=delay")
-    dra_sandbox.wait("it has a Lease", lambda: dra_sandbox.objects("Lease", "dragoman-system"), 20)
+    dra_sandbox.wait("it has a Lease", lambda: dra_sandbox.objects("Lease", "default"), 20)
     with pytest.raises(ApiNotFound):
         dra_sandbox.get("Namespace", "dragoman-system")
     (line,) = re.findall(".*attacher loaded.*", dra_sandbox.log("operator"))

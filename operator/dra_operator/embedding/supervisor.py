@@ -90,7 +90,7 @@ class Supervisor:
                 named = holder
                 _log.info(
                     "handlers wait for the Lease",
-                    lease=f"{settings.lease_namespace}/{settings.lease_name}",
+                    lease=f"{self.manager.lease_namespace}/{settings.lease_name}",
                     holder=holder,
                     advice="to run your handlers beside that operator, use kopf run -A FILE, "
                     "without -m dra_operator.embedded and with your own "

@@ -28,9 +28,6 @@ from dra_sandbox.apiserver.store import Collection, Record, Store
 EVENTS: Final[GroupResource] = ("", "events")
 NAMESPACES: Final[GroupResource] = ("", "namespaces")
 PODS: Final[GroupResource] = ("", "pods")
-_LEASES: Final[GroupResource] = ("coordination.k8s.io", "leases")
-#: The operator's default namespace. A sandbox lacks it, because scripts create it themselves.
-_OPERATOR_NAMESPACE: Final = "dragoman-system"
 _ADMIN_LABEL: Final = "resource.kubernetes.io/admin-access"
 #: Characters of generated names: no vowels, which could form words.
 _SUFFIX: Final = "bcdfghjklmnpqrstvwxz2456789"
@@ -238,9 +235,6 @@ class Registry:
     def _check_namespace(self, target: Target, name: str) -> None:
         namespace = self.store.get(NAMESPACES, ("", target.namespace))
         if namespace is None:
-            is_lease = target.resource.group_resource == _LEASES
-            if is_lease and target.namespace == _OPERATOR_NAMESPACE:
-                return  # unlike in Kubernetes, so that an operator can lead without any settings
             raise statuses.not_found("", "namespaces", target.namespace)
         if namespace.fields["status.phase"] == "Terminating":
             detail = "unable to create new content in namespace {} because it is being terminated"
