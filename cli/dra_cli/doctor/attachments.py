@@ -9,7 +9,7 @@ from dra_cli.doctor.view import View
 from dra_core import times
 from dra_core.cluster.binding_attempts import Attempts, attempts_by_pod, attempts_until
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of
-from dra_core.control.binding import binding_state
+from dra_core.control.binding import binding_state, conditions_of
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import JSON, claim_from_json, to_v1
@@ -78,12 +78,8 @@ def _unmet_condition(claim: Claim, result: AllocationResult) -> str:
         return f"{failure.type} is True: {failure.message or failure.reason}"
     if not unmet:
         return ""
-    for entry in claim.status.devices if claim.status else ():
-        device = (entry.driver, entry.pool, entry.device)
-        if device != result.device_id or entry.share_id != result.share_id:
-            continue
-        for condition in entry.conditions:
-            if condition.type in unmet:
-                detail = condition.message or condition.reason
-                return f"{condition.type} is {condition.status}: {detail}"
+    for condition in conditions_of(claim, result).values():
+        if condition.type in unmet:
+            detail = condition.message or condition.reason
+            return f"{condition.type} is {condition.status}: {detail}"
     return f"nobody has set the condition {unmet[0]}"

@@ -286,6 +286,12 @@ def _conditions(
     return {}
 
 
+def conditions_of(claim: Claim, result: AllocationResult) -> dict[str, Condition]:
+    """Returns the conditions that the claim's status has for an allocated device, by type."""
+    statuses = claim.status.devices if claim.status else ()
+    return _conditions(result.device_id, result.share_id, statuses)
+
+
 def binding_state(
     claim: Claim, result: AllocationResult
 ) -> tuple[tuple[str, ...], Condition | None]:
@@ -293,8 +299,7 @@ def binding_state(
 
     The second value is the device's first failure condition that is True, or None.
     """
-    statuses = claim.status.devices if claim.status else ()
-    conditions = _conditions(result.device_id, result.share_id, statuses)
+    conditions = conditions_of(claim, result)
     true_conditions = {name: item for name, item in conditions.items() if item.status == "True"}
     failed = next(
         (

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import refused_writes
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control.binding import binding_state
+from dra_core.control.binding import binding_state, conditions_of
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import JSON
 
@@ -36,11 +36,7 @@ def explain_binding(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
 
 def _states(claim: Claim, result: AllocationResult, missing: Sequence[str]) -> str:
     """Quotes each unmet condition, or says that nobody has set it."""
-    conditions = {}
-    for entry in claim.status.devices if claim.status else ():
-        is_same_device = (entry.driver, entry.pool, entry.device) == result.device_id
-        if is_same_device and entry.share_id == result.share_id:
-            conditions = {condition.type: condition for condition in entry.conditions}
+    conditions = conditions_of(claim, result)
     reported = [conditions[name] for name in missing if name in conditions]
     parts = [f"{item.type} is {item.status}: {item.message or item.reason}" for item in reported]
     if unset := [name for name in missing if name not in conditions]:
