@@ -146,7 +146,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         cluster.read_kueue_workloads(client, found, scope, notice)
     cluster.read_about(client, found, [*pending.values(), *owners], notice)
     snapshots.read_reports(client, found, notice)
-    snapshots.read_operator_leases(client, found, every, notice)
+    snapshots.read_operator_leases(client, found, every)
     snapshots.read_for_new_pods(client, found, [""])
     failures = [event for item in owners for event in workloads.creation_failures(item, found)]
     spec = {

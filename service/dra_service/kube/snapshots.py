@@ -144,7 +144,7 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
         for kind in revisions.UPDATED:
             found = list_objects(client, f"{_APPS}/{kind.lower()}s", kind)
             cluster.add(filter(is_wanted_workload, found))
-    read_operator_leases(client, cluster, cluster.objects.get("Deployment", {}).values(), notice)
+    read_operator_leases(client, cluster, cluster.objects.get("Deployment", {}).values())
     if not all(map(node_of, cluster.objects.get("Pod", {}).values())):
         read_driver_events(client, cluster, [binding_attempts.REASON])
     updating = [
@@ -278,12 +278,15 @@ def _read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) 
 
 
 def read_operator_leases(
-    client: ApiClient, cluster: ClusterSnapshot, candidates: Iterable[JSON], notice: Notice
+    client: ApiClient, cluster: ClusterSnapshot, candidates: Iterable[JSON]
 ) -> None:
-    """Load the Leases of those workloads that are dragoman's operator. Raises ApiError."""
+    """Load the Leases of those workloads that are dragoman's operator. Raises ApiError.
+
+    A missing permission gets no notice, since common roles such as ``view`` lack it.
+    """
     leases = filter(None, map(installed_programs.operator_lease, candidates))
     for name in sorted({name for _, name in leases}):
-        _read_leases(client, cluster, name, notice)
+        _read_leases(client, cluster, name, lambda _: None)
 
 
 def _read_leases(client: ApiClient, cluster: ClusterSnapshot, name: str, notice: Notice) -> None:

@@ -85,6 +85,9 @@ def test_no_leader_is_missed_without_permission(embedded_api, config, tmp_path, 
         assert len(findings(proxy.kubeconfig)) == 1
         proxy.add(lambda call: call.path.endswith(forbidden), status=403)
         assert findings(proxy.kubeconfig) == []
+        for command in ("doctor", "snapshot"):
+            result = command_line.dra(command, "--kubeconfig", proxy.kubeconfig)
+            assert "a stopped operator" not in result.err
 
 
 @pytest.mark.parametrize(
