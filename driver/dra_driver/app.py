@@ -123,6 +123,7 @@ class _KubeletPlugin:
         self._claims: ClaimController | None = None
 
     def run(self) -> int:
+        """Create the vendor's driver, load its claims, and serve. Returns the exit status."""
         settings = self._settings
         node = self._node
         socket_paths = sockets.paths(

@@ -39,7 +39,7 @@ async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
 
 @kopf.on.event(watched(PODS), group="", registry=REGISTRY)
 async def on_pod(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
-    """Store a pod. ``eviction/controller.py`` evicts it if it has a tainted device.
+    """Store a pod. ``eviction/controller.py`` evicts it for a NoExecute taint on its device.
 
     A pod that ends makes room for the next eviction, and may finish a rule or a drain
     (``maintenance/controller.py``). The health of its devices may start a repair

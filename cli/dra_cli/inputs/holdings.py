@@ -2,7 +2,7 @@
 
 A maintenance *holds* a device if one of its DeviceTaintRules taints the device, or if an item of
 its ``spec.devices`` selects it. A rule can outlive its item, its maintenance and the device's
-slice, so both sources are needed.
+slice, so both sources are needed. The items of a dry run or a refused maintenance hold nothing.
 """
 
 from __future__ import annotations

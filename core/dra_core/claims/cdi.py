@@ -158,6 +158,6 @@ def _device_of(item: Mapping[str, Any]) -> str:
 def outdates_checkpoint(devices: Collection[DeviceId] | None) -> bool:
     """Returns whether the :func:`allocated_devices` of a file are from the first release.
 
-    That release knows no records. A record beside its file is from before a rollback.
+    That release wrote no checkpoints, so one beside its file is from before a rollback.
     """
     return any(not device.pool for device in devices or ())

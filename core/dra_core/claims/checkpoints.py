@@ -52,8 +52,7 @@ class Checkpoint:
     #: :func:`allocated_at` at the kubelet's last call. The timestamp in ``claim`` can be older than
     #: the running pod's, in the checkpoint of a release that lacks this field.
     allocated_at: str = ""
-    #: Fields with their JSON. Copies of a checkpoint share it, so that two writes convert them
-    #: once.
+    #: Caches the JSON of fields. Copies of a checkpoint share it, so two writes convert only once.
     converted: dict[str, tuple[object, str]] = field(
         default_factory=dict, compare=False, repr=False
     )
@@ -88,7 +87,7 @@ def allocated_at(claim: Claim, driver: DriverName) -> str:
 def new(claim: Claim, boot_id: str, old: Checkpoint | None = None) -> Checkpoint:
     """Returns the checkpoint to write to disk before the driver prepares a claim.
 
-    If the claim was prepared before, the unknown fields of its ``old`` record are kept.
+    If the claim was prepared before, the unknown fields of its ``old`` checkpoint are kept.
     """
     metadata = claim.metadata
     others = {k: v for k, v in metadata.unknown.items() if k != "managedFields"}

@@ -60,6 +60,8 @@ Taint = tuple[DeviceId, Effect]
 
 
 class Phase(enum.Enum):
+    """The values of ``status.phase`` of a DeviceMaintenance."""
+
     #: No device is selected, or not all are tainted yet.
     PENDING = "Pending"
     DRAINING = "Draining"

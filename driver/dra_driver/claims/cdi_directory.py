@@ -86,7 +86,10 @@ class CdiDirectory:
         write_atomically(path, content, durable=False)
 
     def block(self, claim: ClaimUID) -> None:
-        """Change the CDI file so that no container can start with it. A damaged file is left."""
+        """Change the CDI file so that no container can start with it.
+
+        A damaged file stays as it is, because no container can start with that either.
+        """
         if self.devices(claim) is not None:
             self.write(claim, cdi.blocked(json.loads(self._read(claim))))
 

@@ -64,13 +64,14 @@ class DeviceReservations:
         reported: Callable[[PoolName], frozenset[str]] = lambda _: frozenset(),
     ) -> None:
         self._reported = reported
-        #: The claims that hold a device of this name, in any pool.
+        #: The claims that reserve a device of this name, in any pool.
         self._claims_by_device_name: dict[str, set[ClaimUID]] = {}
         self._find_hardware = find
         self._is_same = is_same
         self._lock = threading.Lock()
         self._reservations: dict[ClaimUID, Reservation] = {}
         self._with_unknown_devices: set[ClaimUID] = set()
+        #: The names of the claims that were in the way since :meth:`pop_blocking_claims`.
         self._blocking: set[str] = set()
 
     def reserve(self, uid: ClaimUID, reservation: Reservation, *, discovered: bool) -> bool:

@@ -25,6 +25,8 @@ from dra_driver.linux import files
 
 
 class State(Enum):
+    """What a claim's files say, as ``dra state`` shows it."""
+
     PREPARED = "prepared"
     NO_CDI_FILE = "no CDI file"
     DAMAGED = "damaged"

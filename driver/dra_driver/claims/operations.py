@@ -49,7 +49,10 @@ Work = Callable[[ClaimReference, Check], T]
 
 
 class CallEnded(DraError):
-    """Raised if an operation is skipped, because nobody waits for it or the driver stops."""
+    """Raised if an operation is skipped or stops waiting.
+
+    Either nobody waits for its result, a newer operation interrupts it, or the driver stops.
+    """
 
     retryable = True
 
@@ -303,7 +306,9 @@ class _Operation(Generic[T]):
         #: When the operation started; None while it waits for an earlier one or for a thread.
         self.started_at: float | None = None
         self.calls = [is_active]
+        #: Whether it was given up because no call waited. A new call then cannot join it.
         self.abandoned = False
+        #: Whether no other operation is queued behind this one, interrupting or not.
         self.is_newest = True
         #: Whether the operation that is queued behind this one interrupts its waits.
         self.is_interrupted = False
@@ -372,7 +377,8 @@ class _OperationQueue:
         """Returns the operation that a call has to wait for, and queues a new one if necessary.
 
         A call joins the claim's newest operation if that is of the same kind and still running or
-        queued. With ``interrupts``, a new operation ends the waits of the one before it.
+        queued. Otherwise it gets an earlier one that timed out and then failed, if no call has seen
+        that error. With ``interrupts``, a new operation ends the waits of the one before it.
         """
         with self._lock:
             newest = self._newest.get(uid)
@@ -395,7 +401,7 @@ class _OperationQueue:
         return operation
 
     def keep_error(self, uid: ClaimUID, operation: _Operation[Any]) -> None:
-        """If the operation fails, give its error to the next call of the same kind."""
+        """Keep an operation that timed out, so that the next call of its kind can get its error."""
         with self._lock:
             if self._newest.get(uid, operation) is operation:
                 self._timed_out[uid] = operation

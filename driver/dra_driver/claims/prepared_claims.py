@@ -282,7 +282,10 @@ class PreparedClaims:
             return True
 
     def reserve_without_checkpoint(self, checkpoint: Checkpoint) -> None:
-        """Reserve the devices of a claim without a checkpoint, which may be prepared here."""
+        """Reserve in memory the devices of a claim that may or may not be prepared on this node.
+
+        ``checkpoint`` only describes the devices, and is not written.
+        """
         uid = checkpoint.claim.reference.uid
         self._reservations.reserve(uid, self._reservation(checkpoint), discovered=True)
         self._presumed.add(uid)

@@ -12,7 +12,7 @@ long as the vendor's driver may have changed its devices**, and no other claim g
 
 :func:`next_step` compares a claim with its checkpoint and names the case, and
 :meth:`Preparer.ensure_prepared` carries that out. Calls of the kubelet and the driver's own
-recovery both go through them.
+recovery both go through them. :meth:`Preparer._prepare_devices` shows the order of a prepare.
 """
 
 from __future__ import annotations
@@ -207,8 +207,8 @@ class Preparer:
     ) -> Mapping[ClaimUID, ClaimResult[KubeletDevices]]:
         """Prepare the claims, and wait at most ``timeout`` seconds for the results.
 
-        A call may join a running operation. Where no unprepare lies between two pods, that one can
-        be for the previous allocation, so the claim is read once more.
+        A call may join a running operation. If the kubelet skips node operations for a claim, that
+        operation can be for the previous pod's allocation, so the claim is checked once more.
         """
         deadline = time.monotonic() + timeout
         busy_claims = [claim for claim in claims if self._operations.is_busy(claim.uid)]
@@ -303,7 +303,10 @@ class Preparer:
             self._check_wanted(claim)
 
     def _release_if_ended(self, holder: ClaimUID) -> None:
-        """Unprepare a conflicting claim if it has ended and the kubelet will never unprepare it."""
+        """Unprepare a conflicting claim if it has ended and the kubelet will never unprepare it.
+
+        Another thread may be removing the claim already, so this also waits for that.
+        """
         checkpoint = self._prepared.read(holder)
         if checkpoint and self.skips_unprepare(checkpoint) and self._read_whether_ended(checkpoint):
             reference = checkpoint.claim.reference
@@ -461,7 +464,8 @@ class Preparer:
         return contextlib.nullcontext()
 
     def _roll_back(self, reference: ClaimReference, error: BaseException) -> None:
-        if isinstance(error, CallEnded):  # the driver was not called
+        """Undo the failed first prepare of a claim."""
+        if isinstance(error, CallEnded):  # the vendor was not called
             self._prepared.remove(reference.uid)
         else:
             self._try_unprepare(reference, is_rollback=True)
@@ -564,7 +568,7 @@ class Preparer:
     def _try_unprepare(self, reference: ClaimReference, *, is_rollback: bool = False) -> None:
         """Unprepare a claim whose prepare failed, or that is unknown, and only log any error.
 
-        CallEnded is still raised.
+        If the claim has a checkpoint, the next call retries. CallEnded is still raised.
         """
         try:
             self.unprepare_claim(reference, is_rollback=is_rollback)

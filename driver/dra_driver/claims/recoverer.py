@@ -67,7 +67,7 @@ class Recoverer:
         A checkpoint without a CDI file may be left from a rollback to the first release, which knew
         no checkpoints. That looks like a lost file of a running container, so the claim keeps its
         devices. If the driver's directory is new beside its CDI files, the kubelet was installed
-        anew; it ends the containers of such claims, but never unprepares them.
+        again; it ends the containers of such claims, but never unprepares them.
         """
         self._lacked_cdi_file = set(self._prepared.without_cdi_file())
         self._abandoned = self._prepared.with_lost_checkpoint() if directory_is_new else frozenset()
@@ -206,7 +206,7 @@ class Recoverer:
             _log.warning("claim is deleted and its files are lost; its devices are unknown")
 
     def _take_over(self, claim: Claim) -> None:
-        """Prepare a claim again if it is certainly on this node. Otherwise keep its devices."""
+        """Prepare a claim again if it is certainly on this node. Otherwise reserve its devices."""
         reference = claim.reference
         prepared_devices = self._prepared.devices_of(claim.reference.uid)
         devices = [result.device_id for result in claim.results_of(self._driver_name)]

@@ -28,8 +28,7 @@ _log = structlog.get_logger(__name__)
 INTERVAL = 5.0
 #: The longest pause between attempts to recover the same claim.
 _LONGEST_PAUSE = 300.0
-#: The longest pause while a checkpoint is lost: until it is restored, its claim may block all
-#: devices.
+#: The longest pause while a checkpoint is lost, because its claim may then block all devices.
 _LONGEST_PAUSE_IF_LOST = 20.0
 
 
@@ -51,8 +50,8 @@ class Recovery:
         self._edits_changed = edits_changed
         #: When each claim is due, and the pause after that attempt.
         self._attempts: dict[ClaimUID, tuple[float, float]] = {}
-        #: The names of claims without a checkpoint, which cost a list of all claims. Empty if
-        #: deleted.
+        #: The names of claims without a checkpoint, cached because finding them takes a list of all
+        #: claims. The name of a deleted claim is empty.
         self._references: dict[ClaimUID, ClaimReference] = {}
         self._stopping = threading.Event()
 

@@ -20,7 +20,7 @@ _POLL_INTERVAL: Final = 0.05
 
 
 class Turns:
-    """Gives the kubelet's calls priority over recoveries. Thread-safe.
+    """Gives the kubelet's calls, and every unprepare, priority over recoveries. Thread-safe.
 
     A call keeps its priority for ``limit`` seconds, which is as long as the kubelet waits.
     """

@@ -27,6 +27,8 @@ Watch = Callable[[], AsyncIterator[Mapping[tuple[str, str], Health]]]
 
 
 class _HealthService:
+    """Streams the health of devices to the kubelet, in one version of ``DRAResourceHealth``."""
+
     def __init__(self, watch: Watch, messages: Any) -> None:
         self._watch = watch
         self._messages = messages

@@ -20,7 +20,7 @@ _REPORT_INTERVAL: Final = 1800.0
 
 
 class RegistrationWait:
-    """Reports a driver that no kubelet has registered, and withholds its unused devices.
+    """Reports a driver that no kubelet has registered, and stops offering its unused devices.
 
     Only the first registration counts, because a kubelet that goes away later will return. After
     ``timeout`` seconds it calls ``limit_to_devices_in_use(True)``; 0 means never.
@@ -47,7 +47,7 @@ class RegistrationWait:
         self._is_limited = False
 
     def check(self) -> None:
-        """Withhold or offer the devices, and send an Event if due. Call this every few seconds."""
+        """Limit or restore the published devices, and send a due Event. Call every few seconds."""
         waited = self._clock() - self._started
         is_missing = not self._once_registered.is_set()
         is_late = is_missing and 0 < self._timeout <= waited

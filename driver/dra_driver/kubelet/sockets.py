@@ -29,6 +29,8 @@ class SocketInUse(StorageError):
 
 @dataclass(frozen=True)
 class SocketPaths:
+    """The paths of the two sockets of one driver instance, and of the lock that guards them."""
+
     service: Path
     registration: Path
 
@@ -97,7 +99,7 @@ class SocketLock:
         self._lock = files.FileLock(sockets.lock)
 
     def acquire(self) -> None:
-        """Raises SocketInUse if another instance of the driver holds the lock."""
+        """Take the lock. Raises SocketInUse if another instance of the driver holds it."""
         make_directory(self.sockets.lock.parent)
         if not self._lock.acquire():
             raise SocketInUse(

@@ -75,7 +75,7 @@ class UnixServer:
         self._error = ""
 
     def start(self) -> None:
-        """Raises DraError if the socket cannot be created."""
+        """Create the socket and serve on it. Raises DraError if it cannot be created."""
         self._prepare()
         sockets.check_directory(self.path.parent)
         sockets.remove_stale(self.path)

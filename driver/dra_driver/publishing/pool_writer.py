@@ -77,6 +77,8 @@ class Attempt:
 
 
 class Action(Enum):
+    """What an attempt to publish a pool does next; see :func:`next_action`."""
+
     TRY_FEATURES = auto()
     LOOK_UP_CLAIMS = auto()
     WRITE_SLICES = auto()
@@ -84,6 +86,8 @@ class Action(Enum):
 
 
 class Outcome(Enum):
+    """Whether an attempt can go on with its draft after a request to the API server."""
+
     ACCEPTED = auto()
     #: The answer of the API server has changed what is known, so the draft is outdated.
     DRAFT_AGAIN = auto()
@@ -368,7 +372,7 @@ class PoolWriter:
     def _metadata_updates(
         self, pool: Pool, published: Collection[PublishedSlice], plan: planner.Plan
     ) -> list[planner.Update]:
-        """Returns updates for the otherwise unchanged slices whose owner or annotation is wrong."""
+        """Returns updates for the otherwise unchanged slices with no owner or a foreign mark."""
         planned = {w.name if isinstance(w, planner.Delete) else w.slice.name for w in plan.writes}
         return [
             planner.Update(item)

@@ -8,7 +8,8 @@ so that they can take over at any time.
 
 A message only changes what is known, and says how soon the next step is due. Each step compares
 everything again and returns an :class:`.Again`. So a failed write is never repeated as it was, and
-many changes at once cost one step.
+many changes at once cost one step. An ``Again`` that ``is_done`` needs no further step until
+something changes.
 """
 
 from __future__ import annotations

@@ -13,6 +13,8 @@ Item = dict[str, Any]
 
 
 class Scope(enum.Enum):
+    """A part of the driver's slices that has its own list and watch."""
+
     #: Slices with the ``nodeName`` of this node.
     NODE = "node"
     #: Slices without ``nodeName``. On a node: only slices whose owner is this Node. With
@@ -35,7 +37,7 @@ class SliceStore:
         return self._listed.issuperset(self.scopes)
 
     def require(self, scope: Scope) -> None:
-        """The store is not synced until the slices of this scope are listed, too."""
+        """Count the store as synced only once the slices of this scope are listed, too."""
         self.scopes = tuple(dict.fromkeys((*self.scopes, scope)))
 
     def items(self) -> list[Item]:

@@ -60,7 +60,7 @@ class AllocationClient:
         return results_by_claim
 
     def of(self, claim: ClaimReference) -> Results:
-        """Returns the driver's allocation results in one claim; none if the claim is deleted."""
+        """Returns the driver's results in a claim, or none if it is deleted or deallocated."""
         namespace = quote(claim.namespace, safe="")
         name = quote(claim.name, safe="")
         try:
@@ -90,10 +90,13 @@ class AllocationClient:
 
 @dataclass(slots=True)
 class _Removed:
+    """What is known about a device that has left its pool."""
+
     #: When the scheduler could last see the device.
     published: float
-    #: Whether claims were listed after the removal, and after its last known claim had gone.
+    #: Whether the claims were listed after the removal.
     listed: bool = False
+    #: Whether they were listed after the last known claim of the device had gone.
     confirmed: bool = False
 
 

@@ -33,6 +33,8 @@ class CurrentClaim:
 
 
 class ClaimApi(Protocol):
+    """Reads claims and writes their binding conditions."""
+
     def read(self, claim: ClaimReference) -> CurrentClaim:
         """Read a claim from the API server. Raises ApiNotFound if it was deleted or replaced."""
 
@@ -47,6 +49,8 @@ class ClaimApi(Protocol):
 
 
 class TaintRuleApi(Protocol):
+    """Creates and deletes the DeviceTaintRules of temporary taints."""
+
     def create(self, taint: TemporaryTaint) -> bool:
         """Create a DeviceTaintRule. Returns False if the API server lacks this resource."""
 
@@ -82,6 +86,8 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class Dependencies:
+    """The clients, threads and callbacks that the attachment controller needs."""
+
     claims: ClaimApi
     rules: TaintRuleApi
     events: EventRecorder

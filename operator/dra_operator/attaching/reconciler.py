@@ -180,6 +180,7 @@ class Reconciler:
     def _call_attach(
         self, record: AttachmentRecord, target: AttachTarget
     ) -> tuple[AttachRequest, AttachProgress]:
+        """Call the attacher's ``attach``. Raises RetryLater if another claim is in the way."""
         joined = record.attachment or self._attachment_to_join(record, target)
         with self._lock:
             others = self._records.others(record)
@@ -260,10 +261,10 @@ class Reconciler:
     def _limit_to_deadline(
         self, record: AttachmentRecord, target: AttachTarget, again: Again
     ) -> Again:
+        """Shortens a pause so that the next step does not miss the allocation's deadline."""
         seconds_left = (self._deadline(record, target) - self._clock.now()).total_seconds()
-        if (
-            seconds_left <= 0
-        ):  # the scheduler gives up soon, so a long Retry-After would come too late
+        if seconds_left <= 0:
+            # The scheduler gives up soon, so a long Retry-After would come too late.
             return min(again, Again.after(self._limits.backoff.maximum))
         return min(again, Again.after(seconds_left))
 

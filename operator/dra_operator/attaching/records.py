@@ -52,7 +52,7 @@ class AttachmentRecord:
     due: float = LONG_AGO
     #: Whether a step is running.
     busy: bool = False
-    #: Whether the claim has changed since that step began.
+    #: Whether an event or another step has updated the claim since that step began.
     claim_changed: bool = False
     #: When the last step ended.
     reconciled_at: float = LONG_AGO
@@ -66,6 +66,7 @@ class AttachmentRecord:
     reported_at: float = LONG_AGO
     #: The last attempt has attached and verified the device, but could not write that.
     unwritten: bool = False
+    #: Whether the device was tainted, or its next attempt delayed, for this failed allocation.
     tainted: bool = False
     #: Whether the fabric has an attachment of the device for this claim.
     listed: bool = False
@@ -190,7 +191,7 @@ class AttachmentRecords:
     def apply_response(
         self, record: AttachmentRecord, claim: ClaimInUse | None, now: datetime
     ) -> bool:
-        """Update the records from the claim that a step has read, which is None if it is deleted.
+        """Update the records from the claim that a step read or wrote; None if it is deleted.
 
         Returns False, and ignores the response, if the claim has changed since the step began: the
         response may be older than that change.

@@ -338,7 +338,10 @@ class ClusterCache:
         return claim, [pod for pod in pods if eviction.uses(claim, pod)]
 
     def unhealthy_devices(self) -> dict[DeviceId, str]:
-        """Returns the kubelet's message for each device that a pod's status calls unhealthy."""
+        """Returns the kubelet's message for each device that a pod's status calls unhealthy.
+
+        A report that could refer to several devices of its claim is ignored.
+        """
         return unhealthy_devices(
             (claim, [pod])
             for pod in map(self.pods.__getitem__, sorted(self._unhealthy_pods))

@@ -79,6 +79,8 @@ class Doubt:
 
 @dataclass(slots=True)
 class _Question:
+    """When a caller asked to confirm a statement, and the last doubt about it."""
+
     asked_at: float
     repeated_at: float
     doubt: Doubt | None = None
@@ -88,6 +90,8 @@ class _Question:
 
 @dataclass(slots=True)
 class _Read:
+    """The progress and the result of one list of all claims and rules."""
+
     begun_at: float
     unread: list[str] = field(default_factory=lambda: [CLAIMS, RULES])
     token: str = ""

@@ -26,6 +26,8 @@ _DIGITS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Resource:
+    """A Kubernetes resource in the API version that the operator watches."""
+
     group: str
     version: str
     plural: str

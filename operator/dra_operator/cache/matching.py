@@ -13,6 +13,8 @@ from dra_operator.cache.pools import StoredSlice
 
 
 class Match(NamedTuple):
+    """The devices of one slice that the selectors match."""
+
     devices: frozenset[DeviceId]
     by_selector: Mapping[Selector, Sequence[DeviceId]]
     #: Why an expression failed for a device that nothing else matches.

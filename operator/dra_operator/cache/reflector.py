@@ -34,6 +34,8 @@ GRACE: Final = 4.0
 
 @dataclass(slots=True)
 class _RunningList:
+    """A list that has not been fully received, or not fully delivered by kopf."""
+
     #: The UIDs that were known at its beginning, and have been on no page.
     missing: set[str]
     #: The UIDs that kopf has got, and not delivered yet.
@@ -43,6 +45,8 @@ class _RunningList:
 
 @dataclass(slots=True)
 class _Comparison:
+    """One comparison of the store's resourceVersions with those on the API server."""
+
     #: The UIDs about which the watch has said something since the comparison began.
     changed: set[str] = field(default_factory=set)
     differing: set[str] = field(default_factory=set)

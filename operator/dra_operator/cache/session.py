@@ -133,6 +133,8 @@ class _CurrentTls(ssl.SSLContext):
 
 
 class _Connector(aiohttp.TCPConnector):
+    """Collects its connections in ``opened``, so that they can be closed when kopf stops."""
+
     opened: weakref.WeakSet[asyncio.Transport]
 
     async def connect(

@@ -34,8 +34,8 @@ _TURNS: Final = 16
 class WatchEvents:
     """Filters the events of a watch before kopf reads them. It replaces ``response.content``.
 
-    When the watch ends, ``on_working`` is called if it has brought a change or lasted a second, and
-    then ``on_error`` if it has failed.
+    When the watch ends, ``on_working`` is called if it has brought a change or lasted a second.
+    ``on_error`` is then called if it has done neither, or if it ended with an error.
     """
 
     def __init__(

@@ -152,7 +152,10 @@ class EvictionAttempts:
         return AttemptResult(BLOCKED if refused else "failed", error=error)
 
     def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
-        """Count the error, and send an Event at the given number of ``failures`` of its type."""
+        """Count the error, and send an Event at the given number of ``failures`` of its type.
+
+        The Event is repeated while the failures go on.
+        """
         plan.errors[type(error)] += 1
         if plan.errors[type(error)] % _FAILURES_BETWEEN_EVENTS == failures:
             note = _failure_note(plan, error)

@@ -77,7 +77,7 @@ class Limits:
 
 
 class EvictionController:
-    """Plans an eviction for each pod on a tainted device, and starts it when the limits allow."""
+    """Plans the evictions that NoExecute taints demand, and starts them when the limits allow."""
 
     def __init__(self, store: Store, dependencies: Dependencies, limits: Limits) -> None:
         self._lock = store.lock

@@ -97,8 +97,8 @@ class HeldRules:
     def is_held(self, uid: str) -> bool:
         """Returns whether a DeviceTaintRule waits for a user's confirmation before it evicts pods.
 
-        If the rule's condition says so, this call also remembers it. Returns False if ``uid`` is
-        not the UID of a rule, but for example of a ResourceSlice.
+        A hold that only the rule's condition shows, as after a restart, is remembered from now on.
+        Returns False if ``uid`` is not the UID of a rule, but for example of a ResourceSlice.
         """
         rule = self._cluster.find_rule(uid)
         if rule is None or self._share >= 1.0 or self.is_confirmed(uid):

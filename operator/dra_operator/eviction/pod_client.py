@@ -18,6 +18,8 @@ _OTHER_UID: Final = "UID in the precondition"
 
 
 class PodClient:
+    """Evicts and deletes pods, and sets their condition DisruptionTarget."""
+
     def __init__(self, api: ApiClient) -> None:
         self._api = api
 

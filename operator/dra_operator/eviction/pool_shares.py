@@ -16,6 +16,8 @@ _COUNT_AGE: Final = 1.0
 
 @dataclass(slots=True)
 class _PoolCount:
+    """A cached count of a pool's pods, and of those that are terminating."""
+
     #: The monotonic time of the count.
     at: float
     #: Number of pods that use the pool.

@@ -58,6 +58,8 @@ UNSUPPORTED: Final = "DeviceTaintRuleNotSupported"
 
 
 class Evictions(Protocol):
+    """What the writer of conditions reads from the eviction controller."""
+
     def rules(self) -> list[DeviceTaintRule]: ...
 
     def progress(self, rule: str) -> EvictionProgress: ...
@@ -66,6 +68,8 @@ class Evictions(Protocol):
 
 
 class InTreeEvictor(Protocol):
+    """Tells whether kube-controller-manager's eviction controller is known to be off."""
+
     @property
     def in_tree_evictor_is_off(self) -> bool: ...
 
@@ -73,7 +77,7 @@ class InTreeEvictor(Protocol):
 
 
 class _StoreOutdated(Exception):
-    pass
+    """Raised if a condition cannot be written yet, because the store may lack a pod."""
 
 
 @dataclass(slots=True)

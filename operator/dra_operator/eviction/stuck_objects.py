@@ -92,8 +92,8 @@ class StuckObjects:
         since = pod.pending_since
         if since is None or pod.deleting:
             return False
-        late = self._dependencies.clock.now() - since >= self._pending_limit
-        return late and bool(self._unpublished_pools(pod))
+        is_overdue = self._dependencies.clock.now() - since >= self._pending_limit
+        return is_overdue and bool(self._unpublished_pools(pod))
 
     def _unpublished_pools(self, pod: Pod) -> list[PoolId]:
         claims = (self._cluster.find_claim(pod.namespace, named.name) for named in pod.claims)

@@ -89,8 +89,9 @@ class RepairReconciler:
     def _wait(self, wait: Wait) -> Repair | None:
         """Returns the repair after it has waited, or None if it timed out without a maintenance.
 
-        The timeout is paused while the repair is paused or waits for another one. A timeout blames
-        the card only if its driver is ready.
+        The timeout is paused while the repair is paused or waits for another one, unless a stuck
+        handover or node could make that wait endless. A timeout blames the card only if its driver
+        is ready.
         """
         repair = self._repair
         is_blocked = self._is_paused or self._card.other_holder() is not None

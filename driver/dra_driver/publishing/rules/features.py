@@ -177,6 +177,8 @@ def _users(gate: str, published: PublishedSlice) -> set[str]:
 
 @dataclass(frozen=True, slots=True)
 class AdaptedPool:
+    """A pool without the features that the cluster lacks, and what was left out of it."""
+
     #: None if nothing can be published.
     pool: Pool | None
     #: For each device that is not published, the missing feature gate.

@@ -102,11 +102,11 @@ def _with_reduced_capacity(
     capacities = dict(device.capacity)
     for name in taken.keys() & capacities.keys():
         whole = capacities[name]
-        left = whole.value.sub(taken[name])
-        least = _minimum_capacity(whole.request_policy)
-        if not used and (left < least or left.sign() <= 0):
+        available = whole.value.sub(taken[name])
+        minimum = _minimum_capacity(whole.request_policy)
+        if not used and (available < minimum or available.sign() <= 0):
             return []
-        capacities[name] = _limited(whole, max(left, least))
+        capacities[name] = _limited(whole, max(available, minimum))
     return [replace(device, capacity=capacities)]
 
 

@@ -30,6 +30,8 @@ _SELECTOR_BYTES = 2**19
 
 @dataclass(frozen=True, slots=True)
 class SliceContent:
+    """The devices or counter sets of one slice, before it has a name and a generation."""
+
     devices: Devices = ()
     counters: Counters = ()
 

@@ -51,6 +51,8 @@ def to_136(allocatable: NodeAllocatable) -> NodeAllocatableMapping136 | None:
 
 @dataclass(frozen=True, slots=True)
 class ConvertedPool:
+    """A pool for one Kubernetes version, with a message for each thing that was left out."""
+
     pool: Pool
     unsupported: tuple[str, ...] = ()
 

@@ -81,11 +81,11 @@ def plan(
     generation = max((item.generation for item in existing_slices), default=last_generation)
     current_slices = generations.current(existing_slices)
 
-    # The generation stays if all slices were deleted, and only have to be restored.
+    # The generation stays if all slices were deleted, even if the pool has changed since.
     if not existing_slices and 0 < generation <= MAX_GENERATION:
         return _writes(pool, [], generation, _new_layout(pool), name)
 
-    # It stays if nothing changes, or if one update changes one of several slices.
+    # It stays if nothing changes, or, unless strict, if only one of several slices changes.
     contents = _layout_with_one_change(pool, current_slices)
     if contents is not None:
         update = _writes(pool, existing_slices, generation, contents, name)
@@ -97,11 +97,11 @@ def plan(
     contents = _layout_with_missing_slices(pool, current_slices)
     if contents is not None:
         completion = _writes(pool, existing_slices, generation, contents, name)
-        # Otherwise the pool could look complete before all existing slices are changed.
+        # If existing slices had to change too, the pool could look complete before they have.
         if not _changes_any(completion, current_slices):
             return completion
 
-    # It rises for any other change.
+    # It rises for any other change. A new pool thus gets generation 1.
     next_generation = max(generation, last_generation) + 1
     if next_generation <= MAX_GENERATION:
         return _writes(pool, existing_slices, next_generation, _new_layout(pool), name)

@@ -50,6 +50,8 @@ class ValidatedPool:
 
 @dataclass(frozen=True, slots=True)
 class _Checked:
+    """The last validation of a pool, whose results are reused for unchanged devices."""
+
     #: The pool without devices and counter sets.
     bare: Pool
     server: Server
