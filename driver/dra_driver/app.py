@@ -29,7 +29,7 @@ import structlog
 
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import DeviceId
-from dra_core.names import ClaimUID, NodeName
+from dra_core.names import ClaimUID, DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.conditions import BindingConditions
 from dra_driver.claims.controller import ClaimController
@@ -158,16 +158,7 @@ class _KubeletPlugin:
             stack.callback(lock.release)
             lock.acquire()
             claims.open()
-            stale = [
-                path
-                for path in (socket_paths.service, socket_paths.registration)
-                if sockets.remove_stale(path)
-            ]
-            for path in (
-                *stale,
-                *sockets.remove_stale_of_others(socket_paths, settings.driver_name),
-            ):
-                _log.info("stale socket removed", socket=str(path))
+            _remove_stale_sockets(socket_paths, settings.driver_name)
             self._health = self._create_monitor(claims, report)
             self._serve(stack, lock, api, claims, events=events, report=report)
         return self._lifetime.end()
@@ -359,21 +350,33 @@ class _KubeletPlugin:
             registration=str(socket_paths.registration),
         )
         self._lifetime.wait(repair)
+        self._withdraw_on_stop(slice_controller, registration_wait)
+        stop_claims_once()
+
+    def _withdraw_on_stop(
+        self, slice_controller: SliceController, registration_wait: RegistrationWait
+    ) -> None:
+        """Delete the slices if no kubelet would do so, or if ``--on-stop=withdraw`` asks for it."""
         if registration_wait.must_delete_slices():
             slice_controller.withdraw()
-        elif (
-            settings.on_stop == "withdraw"
-            and not self._lifetime.failed
-            and slice_controller.withdraw()
-        ):
-            time.sleep(_AFTER_WITHDRAWING)
-        stop_claims_once()
+        elif self._settings.on_stop == "withdraw" and not self._lifetime.failed:
+            was_publisher = slice_controller.withdraw()
+            if was_publisher:
+                time.sleep(_AFTER_WITHDRAWING)
 
     def _stop_claims(self, claims: ClaimController) -> None:
         if not claims.stop(_CLAIM_GRACE):
             self._lifetime.control.threads_left = True
             self._metrics.calls.log_slow()
             _log.warning("stopping although prepare() or unprepare() is still running")
+
+
+def _remove_stale_sockets(socket_paths: sockets.SocketPaths, driver: DriverName) -> None:
+    own_paths = (socket_paths.service, socket_paths.registration)
+    removed = [path for path in own_paths if sockets.remove_stale(path)]
+    removed += sockets.remove_stale_of_others(socket_paths, driver)
+    for path in removed:
+        _log.info("stale socket removed", socket=str(path))
 
 
 def _prepared_devices(claims: ClaimController) -> list[DeviceId]:

@@ -56,9 +56,8 @@ class Holdings:
         for maintenance in self.maintenances.values():
             if not maintenance.dry_run and maintenance.status.get("phase") != Phase.REFUSED.value:
                 for selector in maintenance.selectors:
-                    self._hold(
-                        maintenance.name, self.devices.selected([selector]), {selector.digest}
-                    )
+                    devices = self.devices.selected([selector])
+                    self._hold(maintenance.name, devices, {selector.digest})
 
     def _hold(self, name: str, devices: Collection[DeviceId], item_digests: set[str]) -> None:
         self.held[name].update(devices)
@@ -74,13 +73,12 @@ class Holdings:
             item for item in self.maintenances[name].selectors if item not in removed
         ]
         cards = self.devices.cards(held)
-        return {
-            device
-            for device in held - self.devices.selected(remaining_items)
-            if not stays_out(
-                device, cards.get(device), self._item_digests[name, device], remaining_items
-            )
-        }
+        released = set()
+        for device in held - self.devices.selected(remaining_items):
+            item_digests = self._item_digests[name, device]
+            if not stays_out(device, cards.get(device), item_digests, remaining_items):
+                released.add(device)
+        return released
 
     def held_by(self, names: Collection[str]) -> set[DeviceId]:
         return {device for name in names for device in self.held.get(name, ())}

@@ -244,9 +244,8 @@ def _decision(claim: ClaimInUse, pod: Pod, claim_causes: tuple[Cause, ...]) -> E
         return EvictionDecision(pod, None, f"pod {reason}", tainted=bool(claim_causes))
     if not claim_causes:
         return EvictionDecision(pod, None, f"no device of claim {claim} has a NoExecute taint")
-    return EvictionDecision(
-        pod, claim_causes[0].evict_at, str(claim_causes[0]), claim_causes, tainted=True
-    )
+    earliest = claim_causes[0]
+    return EvictionDecision(pod, earliest.evict_at, str(earliest), claim_causes, tainted=True)
 
 
 def combine(pod: Pod, decisions: Sequence[EvictionDecision]) -> EvictionDecision:
@@ -256,6 +255,9 @@ def combine(pod: Pod, decisions: Sequence[EvictionDecision]) -> EvictionDecision
         return EvictionDecision(
             pod, all_causes[0].evict_at, str(all_causes[0]), tuple(all_causes), tainted=True
         )
-    tainted = (decision for decision in decisions if decision.tainted)
-    without_claim = EvictionDecision(pod, None, "pod uses no allocated claim")
-    return next(tainted, next(iter(decisions), without_claim))
+    for decision in decisions:
+        if decision.tainted:
+            return decision
+    if decisions:
+        return decisions[0]
+    return EvictionDecision(pod, None, "pod uses no allocated claim")

@@ -332,9 +332,12 @@ def groups(uses: Iterable[Use]) -> list[Group]:
         group = Group(tuple(sorted(claims.values(), key=str)), tuple(sorted(members, key=str)))
         by_member |= dict.fromkeys([*claims, *(pod.uid for pod in members)], group)
     distinct_groups = {group.claims[0].uid: group for group in by_member.values()}.values()
-    return sorted(
-        distinct_groups, key=lambda g: (max((p.priority for p in g.pods), default=0), str(g))
-    )
+    return sorted(distinct_groups, key=_eviction_order)
+
+
+def _eviction_order(group: Group) -> tuple[int, str]:
+    highest_priority = max((pod.priority for pod in group.pods), default=0)
+    return highest_priority, str(group)
 
 
 def obstacle(

@@ -78,19 +78,18 @@ class MassFault:
         confirmation.
         """
         affected = () if self.state == "Over" else self.drivers
-        if newly_affected := sorted(
+        newly_affected = sorted(
             name for name in over_threshold if name in faulty_drivers and name not in affected
-        ):
-            drivers = (
-                *(name for name in affected if self.holds or name in over_threshold),
-                *newly_affected,
-            )
+        )
+        if newly_affected:
+            still_affected = [name for name in affected if self.holds or name in over_threshold]
+            drivers = (*still_affected, *newly_affected)
             # A restored policy has lost the number, and kept the annotation.
             number = max(self.number, _confirmed_number(annotation)) + 1
             return type(self)(number, "Held", drivers, over_threshold[newly_affected[0]])
-        if not any(
-            name in over_threshold or (self.holds and name in faulty_drivers) for name in affected
-        ):
+        is_over_threshold = any(name in over_threshold for name in affected)
+        has_held_faults = self.holds and any(name in faulty_drivers for name in affected)
+        if not (is_over_threshold or has_held_faults):
             return replace(self, state="Over")
         if _confirmed_number(annotation) == self.number:
             return replace(self, state="Confirmed")

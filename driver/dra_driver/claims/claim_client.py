@@ -83,9 +83,8 @@ class ClaimClient:
             for device in (wire.write(claim).get("status") or {}).get("devices") or ()
             if device["driver"] == owner[0] and (device.get("data") or device.get("networkData"))
         ]
-        is_unchanged = len(existing_entries) == len(entries) and all(
-            entry in existing_entries for entry in entries
-        )
+        has_all_entries = all(entry in existing_entries for entry in entries)
+        is_unchanged = has_all_entries and len(existing_entries) == len(entries)
         if is_unchanged or not (entries or has_written):
             return False
         reference = claim.reference

@@ -190,14 +190,15 @@ class DeviceReservations:
             if conflict:
                 self._blocking.update(conflict.holders)
                 until = "that claim is" if len(conflict.holders) == 1 else "those claims are"
+                holder_uids = [
+                    other
+                    for other, reservation in self._reservations.items()
+                    if reservation.claim in conflict.holders
+                ]
                 raise ReservedByOthers(
                     f"device {conflict.device} {conflict.problem} on this node by claim "
                     f"{listed(conflict.holders)}, until {until} unprepared; {_RETRY}",
-                    [
-                        other
-                        for other, reservation in self._reservations.items()
-                        if reservation.claim in conflict.holders
-                    ],
+                    holder_uids,
                 )
 
     def _possible_conflicts(
@@ -212,14 +213,10 @@ class DeviceReservations:
         reported = self._reported(pool)
         if names <= reported and all(map(_has_no_counters, wanted)):
             candidate_names = names | (self._claims_by_device_name.keys() - reported)
-            claims = sorted(
-                {
-                    other
-                    for name in candidate_names
-                    for other in self._claims_by_device_name.get(name, ())
-                }
-            )
-            return [self._reservations[other] for other in claims if other != uid]
+            claims: set[ClaimUID] = set()
+            for name in candidate_names:
+                claims.update(self._claims_by_device_name.get(name, ()))
+            return [self._reservations[other] for other in sorted(claims) if other != uid]
         return [reservation for other, reservation in self._reservations.items() if other != uid]
 
     def _unindex(self, uid: ClaimUID) -> None:
@@ -236,13 +233,8 @@ class DeviceReservations:
         uses = []
         for result in reservation.results or ():
             device = DeviceId(result.driver, result.pool or PoolName(pool), result.device)
-            uses.append(
-                Use(
-                    reservation.claim,
-                    result,
-                    reservation.hardware.get(device) or self._find_hardware(device),
-                )
-            )
+            hardware = reservation.hardware.get(device) or self._find_hardware(device)
+            uses.append(Use(reservation.claim, result, hardware))
         return uses
 
     def _set(self, uid: ClaimUID, reservation: Reservation) -> None:

@@ -74,26 +74,24 @@ class NodeHardware:
             return False
         first_origin = reported.origin(first)
         second_origin = reported.origin(second)
-        if (
-            first_origin is None
-            or second_origin is None
-            or first_origin.device.name != second_origin.device.name
-        ):
+        if first_origin is None or second_origin is None:
+            return False
+        if first_origin.device.name != second_origin.device.name:
             return False
         return first_origin.is_exclusive(first.device, second.device)
 
     def describe(
-        self, devices: Sequence[DeviceId], known: Mapping[DeviceId, Hardware]
+        self, devices: Sequence[DeviceId], fallback: Mapping[DeviceId, Hardware]
     ) -> dict[DeviceId, Hardware]:
-        """Returns the hardware of the devices; from ``known`` only if no pool has the device."""
+        """Returns the hardware of the devices; from ``fallback`` only if no pool has the device."""
         if not all(map(self._reported.find, devices)):
             self.read_published()
-        if not all(device in known or self.find(device) for device in devices):
+        if not all(device in fallback or self.find(device) for device in devices):
             self._discovered.wait(_DISCOVERY_WAIT)
         return {
             device: hardware
             for device in devices
-            if (hardware := self.find(device) or known.get(device))
+            if (hardware := self.find(device) or fallback.get(device))
         }
 
     def are_local(self, devices: Iterable[DeviceId]) -> bool:
@@ -130,9 +128,8 @@ class _PoolIndex:
     def find(self, wanted: DeviceId) -> Hardware | None:
         if wanted not in self._hardware_by_device:
             device_and_pool = self._devices.get((wanted.pool, wanted.device))
-            self._hardware_by_device[wanted] = (
-                _hardware(*device_and_pool) if device_and_pool else None
-            )
+            hardware = _hardware(*device_and_pool) if device_and_pool else None
+            self._hardware_by_device[wanted] = hardware
         return self._hardware_by_device[wanted]
 
     def has(self, wanted: DeviceId) -> bool:

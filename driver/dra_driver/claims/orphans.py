@@ -93,10 +93,10 @@ class Orphans:
         )
         blocking = self._prepared.pop_blocking_claims()
         urgent = {claim for claim in claims if claim in self._suspected or claim.uid in blocking}
-        due = urgent.union(
-            islice((claim for claim in check_order if claim not in urgent), _ROUTINE_READS)
-        )
-        self._check_order = sorted(check_order, key=due.__contains__)
+        routine = (claim for claim in check_order if claim not in urgent)
+        due = urgent.union(islice(routine, _ROUTINE_READS))
+        # The claims that are read now move to the end.
+        self._check_order = sorted(check_order, key=lambda claim: claim in due)
         return due
 
     def _skips_unprepare(self, checkpoint: Checkpoint | None) -> bool:

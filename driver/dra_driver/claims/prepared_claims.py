@@ -91,9 +91,8 @@ class PreparedClaims:
         """
         with self._lock:
             faulty = {claim for claim, state in self._files.items() if not state.intact}
-            return (self._reservations.with_new_hardware() | faulty).difference(
-                self._without_checkpoint
-            )
+            incomplete = self._reservations.with_new_hardware() | faulty
+            return incomplete.difference(self._without_checkpoint)
 
     def unconfirmed(self) -> list[ClaimUID]:
         """Returns the claims whose checkpoint was ``unconfirmed`` at the last load."""
@@ -189,9 +188,8 @@ class PreparedClaims:
         state: _FileState | None = None
         reservation = None
         if checkpoint is not None:
-            intact = bool(checkpoint.cdi) and self._cdi_directory.has_document(
-                claim, checkpoint.cdi
-            )
+            document = checkpoint.cdi
+            intact = bool(document) and self._cdi_directory.has_document(claim, document)
             state = _FileState(stamp, intact, checkpoint.unconfirmed)
             reservation = self._reservation(checkpoint)
         elif self.is_known(claim):
@@ -266,9 +264,8 @@ class PreparedClaims:
         uid = checkpoint.claim.reference.uid
         self._load_changes_of_other_instances()
         with self._change(uid):
-            if not self._reservations.reserve(
-                uid, self._reservation(checkpoint), discovered=discovered
-            ):
+            reservation = self._reservation(checkpoint)
+            if not self._reservations.reserve(uid, reservation, discovered=discovered):
                 return False
             try:
                 self._checkpoints.write(checkpoint)

@@ -39,8 +39,10 @@ class Workers:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._lock = threading.Lock()
         self._thread_count = _MIN_THREADS
-        #: Work that waits or runs, and how much has begun so far.
-        self._unfinished = self._started = 0
+        #: How many tasks are waiting or running.
+        self._unfinished = 0
+        #: How many tasks have started so far.
+        self._started = 0
         self._has_backlog = threading.Event()
         self._closed = False
         #: Why no further thread can be started; empty if the last attempt succeeded.

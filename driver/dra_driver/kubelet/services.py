@@ -172,8 +172,9 @@ def _tracked_call(context: Context) -> Iterator[tuple[float, Callable[[], bool]]
     gRPC cancels the handler when the kubelet gives up.
     """
     seconds_left = context.time_remaining()  # None if the kubelet sets no deadline
+    timeout = max(0.1, (seconds_left or _DEFAULT_TIMEOUT) - _RESPONSE_MARGIN)
     is_active = True
     try:
-        yield max(0.1, (seconds_left or _DEFAULT_TIMEOUT) - _RESPONSE_MARGIN), lambda: is_active
+        yield timeout, lambda: is_active
     finally:
         is_active = False

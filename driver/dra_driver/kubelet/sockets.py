@@ -162,7 +162,10 @@ def remove_stale_of_others(own_sockets: SocketPaths, driver: DriverName) -> list
         path
         for path in own_sockets.registration.parent.iterdir()
         if names.is_registration_socket(driver, path.name)
-    ] + [path for path in own_sockets.service.parent.glob("dra*.sock") if path.is_socket()]
+    ]
+    candidates += [
+        path for path in own_sockets.service.parent.glob("dra*.sock") if path.is_socket()
+    ]
     removed = []
     for path in candidates:
         if path not in (own_sockets.service, own_sockets.registration):

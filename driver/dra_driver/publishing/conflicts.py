@@ -142,9 +142,8 @@ class PoolNames:
             error = str(failure)
         self._events.log_new("failed to list pools of other nodes", {"pool names": error})
         # A pool that is created later may own the name: in the same second, or on the named node.
-        is_settled = self._node and not (
-            error or self._has_new or self._names & self._in_use.keys()
-        )
+        has_conflict = bool(self._names & self._in_use.keys())
+        is_settled = self._node and not (error or self._has_new or has_conflict)
         longest_interval = NAMES_INTERVAL_ON_NODE * len(self._names)
         self._interval = min(2 * self._interval, longest_interval) if is_settled else NAMES_INTERVAL
         self._expires = self._clock() + self._interval
@@ -246,12 +245,13 @@ class PublisherConflicts:
             return Again.after(max(self._next_challenge - now, 0.01))
         self.last_error = ""
         younger = next((mark for mark in others.values() if mark > self.mark), "")
-        self._report(
-            f"another publisher, {_describe_mark(younger)}, tried to write the same slices and was "
-            f"stopped; {self._fix}"
-            if younger
-            else ""
-        )
+        error = ""
+        if younger:
+            error = (
+                f"another publisher, {_describe_mark(younger)}, tried to write the same slices "
+                f"and was stopped; {self._fix}"
+            )
+        self._report(error)
         return Again.on_change()
 
     def _check_answer(self, older: dict[str, str], now: float) -> dict[str, str]:
@@ -277,9 +277,8 @@ class PublisherConflicts:
     def _first_mark(self, marks: Collection[str]) -> str:
         # After a restart, continue to use the mark that is on the slices.
         own_marks = [mark for mark in marks if _publisher_key(mark)[1:] == (self._identity,)]
-        return min(
-            own_marks, default=f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}"
-        )
+        new_mark = f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}"
+        return min(own_marks, default=new_mark)
 
     def _report(self, error: str) -> None:
         self._events.log_new("publisher conflict", {"publisher": error})

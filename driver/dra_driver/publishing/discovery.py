@@ -126,9 +126,10 @@ class Discovery:
             reported = self._ask_driver()
         with self._lock:
             self._call_started_at = None
-        self._reported = (
-            replace(self._reported, error=reported.error) if reported.error else reported
-        )
+        if reported.error:
+            self._reported = replace(self._reported, error=reported.error)
+        else:
+            self._reported = reported
         tainted = self._with_present_taints()
         if not reported.error:
             self._on_pools(tainted.pools)
@@ -137,10 +138,8 @@ class Discovery:
     def update_taints(self) -> None:
         """Pass on the last pools if their taints change while ``pools()`` hangs. Thread-safe."""
         with self._lock:
-            if (
-                self._call_started_at is None
-                or self._clock() < self._call_started_at + _TAINTS_WAIT
-            ):
+            started_at = self._call_started_at
+            if started_at is None or self._clock() < started_at + _TAINTS_WAIT:
                 return
             previous_changes = self._changed_at
             tainted = self._with_present_taints()
@@ -246,9 +245,9 @@ class DesiredPools:
             for name, validated in results.items()
             if not isinstance(validated, str)
         }
-        self.pools = valid | {
-            name: validated for name, validated in (self.pools or {}).items() if name in errors
-        }
+        previous_pools = self.pools or {}
+        last_valid = {name: pool for name, pool in previous_pools.items() if name in errors}
+        self.pools = valid | last_valid
         self.never_valid_pools = frozenset(map(PoolName, errors)).difference(self.pools)
         self.invalid_count = len(errors)
         self.last_error = discovery.error or "; ".join(errors.values())
@@ -262,12 +261,13 @@ class DesiredPools:
         if not (has_devices or discovery.error):
             self.all_invalid_reason = self.last_error or all_rejected(reasons)
         self._validator.keep_only(self.pools)
+        self._report_problems(self.pools.values(), errors)
 
-        problems = {
-            subject: text
-            for validated in self.pools.values()
-            for subject, text in validated.pool.problems.items()
-        }
+    def _report_problems(self, pools: Iterable[ValidatedPool], errors: Mapping[str, str]) -> None:
+        """Log and send Events for the problems that the driver reports, and for invalid pools."""
+        problems: dict[str, str] = {}
+        for validated in pools:
+            problems.update(validated.pool.problems)
         self._events.log_new("driver reports a problem", problems)
         self._events.record_all(
             "DriverProblem",

@@ -57,9 +57,8 @@ class OtherDrivers:
         previous = self._slices
         self._slices = {name: index for name, index in slices.items() if index}
         wanted = self._wanted
-        if _devices_with_identities(wanted, self._slices) != _devices_with_identities(
-            wanted, previous
-        ):
+        previous_matches = _devices_with_identities(wanted, previous)
+        if _devices_with_identities(wanted, self._slices) != previous_matches:
             self._changed()
 
     def find(self, wanted: Collection[str]) -> Mapping[str, Mapping[DeviceId, Device]]:

@@ -342,9 +342,8 @@ class Publisher:
             str(pool.name): partial(publish, validated_pools[pool.name], minor) for pool in pools
         }
         names_to_keep = {pool.name for pool in pools} | self._desired.never_valid_pools
-        again = self._run_tasks(
-            tasks | {_DELETE_OTHERS: partial(self._pool_writer.delete_others, names_to_keep)}
-        )
+        delete_others = partial(self._pool_writer.delete_others, names_to_keep)
+        again = self._run_tasks(tasks | {_DELETE_OTHERS: delete_others})
         if not again.is_done:
             return again
         return self._finish(len(pools), is_complete=is_complete)

@@ -155,7 +155,6 @@ class PoolPacing:
         now = self._clock()
         extra_pause = self._extra_pause.pop(pool, 0.0)
         self._pauses = {name: pause for name, pause in self._pauses.items() if pause[0] > now}
-        self._pauses[pool] = (
-            now + min(now - self._started_at + extra_pause, PAUSE_MAX),
-            not extra_pause,
-        )
+        seconds = min(now - self._started_at + extra_pause, PAUSE_MAX)
+        may_end_early = not extra_pause
+        self._pauses[pool] = now + seconds, may_end_early

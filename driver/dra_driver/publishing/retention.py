@@ -252,9 +252,7 @@ class Retention:
             if self._saved_pools == self._last:
                 return
             was_saved_recently = self._clock() < self._saved_at + _ATTRIBUTES_INTERVAL
-            if was_saved_recently and _without_attributes(self._saved_pools) == _without_attributes(
-                self._last
-            ):
+            if was_saved_recently and _differ_only_in_attributes(self._saved_pools, self._last):
                 return
         written = self._file.write(list(self._last.values()))
         self._saved_pools = dict(self._last) if written else None
@@ -262,6 +260,10 @@ class Retention:
 
 
 _essential_fields = attrgetter(*(f.name for f in fields(Device) if f.name != "attributes"))
+
+
+def _differ_only_in_attributes(old: Mapping[PoolName, Pool], new: Mapping[PoolName, Pool]) -> bool:
+    return _without_attributes(old) == _without_attributes(new)
 
 
 def _without_attributes(pools: Mapping[PoolName, Pool]) -> Mapping[PoolName, Any]:

@@ -98,14 +98,14 @@ class ServerFeatures:
         elif len(unavailable) == len(self.unavailable):
             return
         self.unavailable = unavailable
-        self.round = self.round + 1
+        self.round += 1
 
     def forget(self) -> None:
         """Try all features again, because the API server may have been restarted or upgraded."""
         self._is_version_current = False
         self._available = set()
         self.unavailable = {}
-        self.round = self.round + 1
+        self.round += 1
 
     def forget_node(self) -> None:
         """Try node-allocatable resources again, because the kubelet may have been restarted.

@@ -55,9 +55,8 @@ class SliceClient:
         if node:
             own_slices = f"spec.driver={driver},spec.nodeName={node}"
             node_slices = f"spec.nodeName={node}"
-            self._queries[Scope.NODE] = {
-                "fieldSelector": own_slices if others is None else node_slices
-            }
+            selector = own_slices if others is None else node_slices
+            self._queries[Scope.NODE] = {"fieldSelector": selector}
 
     def owner(self) -> JSON | None:
         """Returns an owner reference to the Node, so that the slices are deleted with the Node."""

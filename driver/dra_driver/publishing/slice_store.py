@@ -108,12 +108,12 @@ def _scope(item: Mapping[str, Any]) -> Scope:
     return Scope.NODE if item["spec"].get("nodeName") else Scope.SHARED
 
 
-def _unless_changed(item: Item, known: Mapping[str, Item]) -> Item:
-    """Returns ``item``, or its copy in ``known`` if the slice has not changed.
+def _unless_changed(item: Item, cached_slices: Mapping[str, Item]) -> Item:
+    """Returns ``item``, or its copy in ``cached_slices`` if the slice has not changed.
 
     Reusing the copy avoids parsing the slice again.
     """
-    cached = known.get(item["metadata"]["name"])
+    cached = cached_slices.get(item["metadata"]["name"])
     return item if cached is None or _identity(cached) != _identity(item) else cached
 
 

@@ -54,9 +54,8 @@ class AllocationClient:
             for item in page["items"] or []:
                 if results := self._results(item):
                     meta = item["metadata"]
-                    results_by_claim[
-                        ClaimReference(meta["namespace"], meta["name"], meta["uid"])
-                    ] = results
+                    claim = ClaimReference(meta["namespace"], meta["name"], meta["uid"])
+                    results_by_claim[claim] = results
         return results_by_claim
 
     def of(self, claim: ClaimReference) -> Results:
@@ -112,7 +111,9 @@ class DeviceUsage:
         self._removed: dict[DeviceId, _Removed] = {}
         self._checked: set[DeviceId] = set()  # since the last start_round()
         self._allocated: dict[ClaimReference, Results] = {}
-        self._listed_at = self._next_if_unknown = self._next_if_known = -math.inf
+        self._listed_at = -math.inf
+        self._next_if_unknown = -math.inf
+        self._next_if_known = -math.inf
         #: Why claims cannot be read; empty if they can.
         self.last_error = ""
 
@@ -183,12 +184,12 @@ class DeviceUsage:
         for result in distinct_results.values():
             results_by_device.setdefault(result.device_id, []).append(result)
         # A CDI file may name a device without its pool.
-        matches = {
-            device: results_by_device.get(device)
-            or results_by_device.get(device._replace(pool=PoolName("")))
-            for device in devices
-        }
-        return {device: results for device, results in matches.items() if results}
+        allocations: dict[DeviceId, Results] = {}
+        for device in devices:
+            without_pool = device._replace(pool=PoolName(""))
+            if matches := results_by_device.get(device) or results_by_device.get(without_pool):
+                allocations[device] = matches
+        return allocations
 
     def _must_list(
         self, devices: Collection[DeviceId], allocations: Mapping[DeviceId, Results], now: float

@@ -122,11 +122,17 @@ class AttachmentRecord:
         self.target = target
         self.seen = now
         self.started_at = None
-        self.failure = self.reported = self.attachment = None
+        self.failure = None
+        self.reported = None
+        self.attachment = None
         self.waited_at = LONG_AGO
-        self.reported_at = self.due = LONG_AGO
+        self.reported_at = LONG_AGO
+        self.due = LONG_AGO
         self.retry.reset()
-        self.unwritten = self.tainted = self.misplaced = self.lost = False
+        self.unwritten = False
+        self.tainted = False
+        self.misplaced = False
+        self.lost = False
         self.reported_reasons.clear()
 
     def mark_reported(self, reason: str) -> bool:
@@ -212,11 +218,9 @@ class AttachmentRecords:
 
     def pop_withdrawals(self, uid: str) -> int:
         """Returns and resets the claim's count of withdrawn allocations, or 0 while it is low."""
-        return (
-            self._withdrawals.pop(uid)
-            if self._withdrawals[uid] >= _WITHDRAWALS_UNTIL_WARNING
-            else 0
-        )
+        if self._withdrawals[uid] < _WITHDRAWALS_UNTIL_WARNING:
+            return 0
+        return self._withdrawals.pop(uid)
 
     def _count_withdrawal(self, uid: str, targets: Mapping[DeviceId, AttachTarget]) -> None:
         if uid in self._failed_claims:

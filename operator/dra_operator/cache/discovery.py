@@ -50,7 +50,7 @@ class ServedResources:
 class ResourceDiscovery:
     """Finds the resources to watch in ``namespaces`` (all if empty). Methods may raise ApiError.
 
-    ``own`` names those of the operator's CRDs that are wanted. Each request is sent by
+    ``custom_plurals`` names the operator's CRDs that are wanted. Each request is sent by
     ``repeat``, so that one which fails does not cost the answers to the others.
     """
 
@@ -58,12 +58,12 @@ class ResourceDiscovery:
         self,
         api: ApiClient,
         namespaces: tuple[str, ...],
-        own: Sequence[str],
+        custom_plurals: Sequence[str],
         repeat: Callable[[Callable[[], Any]], Any],
     ) -> None:
         self._repeat = repeat
         self._api = api
-        self._custom_plurals = own
+        self._custom_plurals = custom_plurals
         self._namespaces = namespaces
 
     def discover(self) -> ServedResources:
@@ -91,8 +91,10 @@ class ResourceDiscovery:
 
     def has_all(self, served: ServedResources) -> bool:
         """Returns whether no resource is missing that a further discovery could find."""
-        has_own = bool(self._namespaces) or served.watched.keys() >= set(self._custom_plurals)
-        return has_own and not served.unwatched
+        has_custom_resources = bool(self._namespaces) or served.watched.keys() >= set(
+            self._custom_plurals
+        )
+        return has_custom_resources and not served.unwatched
 
     def _served(self) -> dict[str, Resource]:
         try:

@@ -216,10 +216,9 @@ class Watches:
         now = time.monotonic()
         served = self.status.served
         if served is None:
-            is_overdue = (
-                self._failing_since is not None and now - self._failing_since > UNHEALTHY_AFTER
-            )
-            return f"no resource can be watched: {self.status.last_error}" if is_overdue else ""
+            if self._failing_since is not None and now - self._failing_since > UNHEALTHY_AFTER:
+                return f"no resource can be watched: {self.status.last_error}"
+            return ""
         since = self._unauthorized_since
         if since is not None and now - since > UNHEALTHY_AFTER:
             return (
@@ -332,9 +331,8 @@ class Watches:
         asyncio.get_running_loop().set_exception_handler(_report_loop_error)
         stop = asyncio.Event()
         watched_before = self.status.served.watched if self.status.served else {}
-        self.status.last_seen |= dict.fromkeys(
-            served.watched.keys() - watched_before, time.monotonic()
-        )
+        newly_watched = served.watched.keys() - watched_before
+        self.status.last_seen |= dict.fromkeys(newly_watched, time.monotonic())
         self._set_down(served, set(served.watched))
         self._choose_reflectors(served)
         self.status.served = served

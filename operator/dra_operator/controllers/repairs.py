@@ -29,6 +29,7 @@ def setup(manager: Manager) -> None:
         return describe_unwatched(watches.status.unwatched)
 
     source = _prometheus(manager)
+    max_rebooting_nodes = settings.max_rebooting_nodes if settings.request_reboots else None
     controller = RepairController(
         Dependencies(
             client=RepairClient(manager.api, manager.path, namespace),
@@ -45,9 +46,7 @@ def setup(manager: Manager) -> None:
                 daemon_sets=settings.driver_daemonsets,
                 client_daemon_sets=settings.client_daemonsets,
                 pause_priority_class=settings.pause_priority_class,
-                max_rebooting_nodes=settings.max_rebooting_nodes
-                if settings.request_reboots
-                else None,
+                max_rebooting_nodes=max_rebooting_nodes,
                 history_days=settings.repair_history_days,
                 history_limit=settings.repair_history_limit,
             ),

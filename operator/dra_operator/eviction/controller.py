@@ -182,7 +182,9 @@ class EvictionController:
         ]
         rules = evicting_rules(decision)
         unheld_causes = (
-            item for item in causes if not self._held_rules.is_held(item[1].taint.source.uid)
+            (due, cause)
+            for due, cause in causes
+            if not self._held_rules.is_held(cause.taint.source.uid)
         )
         due, cause = next(unheld_causes, causes[0])
         is_unchanged = plan is not None and plan.due == due and plan.cause == cause
@@ -203,9 +205,9 @@ class EvictionController:
         """Forget an eviction. A pod that still runs must count again if it is evicted later."""
         self._queue.remove(plan)
         if still_runs:
-            self._shares.remove(plan.group, plan.uid)
+            self._shares.remove_attempt(plan.group, plan.uid)
         else:
-            self._shares.remove_pod(plan.group, plan.uid)
+            self._shares.remove_ended_pod(plan.group, plan.uid)
 
     # -- for the conditions of rules
 
@@ -359,7 +361,7 @@ class EvictionController:
 
     def _retry(self, plan: PlannedEviction, result: AttemptResult) -> None:
         clock = self._dependencies.clock
-        self._shares.remove(plan.group, plan.uid)
+        self._shares.remove_attempt(plan.group, plan.uid)
         now = clock.monotonic()
         backoff = _BLOCKED_BACKOFF if result.result == attempts.BLOCKED else _BACKOFF
         again = max(plan.retry.fail(now, result.error, backoff), Again.after(result.pause))

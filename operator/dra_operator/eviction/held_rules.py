@@ -89,10 +89,9 @@ class HeldRules:
         if rule is None:
             return False
         generation = rule.metadata.generation
-        is_confirmed_by_true = (
-            uid in self._confirmed_generations and self._confirmed_generations[uid] == generation
-        )
-        return is_confirmed_by_true or rule.metadata.annotations.get(CONFIRMED) == str(generation)
+        if uid in self._confirmed_generations and self._confirmed_generations[uid] == generation:
+            return True
+        return rule.metadata.annotations.get(CONFIRMED) == str(generation)
 
     def is_held(self, uid: str) -> bool:
         """Returns whether a DeviceTaintRule waits for a user's confirmation before it evicts pods.

@@ -82,16 +82,16 @@ class PoolShares:
         self._attempted.setdefault(group, set()).add(uid)
         self._attempted_pods.add(uid)
 
-    def remove(self, group: EvictionGroup, uid: str) -> None:
+    def remove_attempt(self, group: EvictionGroup, uid: str) -> None:
         """Stop counting a pod as being evicted, because its eviction failed or was cancelled."""
         discard(self._attempted, group, uid)
         self._attempted_pods.discard(uid)
         if count := self._counts.get(group[1]):
             count.terminating.get(group[0], set()).discard(uid)
 
-    def remove_pod(self, group: EvictionGroup, uid: str) -> None:
+    def remove_ended_pod(self, group: EvictionGroup, uid: str) -> None:
         """Stop counting a pod as being evicted and as a user of the device pool."""
-        self.remove(group, uid)
+        self.remove_attempt(group, uid)
         if count := self._counts.get(group[1]):
             count.pods -= 1
             count.ignored.add(uid)

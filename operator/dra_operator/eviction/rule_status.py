@@ -125,7 +125,9 @@ class RuleStatusWriter:
 
     def write_due(self, may_write: bool) -> None:
         rules = [
-            r for r in self._evictions.rules() if not r.metadata.name.startswith(_OWN_RULE_PREFIXES)
+            rule
+            for rule in self._evictions.rules()
+            if not rule.metadata.name.startswith(_OWN_RULE_PREFIXES)
         ]
         self._report_unsupported(rules, may_write)
         if not may_write:
@@ -207,9 +209,8 @@ class RuleStatusWriter:
         wanted = self._condition(rule, stored, progress)
         if rule_conditions.is_same(stored.condition, wanted):
             return
-        if rule_conditions.needs_complete_cache(wanted) and not self._is_progress_current(
-            rule, progress
-        ):
+        needs_complete_cache = rule_conditions.needs_complete_cache(wanted)
+        if needs_complete_cache and not self._is_progress_current(rule, progress):
             raise _StoreOutdated
         transitioned_at = transition_time(stored.condition, wanted.status, self._clock.now())
         wanted = replace(wanted, last_transition_time=transitioned_at)

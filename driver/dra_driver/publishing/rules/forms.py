@@ -138,9 +138,8 @@ def former_form(origin: Origin, name: DeviceName, published: Iterable[Device]) -
     """Returns what to publish for a former form: it has the taints that the device has now."""
     if name == origin.device.name:
         return origin.device
-    last_form = origin.replacements.get(name) or next(
-        (d for d in published if d.name == name), None
-    )
+    published_forms = (device for device in published if device.name == name)
+    last_form = origin.replacements.get(name) or next(published_forms, None)
     form = last_form or replace(origin.device, name=name)
     # A replacement for a cluster without counters must consume them once the cluster has them.
     is_whole_device = not origin.device.allow_multiple_allocations and len(origin.replacements) < 2

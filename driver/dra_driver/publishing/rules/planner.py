@@ -222,11 +222,9 @@ def _fill_gaps(
             return None
         contents += [*gap, devices]
         next_position = start + len(devices)
-    rest = (
-        layout.distribute(wanted[next_position:], count - len(contents))
-        if count >= len(contents)
-        else None
-    )
+    if len(contents) > count:
+        return None
+    rest = layout.distribute(wanted[next_position:], count - len(contents))
     return None if rest is None else [*contents, *rest]
 
 

@@ -124,9 +124,9 @@ class PoolValidator:
     def _check_devices(self, pool: Pool, bare: Pool) -> dict[str, tuple[Device, str]]:
         """Returns each device by name, with the reason why it is invalid, or ""."""
         last = self._checked.get(pool.name)
-        cached_verdicts = (
-            last.devices if last and (last.bare, last.server) == (bare, self.server) else {}
-        )
+        cached_verdicts: Mapping[str, tuple[Device, str]] = {}
+        if last and (last.bare, last.server) == (bare, self.server):
+            cached_verdicts = last.devices
         verdicts: dict[str, tuple[Device, str]] = {}
         references: list[Device] = []
         for device in pool.devices:
@@ -184,9 +184,9 @@ def _sentences(problems: Sequence[Problem]) -> str:
     )
 
 
-def _unknown_counter(device: Device, known: Mapping[str, Collection[str]]) -> str:
-    problem = next(unknown_counters(device, known), "")
-    return problem and f"{problem}; the pool's counter sets: {', '.join(known) or 'none'}"
+def _unknown_counter(device: Device, counters_by_set: Mapping[str, Collection[str]]) -> str:
+    problem = next(unknown_counters(device, counters_by_set), "")
+    return problem and f"{problem}; the pool's counter sets: {', '.join(counters_by_set) or 'none'}"
 
 
 def _named_twice(device: Device, driver: DriverName) -> str:

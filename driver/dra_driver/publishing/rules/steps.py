@@ -141,7 +141,8 @@ def subtract_use_of_former_forms(draft: Draft, facts: Facts) -> Draft:
     devices = {device.name: device for device in draft.pool.devices}
     origins = forms.origins(facts.reported.pool, facts.allocations.keys() - devices.keys())
     replaced: list[DeviceName] = []
-    for origin in {other.device.name: other for other in origins.values()}.values():
+    distinct_origins = {origin.device.name: origin for origin in origins.values()}
+    for origin in distinct_origins.values():
         if current := [d for d in draft.pool.devices if origin.has_form(d.name)]:
             former = {
                 name: facts.allocations[name] for name, other in origins.items() if other is origin
@@ -164,13 +165,10 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     last = replace(facts.last, devices=tuple(device for device, _ in kept_forms))
     taints = {device.name: taint for device, taint in kept_forms}
     retained_pool = removed_devices.retained_devices(draft.pool, last, taints, facts.validator.node)
-    retained_pool = replace(
-        retained_pool, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT)
-    )
-    retained_pool = drop_missing_features(
-        convert_node_resources(Draft(retained_pool), facts), facts
-    ).pool
-    retained_pool = taint_if_only_in_use(Draft(retained_pool), facts).pool
+    fallbacks = dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT)
+    retained_pool = replace(retained_pool, fallbacks=fallbacks)
+    for adapt in (convert_node_resources, drop_missing_features, taint_if_only_in_use):
+        retained_pool = adapt(Draft(retained_pool), facts).pool
     try:
         valid = facts.validator.validate(retained_pool)
     except InvalidValue as error:

@@ -30,26 +30,28 @@ def times(devices: Iterable[Device]) -> dict[tuple[DeviceName, str, str, str], d
     }
 
 
-def with_known_times(devices: Iterable[Device], known: Times) -> tuple[Device, ...]:
-    """Returns the devices with each missing ``timeAdded`` of a taint filled in from ``known``.
+def with_known_times(devices: Iterable[Device], known_times: Times) -> tuple[Device, ...]:
+    """Returns the devices with each taint's missing ``timeAdded`` taken from ``known_times``.
 
     A time that the driver has set is kept, but cut to whole seconds as the API server does.
     """
-    return tuple(_with_times(device, known) if device.taints else device for device in devices)
+    return tuple(
+        _with_times(device, known_times) if device.taints else device for device in devices
+    )
 
 
 def without_times(device: Device) -> Device:
     return replace(device, taints=tuple(replace(t, time_added=None) for t in device.taints))
 
 
-def _with_times(device: Device, known: Times) -> Device:
-    taints = tuple(_with_time(device, taint, known) for taint in device.taints)
+def _with_times(device: Device, known_times: Times) -> Device:
+    taints = tuple(_with_time(device, taint, known_times) for taint in device.taints)
     return device if taints == device.taints else replace(device, taints=taints)
 
 
-def _with_time(device: Device, taint: DeviceTaint, known: Times) -> DeviceTaint:
+def _with_time(device: Device, taint: DeviceTaint, known_times: Times) -> DeviceTaint:
     if taint.time_added is None:
-        return replace(taint, time_added=known.get(_identity(device, taint)))
+        return replace(taint, time_added=known_times.get(_identity(device, taint)))
     # metav1.Time is written as RFC 3339 without fractions: cut off, not rounded.
     return replace(taint, time_added=taint.time_added.astimezone(UTC).replace(microsecond=0))
 
