@@ -167,7 +167,7 @@ class Manager:
         *,
         checks_liveness: bool = False,
     ) -> None:
-        """Add a controller. With ``checks_liveness``, ``/healthz`` fails if it blocks."""
+        """Add a controller. One with ``checks_liveness`` must not block, or ``/healthz`` fails."""
         self._loops.append(_Loop(name, controller, when, checks_liveness))
         self.metrics.controller_run_seconds.labels(controller=name)
         self.metrics.controller_errors_total.labels(controller=name)

@@ -62,6 +62,8 @@ class AttachTarget:
 
 
 class ConditionState(enum.Enum):
+    """What the conditions in a claim's status say about one device."""
+
     PENDING = "pending"
     READY = "ready"
     FAILED = "failed"
@@ -75,6 +77,8 @@ _NOT_FAILED: Final = (ConditionState.PENDING, ConditionState.READY)
 
 
 class Action(enum.Enum):
+    """What the operator does next with a device; see :func:`next_action`."""
+
     ATTACH = "attach"
     #: A pod may be using the device, so keep it attached.
     KEEP = "keep"
@@ -223,13 +227,18 @@ class ReportedState(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class StatusReport:
+    """The progress of an attachment, to be written to the device's conditions."""
+
     state: ReportedState
     reason: str
     message: str = ""
 
 
 def may_report(report: StatusReport, target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:
-    """Returns whether the report may be written: only while pending, or for a taint once ready."""
+    """Returns whether the report may be written to the claim.
+
+    Ready and failed are final, except that a NoExecute taint can fail a ready device.
+    """
     if report.reason == TAINTED:
         return condition_state(target, devices) in _NOT_FAILED
     return condition_state(target, devices) is ConditionState.PENDING
