@@ -124,6 +124,7 @@ class Manager:
         semantics = TolerationSemantics(settings.empty_effect == "matches-all")
         self.store = Store(ClusterCache(self.clock.now, semantics), self.metrics)
         self.queue = WorkQueue(self.clock, self.metrics, lambda name: self.waker(name)())
+        custom_plurals = (MAINTENANCES, POLICIES) if settings.repair_namespace else (MAINTENANCES,)
         self.watches = Watches(
             self.api,
             self.store,
@@ -131,7 +132,7 @@ class Manager:
             namespaces=settings.namespaces,
             on_synced=self._wake_all,
             handlers=handlers,
-            own=(MAINTENANCES, POLICIES) if settings.repair_namespace else (MAINTENANCES,),
+            custom_plurals=custom_plurals,
         )
         #: Returns the URL path of a watched resource.
         self.path = self.watches.status.path

@@ -310,15 +310,11 @@ def binding_state(
     """
     conditions = conditions_of(claim, result)
     true_conditions = {name: item for name, item in conditions.items() if item.status == "True"}
-    failed = next(
-        (
-            true_conditions[name]
-            for name in result.binding_failure_conditions
-            if name in true_conditions
-        ),
-        None,
-    )
-    return tuple(name for name in result.binding_conditions if name not in true_conditions), failed
+    pending = tuple(name for name in result.binding_conditions if name not in true_conditions)
+    for name in result.binding_failure_conditions:
+        if name in true_conditions:
+            return pending, true_conditions[name]
+    return pending, None
 
 
 def condition_update(

@@ -142,10 +142,10 @@ class Watches:
         namespaces: tuple[str, ...],
         on_synced: Callable[[], None],
         handlers: Handlers,
-        own: Sequence[str] = (MAINTENANCES,),
+        custom_plurals: Sequence[str] = (MAINTENANCES,),
     ) -> None:
         self._api = api
-        self._discovery = ResourceDiscovery(api, namespaces, own, self._repeat)
+        self._discovery = ResourceDiscovery(api, namespaces, custom_plurals, self._repeat)
         self._store = store
         self._metrics = metrics
         self._namespaces = namespaces
