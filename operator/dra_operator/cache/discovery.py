@@ -91,10 +91,9 @@ class ResourceDiscovery:
 
     def has_all(self, served: ServedResources) -> bool:
         """Returns whether no resource is missing that a further discovery could find."""
-        has_custom_resources = bool(self._namespaces) or served.watched.keys() >= set(
-            self._custom_plurals
-        )
-        return has_custom_resources and not served.unwatched
+        if served.unwatched:
+            return False
+        return bool(self._namespaces) or served.watched.keys() >= set(self._custom_plurals)
 
     def _served(self) -> dict[str, Resource]:
         try:
