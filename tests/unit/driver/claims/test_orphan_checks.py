@@ -20,7 +20,7 @@ def rounds(count, *, orphan="", blocking=()):
             orphans.stop()
         return blocking if len(read) == 1 else ()
 
-    prepared = Mock(claims=list, unconfirmed=list, unrecorded=lambda: CLAIMS)
+    prepared = Mock(claims=list, unconfirmed=list, without_checkpoint=lambda: CLAIMS)
     prepared.pop_blocking_claims = pop_blocking_claims
     prepared.report_orphan = lambda claim, **_: reported.append(claim.uid)
     repairs = SimpleNamespace(is_orphan=lambda c, _: read[-1].append(c.uid) or c.uid == orphan)
