@@ -21,6 +21,7 @@ RELEASES = {
     "0.5.0": "fc87c479",
     "0.6.0": "4c61a8f9",
     "0.7.0": "367f2345",
+    "0.8.0": "306b2611",
 }
 FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.
