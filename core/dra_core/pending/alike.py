@@ -84,6 +84,7 @@ class Explanations:
     def of(self, pod: JSON) -> _Explained:
         if not node_of(pod):
             with contextlib.suppress(InvalidValue):  # its own explanation names the value
+                _check_replicas(pod, self._cluster)
                 return self._shared(pod, self._shape_of(pod))
         return self._with_reasons(self._explain(pod), pod)
 
@@ -172,6 +173,14 @@ class Explanations:
         claims = _stored(pod, [*claim_names(pod).values()], self._cluster)
         asked = [claim["spec"] for claim in claims if claim]
         return found, json.dumps([asked, *_reasons(found, pod)], default=str)
+
+
+def _check_replicas(pod: JSON, cluster: ClusterSnapshot) -> None:
+    """Raises InvalidValue for an error of the pod's workload, which equal pods must not share."""
+    owner = workloads.owner_of(pod)
+    workload = cluster.find(*owner) if owner else None
+    if workload and workload.get("spec"):
+        workloads.replicas(workload)
 
 
 def _changes_pod(finding: Finding) -> bool:

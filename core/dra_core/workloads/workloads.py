@@ -11,6 +11,7 @@ from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.placement.nodes import check_node, container_requests
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.errors import InvalidValue, shorten
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
     condition_of,
@@ -88,10 +89,22 @@ def template_of(workload: JSON) -> JSON:
 
 def replicas(workload: JSON) -> int:
     """Returns how many pods are to run at one time. For a DaemonSet it depends on the nodes."""
-    spec = _spec(workload)
-    limits = (spec.get(name) for name in ("replicas", "parallelism"))
-    count = next((int(limit) for limit in limits if limit is not None), 1)
-    return min(count, spec.get("completions") or count)
+    parallelism = _count(workload, "parallelism", default=1)
+    count = _count(workload, "replicas", default=parallelism)
+    completions = _count(workload, "completions", default=0)
+    return min(count, completions or count)
+
+
+def _count(workload: JSON, field: str, *, default: int) -> int:
+    """Reads a number of pods. In a file, it can be a placeholder such as ``${REPLICAS}``."""
+    value = _spec(workload).get(field)
+    if value is None:
+        return default
+    try:
+        return int(value)
+    except (ValueError, TypeError, OverflowError):
+        problem = f"{field} is {shorten(value)}; set it to a whole number, 0 or more"
+        raise InvalidValue(f"{title(workload)}: {problem}") from None
 
 
 def daemon_nodes(workload: JSON, cluster: ClusterSnapshot) -> set[str] | None:

@@ -84,6 +84,19 @@ def test_another_role_tells_workloads_apart(difference):
     assert shared == explain_separately(objects)
 
 
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+@pytest.mark.parametrize("invalid", [0, 1])
+def test_a_workload_with_invalid_replicas_leaves_its_equals_explained(kind, invalid):
+    objects = full_cluster(kind, nodes=2, workloads=3)
+    workload = [item for item in objects if item["kind"] == kind][invalid]
+    workload["spec"]["replicas"] = "${REPLICAS}"
+    explained, refused = explain_all(objects)["details"]
+    assert len(explained["facts"]["pods"]) == 2
+    assert "(tried)" in str(explained)
+    assert refused["facts"]["pods"] == [f"ml/model{invalid}-0"]
+    assert f"ml/model{invalid}: replicas is '${{REPLICAS}}'; set it to a whole" in refused["text"]
+
+
 @pytest.mark.soak
 @pytest.mark.variation
 @pytest.mark.parametrize("number", range(soak.cases(12, 12)))
