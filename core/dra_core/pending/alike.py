@@ -62,6 +62,7 @@ class Explanations:
         self._explain = explain
         in_update = workloads.in_update(pods, cluster)
         self._in_update = {owner for owner in in_update if _may_hang(owner, cluster)}
+        self._stateful_sets = {owner for owner in in_update if owner[0] == "StatefulSet"}
         self._unstarted = UnstartedWorkloads(cluster, self._shape_of)
         self._nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
         self._anti_affinities: list[tuple[JSON, JSON]] = []
@@ -93,8 +94,11 @@ class Explanations:
         own = [c for c in claims if _is_own((namespace_of(pod), c), self._users, self._cluster)]
         shape = _shape(pod, claims, own, self._cluster)
         shape += str([applies(term, other, pod) for term, other in self._anti_affinities])
-        if workloads.owner_of(pod) in self._in_update:  # which may hang
+        owner = workloads.owner_of(pod)
+        if owner in self._in_update:  # which may hang
             shape += _replicas(pod, self._nodes_of)
+        if owner in self._stateful_sets:  # its size does not count towards _SIZES_MAX of others
+            shape += "StatefulSet"
         return shape
 
     def _shared(self, pod: JSON, shape: str) -> _Explained:
@@ -108,14 +112,21 @@ class Explanations:
             if same := self._with_same_result(pod, shape, first):
                 known[key] = same
                 return same
-        is_one_of_many = len(known) >= _SIZES_MAX and not self._sizes.exceeds_all_nodes(admitted)
-        if is_one_of_many and (general := self._for_any_size(pod, shape)):
+        if self._is_one_of_many(admitted, shape) and (general := self._for_any_size(pod, shape)):
             return general
         found = self._explain(pod)
         first = self._first.setdefault((shape, size), found)
         key = size + self._particulars(pod, first)
         known[key] = self._with_reasons(found, pod)
         return known[key]
+
+    def _is_one_of_many(self, pod: JSON, shape: str) -> bool:
+        """Tells whether the pod may get the shorter explanation that holds for any size."""
+        if len(self._known[shape]) < _SIZES_MAX:
+            return False
+        if workloads.owner_of(pod) in self._stateful_sets:
+            return False
+        return not self._sizes.exceeds_all_nodes(pod)
 
     def _with_same_result(self, pod: JSON, shape: str, like: Finding) -> _Explained | None:
         """Tries an equal pod's changes on this pod's workload, and looks for a known result.

@@ -11,7 +11,7 @@ import pytest
 from dra_core.pending import alike, waiting
 from dra_testing import soak
 from dra_testing.command_line import dra
-from dra_testing.small_clusters import HOST, node, pod, pod_spec
+from dra_testing.small_clusters import HOST, node, pod, pod_spec, running
 from dra_testing.waiting_workloads import Waiting, full_cluster
 
 SEED = os.environ["DRAGOMAN_SEED"] if soak.FACTOR > 1 else "1"
@@ -95,6 +95,18 @@ def test_a_workload_with_invalid_replicas_leaves_its_equals_explained(kind, inva
     assert "(tried)" in str(explained)
     assert refused["facts"]["pods"] == [f"ml/model{invalid}-0"]
     assert f"ml/model{invalid}: replicas is '${{REPLICAS}}'; set it to a whole" in refused["text"]
+
+
+def test_stateful_sets_of_many_sizes_each_learn_where_they_lack_cpu():
+    objects = []
+    for cpu in range(1, 9):
+        objects += node(f"n{cpu}", 1, allocatable={"cpu": str(cpu)})
+        objects += running(f"holder{cpu}", f"n{cpu}/gpu-0")
+        kind = "StatefulSet" if cpu < 8 else "Deployment"
+        objects += Waiting(kind, gpus=1, cpu=str(cpu)).objects(f"app{cpu}")
+    shared = explain_all(objects)
+    assert len(shared["details"]) == 8
+    assert shared == explain_separately(objects)
 
 
 @pytest.mark.soak
