@@ -256,7 +256,7 @@ def test_the_demo_shows_all_steps_and_removes_only_its_objects(
     assert "so the pod takes 300m" in printed
     assert re.search(r"dra explain pod/picky.*\n(.+\n)*.*80Gi", printed)
     assert "Event RepairSucceeded" in printed
-    assert re.search("Event from dragoman-operator .* DeviceTaintRule overheated-gpu", printed)
+    assert re.search("Event from dragoman-operator .*DeviceTaintRule overheated-gpu", printed)
     assert "Pod remote is waiting for its device" in printed
     assert "Demo completed" in printed
     assert "dragoman-demo" not in cluster.kubectl("get", "namespaces")
