@@ -19,7 +19,8 @@ from dra_testing.library_driver import DRIVER
 from dra_testing.operator_harness import pod_spec
 from testcluster.polling import slowdown, wait_for
 
-pytestmark = pytest.mark.variation
+# A test waits for three alerts in turn, and on a busy machine each wait stretches to 200 seconds.
+pytestmark = [pytest.mark.variation, pytest.mark.timeout(1800)]
 
 NODE = "node-1"
 HANDLERS = """
