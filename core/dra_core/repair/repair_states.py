@@ -122,7 +122,7 @@ STATES: Final[Mapping[Phase, State]] = {
         Reason.TEST_FAILED,
     ),
     Phase.RECOVERING: State(
-        "waits until the card is published and nothing calls it broken",
+        "waits until the card is published and no fault is reported for it",
         ("waitTimeout",),
         (Phase.RETURNING, Phase.TESTING, Phase.DRAINING, Phase.FAILED),
     ),
