@@ -26,7 +26,8 @@ def test_a_stuck_attachment_is_reported_during_and_between_attempts(control_plan
         return harness.read("resourceclaims", "c")["status"]
 
     def is_new_allocation():
-        return status().get("allocation") and not status().get("devices")
+        current = status()
+        return current.get("allocation") and not current.get("devices")
 
     def set_condition(name, value):
         condition = {"type": name, "status": value, "reason": "Fabric", "message": "refused"}
