@@ -790,12 +790,16 @@ def test_items_can_only_be_removed(admin: Admin) -> None:
 
 
 def wait_until_garbage_is_collected(cluster):
-    """Kubernetes cannot collect the dependents of a CRD that was deleted before it noticed it."""
-    owner = {**KIND, "name": "gone", "uid": "1"}
-    orphan = {"metadata": {"name": "orphan", "ownerReferences": [owner]}}
-    cluster.api("POST", "/api/v1/namespaces/default/configmaps", orphan)
-    get = ("get", "configmap/orphan", "--namespace=default", "--ignore-not-found")
-    wait_for("the orphan is deleted", lambda: not cluster.kubectl(*get), LONG, interval=1.0)
+    """Kubernetes cannot collect the dependents of a CRD that was deleted before it watched it.
+
+    The collector removes the finalizer of a foreground deletion only once it watches the kind.
+    """
+    spec = {"devices": [{"node": "absent"}], "evict": False}
+    path = f"/apis/{KIND['apiVersion']}/devicemaintenances"
+    cluster.api("POST", path, {**KIND, "metadata": {"name": "probe"}, "spec": spec})
+    cluster.kubectl("delete", "devicemaintenance/probe", "--cascade=foreground", "--wait=false")
+    get = ("get", "devicemaintenance/probe", "--ignore-not-found")
+    wait_for("the probe is deleted", lambda: not cluster.kubectl(*get), LONG, interval=1.0)
 
 
 def test_uninstalling_during_a_drain_leaves_no_rule(pytestconfig, tmp_path):
