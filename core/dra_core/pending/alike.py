@@ -85,7 +85,7 @@ class Explanations:
     def of(self, pod: JSON) -> _Explained:
         if not node_of(pod):
             with contextlib.suppress(InvalidValue):  # its own explanation names the value
-                _check_replicas(pod, self._cluster)
+                _check_workload(pod, self._cluster)
                 return self._shared(pod, self._shape_of(pod))
         return self._with_reasons(self._explain(pod), pod)
 
@@ -186,12 +186,17 @@ class Explanations:
         return found, json.dumps([asked, *_reasons(found, pod)], default=str)
 
 
-def _check_replicas(pod: JSON, cluster: ClusterSnapshot) -> None:
+def _check_workload(pod: JSON, cluster: ClusterSnapshot) -> None:
     """Raises InvalidValue for an error of the pod's workload, which equal pods must not share."""
     owner = workloads.owner_of(pod)
     workload = cluster.find(*owner) if owner else None
-    if workload and workload.get("spec"):
-        workloads.replicas(workload)
+    if not workload or not workload.get("spec"):
+        return
+    replicas = workloads.replicas(workload)
+    if workload["kind"] in revisions.STRATEGY:
+        revisions.strategy_of(workload, replicas)
+    elif workload["kind"] == "StatefulSet":
+        revisions.rolling_update(workload)
 
 
 def _changes_pod(finding: Finding) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of
-from dra_core.errors import InvalidField
+from dra_core.errors import InvalidField, shorten
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of, created_at, node_of, status_of
 from dra_core.workloads import templates
@@ -38,11 +38,31 @@ class Strategy:
 RECREATE: Final = Strategy("Recreate")
 
 
+def stated_strategy(workload: JSON) -> JSON:
+    """Reads the update strategy of a workload. In a file, its parts can have the wrong type."""
+    field = STRATEGY.get(workload["kind"], "updateStrategy")
+    strategy = workload["spec"].get(field) or {}
+    if not isinstance(strategy, dict):
+        problem = f"is {shorten(strategy)}; use an object such as {{type: RollingUpdate}}"
+        raise InvalidField(f"spec.{field}", problem)
+    return strategy
+
+
+def rolling_update(workload: JSON) -> JSON:
+    """Reads the limits of a rolling update, without their defaults."""
+    limits = stated_strategy(workload).get("rollingUpdate") or {}
+    if not isinstance(limits, dict):
+        problem = f"is {shorten(limits)}; use an object such as {{maxUnavailable: 1}}"
+        raise InvalidField("rollingUpdate", problem)
+    return limits
+
+
 def strategy_of(workload: JSON, replicas: int) -> Strategy:
-    given = workload["spec"].get(STRATEGY[workload["kind"]]) or {}
+    given = stated_strategy(workload)
     if (given.get("type") or "RollingUpdate") != "RollingUpdate":
         return Strategy(given["type"])
-    limits, each_node = given.get("rollingUpdate") or {}, workload["kind"] == "DaemonSet"
+    limits = rolling_update(workload)
+    each_node = workload["kind"] == "DaemonSet"
     surge = _number(limits, "maxSurge", 0 if each_node else "25%", replicas, up=True)
     fewer = _number(limits, "maxUnavailable", 1 if each_node else "25%", replicas, up=each_node)
     return Strategy("RollingUpdate", surge, fewer if surge or fewer else 1)
@@ -52,7 +72,7 @@ def _number(limits: JSON, name: str, default: int | str, replicas: int, *, up: b
     value = default if limits.get(name) is None else limits[name]
     if isinstance(value, int):
         return value
-    if not (value.endswith("%") and value[:-1].isdecimal()):
+    if not (isinstance(value, str) and value.endswith("%") and value[:-1].isdecimal()):
         raise InvalidField(name, f"{value!r} is neither a number nor a percentage such as 25%")
     return (int(value[:-1]) * replicas + (99 if up else 0)) // 100
 
@@ -74,7 +94,7 @@ def why_held(workload: JSON) -> str:
     """Returns why the controller does not replace old pods, or ""."""
     if workload["spec"].get("paused"):
         return "it is paused"
-    if (workload["spec"].get("updateStrategy") or {}).get("type") == "OnDelete":
+    if workload["kind"] != "Deployment" and stated_strategy(workload).get("type") == "OnDelete":
         return "its strategy is OnDelete"
     return ""
 

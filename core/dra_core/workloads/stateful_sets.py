@@ -67,8 +67,7 @@ class StatefulSet:
         self.is_cut = False
 
     def play(self, pods: Sequence[JSON], up_to_date: Collection[str]) -> None:
-        strategy = self._workload["spec"].get("updateStrategy") or {}
-        partition = (strategy.get("rollingUpdate") or {}).get("partition") or 0
+        partition = revisions.rolling_update(self._workload).get("partition") or 0
         existing = by_ordinal(pods)
         missing = []
         for position, ordinal in enumerate(self._ordinals):
@@ -180,8 +179,7 @@ def _hang(summary: str, updated: int, old: Sequence[JSON], fix: Finding) -> Find
 
 def hanging(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> Finding | None:
     """Recognises a StatefulSet whose update waits for a pending pod."""
-    strategy = workload["spec"].get("updateStrategy") or {}
-    if (strategy.get("rollingUpdate") or {}).get("partition"):
+    if revisions.rolling_update(workload).get("partition"):
         return None
     old = revisions.outdated(workload, pods, cluster)
     is_ordered = workload["spec"].get("podManagementPolicy") != "Parallel"

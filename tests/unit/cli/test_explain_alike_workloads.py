@@ -97,6 +97,28 @@ def test_a_workload_with_invalid_replicas_leaves_its_equals_explained(kind, inva
     assert f"ml/model{invalid}: replicas is '${{REPLICAS}}'; set it to a whole" in refused["text"]
 
 
+@pytest.mark.parametrize(
+    ("kind", "spec", "problem"),
+    [
+        ("Deployment", {"strategy": "Recreate"}, "spec.strategy is 'Recreate'; use an object"),
+        ("Deployment", {"strategy": {"rollingUpdate": "25%"}}, "rollingUpdate is '25%'; use"),
+        ("Deployment", {"strategy": {"rollingUpdate": {"maxSurge": "x"}}}, "maxSurge 'x' is"),
+        ("Deployment", {"strategy": {"rollingUpdate": {"maxSurge": 0.5}}}, "maxSurge 0.5 is"),
+        ("StatefulSet", {"updateStrategy": "OnDelete"}, "spec.updateStrategy is 'OnDelete'"),
+        ("StatefulSet", {"updateStrategy": {"rollingUpdate": 1}}, "rollingUpdate is 1; use"),
+    ],
+)
+@pytest.mark.parametrize("invalid", [0, 1])
+def test_an_invalid_strategy_leaves_equal_workloads_explained(kind, spec, problem, invalid):
+    objects = full_cluster(kind, nodes=2, workloads=3)
+    workload = [item for item in objects if item["kind"] == kind][invalid]
+    workload["spec"] |= spec
+    explained, refused = explain_all(objects)["details"]
+    assert len(explained["facts"]["pods"]) == 2
+    assert refused["facts"]["pods"] == [f"ml/model{invalid}-0"]
+    assert problem in refused["text"]
+
+
 def test_stateful_sets_of_many_sizes_each_learn_where_they_lack_cpu():
     objects = []
     for cpu in range(1, 9):
