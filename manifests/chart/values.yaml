@@ -38,7 +38,8 @@ devices: []
 domain: ""
 
 driver:
-  # Whether to install the driver's DaemonSet.
+  # Whether to install the driver's DaemonSet. Before you disable a driver that is running, see
+  # docs/operate/autoscalers-and-batch.md#remove-the-driver-from-nodes.
   enabled: true
   # The profile, which determines the devices that the driver publishes. The default, host, offers the device sets
   # above. gpu and net simulate devices, and cpu publishes the node's CPUs without pinning them. With a vendor's
@@ -118,7 +119,8 @@ driver:
   # The tolerations of the driver's pods. By default, they tolerate every taint.
   tolerations:
     - operator: Exists
-  # The node selector of the driver's pods.
+  # The node selector of the driver's pods. Before you narrow it for a driver that is running, see
+  # docs/operate/autoscalers-and-batch.md#remove-the-driver-from-nodes.
   nodeSelector:
     kubernetes.io/os: linux
   # The affinity rules of the driver's pods.
@@ -277,7 +279,8 @@ tests:
 # Whether to render the chart for `helm template | kubectl apply`. This adds the Namespace, and omits the test and
 # Helm's labels.
 standalone: false
-# Labels to add to all objects.
+# Labels to add to all objects of the chart. Objects that the driver and the operator create at run time, such as
+# ResourceSlices, do not get them: see docs/start/install.md#network-and-admission-policies.
 commonLabels: {}
 # The name to use instead of `dragoman` in the names of objects.
 nameOverride: ""
