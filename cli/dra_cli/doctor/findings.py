@@ -201,7 +201,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
     Code.HOST_WITH_AUTOSCALER: (
         _WARNING,
-        "if the nodes are autoscaled, set the chart's driver.nodeSelector or driver.enabled=false",
+        (
+            "do not just remove the driver, which can stop all autoscaling; follow "
+            "docs/operate/autoscalers-and-batch.md#remove-the-driver-from-nodes"
+        ),
     ),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),

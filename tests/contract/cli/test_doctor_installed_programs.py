@@ -126,3 +126,5 @@ def test_host_slices_beside_cluster_autoscaler(
     codes = [finding["code"] for finding in result.json()["findings"]]
     assert codes == ["host-with-autoscaler"] * is_reported
     assert ("ResourceSlices on n1, n2" in result.out) is is_reported
+    assert ("#remove-the-driver-from-nodes" in result.out) is is_reported
+    assert "nodeSelector" not in result.out, "on its own, that change can stop all autoscaling"

@@ -451,6 +451,7 @@ def rendered_notes(folder, *flags):
 def test_the_notes_warn_of_cluster_autoscaler_only_with_the_driver(tmp_path, has_driver):
     notes = rendered_notes(tmp_path, f"--set=driver.enabled={str(has_driver).lower()}")
     assert ("autoscalers-and-batch.md#cluster-autoscaler" in notes) == has_driver
+    assert ("autoscalers-and-batch.md#remove-the-driver-from-nodes" in notes) == has_driver
 
 
 def test_the_notes_show_a_claim_where_limits_do_not_work(tmp_path):
