@@ -127,6 +127,13 @@ class Metrics(MetricSet):
         self.repairs = self.gauge(
             "repairs", "Devices that a repair policy keeps out of service.", "policy", "phase"
         )
+        self.repairs_open = self.gauge(
+            "repairs_open",
+            "Repairs that keep a card out of service, including failed ones, by driver and node. "
+            "Nodes without such a repair have no series.",
+            "driver",
+            "node",
+        )
         self.repairs_failed = self.gauge(
             "repairs_failed",
             "Failed repairs, by reason and what they wait for: retry, reboot, vendor or person.",

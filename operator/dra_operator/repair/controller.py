@@ -118,6 +118,7 @@ class RepairController:
         for name in self._runners:
             gauges.remove(self._dependencies.metrics, name)
         self._dependencies.metrics.reboots_halted.set(0)
+        self._dependencies.metrics.repairs_open.clear()
         self._runners.clear()
         self._deleted_at.clear()
 
@@ -142,10 +143,17 @@ class RepairController:
         with self._store.lock:
             if self._runners.get(key) is runner:
                 gauges.export(self._dependencies.metrics, key, runner.plan, self._clock.now())
+                self._export_open_repairs()
         return seconds
+
+    def _export_open_repairs(self) -> None:
+        policies = self._store.policies
+        plans = [runner.plan for name, runner in self._runners.items() if policies.get(name)]
+        gauges.export_open_repairs(self._dependencies.metrics, plans)
 
     def _retire(self, name: str) -> float | None:
         gauges.remove(self._dependencies.metrics, name)
+        self._export_open_repairs()
         now = self._clock.monotonic()
         left = self._deleted_at.setdefault(name, now) + _RECREATION - now
         if left > 0:

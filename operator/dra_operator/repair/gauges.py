@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from datetime import datetime
 
 from dra_core.repair.repair_states import Phase, Reason
@@ -40,6 +41,20 @@ def export(metrics: Metrics, policy: str, plan: Plan, now: datetime) -> None:
                 failed.setdefault((Reason(labels["reason"]), labels["waits_for"]), 0)
     for (reason, what), count in failed.items():
         metrics.repairs_failed.labels(policy, reason.value, what).set(count)
+
+
+def export_open_repairs(metrics: Metrics, plans: Iterable[Plan]) -> None:
+    """Count the repairs of all policies by driver and node, to silence ``DevicesFaulty`` there."""
+    counts: Counter[tuple[str, str]] = Counter()
+    for plan in plans:
+        counts.update((repair.device.driver, repair.node) for repair in plan.out)
+    for family in metrics.repairs_open.collect():
+        for sample in family.samples:
+            labels = sample.labels["driver"], sample.labels["node"]
+            if labels not in counts:
+                metrics.repairs_open.remove(*labels)
+    for labels, count in counts.items():
+        metrics.repairs_open.labels(*labels).set(count)
 
 
 def remove(metrics: Metrics, policy: str) -> None:
