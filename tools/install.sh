@@ -7,6 +7,27 @@ cd "$(dirname "$0")/.."
 fail() { echo "make install: $*" >&2; exit 2; }
 say() { printf '\n== %s\n' "$*"; }
 
+# Whether the dry run may bring the driver to the cluster for the first time. If in doubt, it does.
+may_install_driver() {
+  if grep -q '^MANIFEST:' <<<"$dry_run" && ! grep -q '^kind: DaemonSet' <<<"$dry_run"; then
+    return 1
+  fi
+  if ! grep -q '^STATUS: pending-upgrade' <<<"$dry_run"; then
+    return 0
+  fi
+  # The existing release may have had only the operator, so ask for its driver.
+  local installed
+  installed=$(kubectl --context "$context" --namespace dragoman-system --request-timeout 2s get daemonset \
+    --selector app.kubernetes.io/instance=dragoman --output name 2>/dev/null) || return 0
+  [ -z "$installed" ]
+}
+
+# With --raw, kubectl sends one request, without discovery.
+has_autoscaler_status() {
+  kubectl --context "$context" --request-timeout 2s \
+    get --raw /api/v1/namespaces/kube-system/configmaps/cluster-autoscaler-status >/dev/null 2>&1
+}
+
 registry=${REGISTRY:-}
 registry=${registry%/}
 [ -n "$registry" ] ||
@@ -42,7 +63,17 @@ upgrade=("$helm" upgrade --install dragoman manifests/chart --kube-context "$con
   --namespace dragoman-system --create-namespace --reset-then-reuse-values --wait
   --set-string "image.repository=$registry/dragoman,image.tag=$tag,image.digest=" ${more[@]+"${more[@]}"})
 # Wrong values and a cluster that is too old show before the build.
-"${upgrade[@]}" --dry-run=server >/dev/null
+dry_run=$("${upgrade[@]}" --dry-run=server)
+if may_install_driver && has_autoscaler_status; then
+  cat >&2 <<'WARNING'
+make install: warning: Cluster Autoscaler seems to run (ConfigMap kube-system/cluster-autoscaler-status).
+  It measures a node that runs the driver by its devices alone, so it can remove busy nodes.
+  Nothing has been changed yet, so it is safe to stop now with Ctrl-C.
+  For a first installation, keep the driver off autoscaled nodes with driver.nodeSelector or
+  driver.enabled=false in HELM_ARGS. Removing it later needs a restart of the autoscaler.
+  See docs/operate/autoscalers-and-batch.md#cluster-autoscaler.
+WARNING
+fi
 
 say "image $image for $platforms"
 if [[ $platforms != *,* ]]; then

@@ -11,13 +11,19 @@ import dra_core
 ROOT = Path(__file__).resolve().parents[3]
 REGISTRY = "REGISTRY=registry.example.com:5000/team"
 IMAGE = "registry.example.com:5000/team/dragoman"
+STATUS = "--request-timeout 2s get --raw /api/v1/namespaces/kube-system/configmaps/cluster-autos"
+NOT_FOUND = "echo 'Error from server (NotFound)' >&2; false"
+FORBIDDEN = "echo 'Error from server (Forbidden)' >&2; false"
 
 
 @pytest.fixture
 def install(tmp_path):
     """Returns the status, the messages, and the calls other than kubectl's with TAG for the tag."""
 
-    def run(*settings, nodes=("amd64", "amd64"), failing="nothing", flags="--tag"):
+    def run(*settings, nodes=("amd64", "amd64"), failing="nothing", flags="--tag", answers=None):
+        """``answers`` maps a part of a command to the shell code that runs in its place."""
+        answers = {STATUS: NOT_FOUND} | (answers or {})
+        cases = "".join(f'*"{part}"*) {code}; exit;; ' for part, code in answers.items())
         calls = tmp_path / "calls"
         calls.write_text("")
         listed = "".join(f"echo linux/{node}; " for node in nodes)
@@ -25,7 +31,7 @@ def install(tmp_path):
             code = f'echo "{name} $*" >>{calls}'
             if name == "kubectl":
                 code = f'if [ "$1" = config ]; then echo current; else {listed}true; fi'
-            fail = f'case "{name} $*" in *"{failing}"*) exit 1;; esac'
+            fail = f'case "{name} $*" in *"{failing}"*) exit 1;; {cases}esac'
             usage = f'if [ "$2" = --help ]; then echo "  {flags}  "; exit; fi'
             (tmp_path / name).write_text(f"#!/bin/sh\n{usage}\n{fail}\n{code}\n")
             (tmp_path / name).chmod(0o755)
@@ -101,3 +107,32 @@ def test_an_image_that_was_not_pushed_is_not_installed(install):
     status, _, calls = install(REGISTRY, failing="docker push")
     assert status == 2
     assert [call.split()[:2] for call in calls[1:]] == [["docker", "build"]]
+
+
+def dry_run(status, kind="DaemonSet"):
+    return f"echo 'STATUS: pending-{status}\nMANIFEST:\nkind: {kind}'"
+
+
+@pytest.mark.parametrize(
+    ("answers", "warns"),
+    [
+        ({}, True),
+        ({STATUS: NOT_FOUND}, False),
+        ({STATUS: FORBIDDEN}, False),
+        ({"--dry-run": dry_run("install", "Deployment")}, False),
+        ({"--dry-run": "echo an unknown format"}, True),
+        ({"--dry-run": dry_run("upgrade"), "get daemonset": "echo daemonset.apps/driver"}, False),
+        ({"--dry-run": dry_run("upgrade"), "get daemonset": "true"}, True),
+        ({"--dry-run": dry_run("upgrade"), "get daemonset": FORBIDDEN}, True),
+    ],
+)
+def test_a_new_driver_beside_cluster_autoscaler_is_warned_of_before_the_build(
+    install, answers, warns
+):
+    usual = {STATUS: "true", "--dry-run": dry_run("install"), "docker build": "echo built >&2"}
+    status, messages, calls = install(REGISTRY, answers=usual | answers)
+    assert (status, calls[-1].split()[:2]) == (0, ["helm", "upgrade"])
+    warning, after_build = messages.split("built\n")
+    assert (bool(warning), after_build) == (warns, "")
+    assert ("seems to run (ConfigMap kube-system/cluster-autoscaler-status)" in warning) is warns
+    assert ("safe to stop now" in warning) is warns
