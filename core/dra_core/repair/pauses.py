@@ -108,6 +108,7 @@ def _sleeper(template: JSON, policy: str, repair: Repair, role: Role, seconds: i
     spec["nodeName"] = repair.node
     spec["tolerations"] = [{"operator": "Exists"}]
     metadata = repair_pods.metadata_of(policy, repair, repair.name_for(role), role)
+    metadata["annotations"] |= repair_pods.karpenter_annotation(template)
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 

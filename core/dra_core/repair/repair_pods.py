@@ -32,6 +32,7 @@ ROLE_LABEL: Final = f"{GROUP}/role"
 REPAIR_LABEL: Final = f"{GROUP}/repair"
 #: An annotation, since the name of a node can be too long for a label.
 _NODE: Final = f"{GROUP}/node"
+_DO_NOT_DISRUPT: Final = "karpenter.sh/do-not-disrupt"
 
 
 class Role(enum.StrEnum):
@@ -51,7 +52,11 @@ def pod(
     repair: Repair,
     attributes: Mapping[str, AttributeValue],
 ) -> JSON:
-    """A policy adds only the node, variables, a time limit and the claim to the ``template``."""
+    """Returns the reset, test or health-check pod of a repair, made from the ``template``.
+
+    The pod also gets its node, the REPAIR_ variables, a time limit and its claim.
+    """
+    protection = karpenter_annotation(template)
     if repair.pod.is_probe:
         template = sleeping(template, job.timeout)
     spec = deepcopy(template["spec"])
@@ -90,7 +95,19 @@ def pod(
     metadata = _metadata(policy, repair)
     metadata["labels"] = (given.get("labels") or {}) | metadata["labels"]
     metadata["annotations"] = (given.get("annotations") or {}) | metadata["annotations"]
+    metadata["annotations"] |= protection
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+def karpenter_annotation(template: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the annotation that keeps Karpenter from removing the node of a repair pod.
+
+    Karpenter ignores an affinity for a node's name, so the pod would seem to fit on another node.
+    A value in the template takes precedence.
+    """
+    metadata = template.get("metadata") or {}
+    annotations = metadata.get("annotations") or {}
+    return {_DO_NOT_DISRUPT: annotations.get(_DO_NOT_DISRUPT, "true")}
 
 
 def sleeping(template: Mapping[str, Any], seconds: int) -> JSON:

@@ -22,6 +22,7 @@ RELEASES = {
     "0.6.0": "4c61a8f9",
     "0.7.0": "367f2345",
     "0.8.0": "306b2611",
+    "0.9.0": "9d7f3af3",
 }
 FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.

@@ -42,6 +42,11 @@ def released_030(tmp_path_factory):
     return runner_of("0.3.0", tmp_path_factory.mktemp("0.3.0"))
 
 
+@pytest.fixture(scope="module")
+def released_090(tmp_path_factory):
+    return runner_of("0.9.0", tmp_path_factory.mktemp("0.9.0"))
+
+
 def runner_of(release, root):
     """Returns a function that runs statements on a world under that commit, and then upgrades."""
     unpack_or_skip(release, root)
@@ -74,6 +79,17 @@ def test_a_repair_goes_on_with_nothing_done_twice(released, direction, moment):
     world.settle("Returned")
     assert (len(world.resets), len(world.tested), world.drains) == (1, 1, {})
     assert [name for name, _ in world.stopped] == list(CLIENTS)
+
+
+@pytest.mark.parametrize("role", ["holder", "repair", "test"])
+def test_a_pod_without_the_annotation_for_karpenter_is_not_run_again(released_090, role):
+    world = FleetWorld()
+    world.xid(world.cards[0], 48)
+    released_090(world, f"world.until(lambda: world.live({role!r}))")
+    (pod,) = world.live(role)
+    assert "karpenter.sh/do-not-disrupt" not in pod["metadata"]["annotations"]
+    world.settle("Returned")
+    assert (len(world.resets), len(world.tested), world.violations) == (1, 1, [])
 
 
 def test_a_rollback_in_mid_backoff_returns_no_card_and_it_stays_failed(released):
