@@ -64,6 +64,7 @@ class HealthMonitor:
         self._pools_changed = pools_changed
         self._report = report
         self._calls = metrics.calls
+        self._faults_total = metrics.device_faults_total
         self._pools: Sequence[Pool] = ()
         #: Whether ``pools()`` has succeeded. A check that began before knows no devices.
         self._discovered = False
@@ -73,11 +74,13 @@ class HealthMonitor:
         self._watchers: set[Callable[[], object]] = set()
         self._states: Mapping[Key, Health] = {}
         self._began: float | None = None
-        self._error = ""
+        #: Why the last call failed, or None if it did not.
+        self._error: str | None = None
         self._strays: list[str] = []
         #: The devices for which the last answer had a mistake.
         self._mistaken: set[Key] = set()
         metrics.export_call_ages("health")
+        metrics.export_last_attempt("health", lambda: self._error is not None)
         for state in (HEALTHY, UNHEALTHY, UNKNOWN):
             metrics.device_health.labels(state).set_function(partial(self._count, state))
 
@@ -192,7 +195,7 @@ class HealthMonitor:
                 _log.error("health check failed", error=text, exc_info=not known)
             self._error = text
             return dict.fromkeys(self._keys(), Health(UNKNOWN, f"health check failed: {text}"))
-        self._error = ""
+        self._error = None
         return states
 
     def _resolve(self, answer: object) -> dict[Key, Health]:
@@ -237,9 +240,13 @@ class HealthMonitor:
 
     def _announce(self, states: Mapping[Key, Health], new_faults: Collection[Key]) -> None:
         for (pool, device), health in states.items():
+            if health.state != UNHEALTHY:
+                continue
             before = self._states.get((pool, device))
-            is_new = before is None or before.state != UNHEALTHY or (pool, device) in new_faults
-            if health.state == UNHEALTHY and is_new:
+            was_unhealthy = before is not None and before.state == UNHEALTHY
+            if not was_unhealthy:
+                self._faults_total.inc()
+            if not was_unhealthy or (pool, device) in new_faults:
                 _log.warning("device unhealthy", pool=pool, device=device, reason=health.message)
                 note = f"device {pool}/{device} is unhealthy: {health.message or 'no reason given'}"
                 self._report("DeviceUnhealthy", note)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -18,6 +19,8 @@ class Metrics(MetricSet):
     def __init__(self) -> None:
         super().__init__("dra_driver_")
         self.calls = RunningCalls()
+        #: Whether another instance is the publisher.
+        self.is_standby = False
         self.info = self.gauge(
             "info",
             "Always 1. Gives the names of the driver and its node, which is empty with --no-node.",
@@ -29,6 +32,13 @@ class Metrics(MetricSet):
             "Age of the oldest running call of the driver's pools, health, prepare or unprepare "
             "method, or 0 if none is running.",
             "method",
+        )
+        self.last_attempt_failed = self.gauge(
+            "last_attempt_failed",
+            "1 if the last attempt of an operation failed, otherwise 0. The operations are health "
+            "and pools (the driver's methods), and publish (writing ResourceSlices, which also "
+            "counts as failed until they have been listed). All are 0 on a standby.",
+            "operation",
         )
         self.claim_operation_seconds = self.histogram(
             "claim_operation_seconds",
@@ -58,6 +68,9 @@ class Metrics(MetricSet):
         )
         self.device_health = self.gauge(
             "device_health", "Devices by state of health, if the profile reports it.", "state"
+        )
+        self.device_faults_total = self.counter(
+            "device_faults_total", "Times that a device has become Unhealthy."
         )
         self.leading = self.gauge(
             "publisher_leading",
@@ -109,6 +122,14 @@ class Metrics(MetricSet):
         for method in methods:
             age = partial(self.calls.oldest_age, method)
             self.oldest_call_seconds.labels(method).set_function(age)
+
+    def export_last_attempt(self, operation: str, has_failed: Callable[[], bool]) -> None:
+        """Export whether an operation is failing.
+
+        The failures of a standby do not count, because the publisher may have locked the hardware.
+        """
+        gauge = self.last_attempt_failed.labels(operation)
+        gauge.set_function(lambda: has_failed() and not self.is_standby)
 
     def leave_out(self, *unused: object) -> None:
         """Do not export metrics of work that this instance never does: 0 would mislead."""

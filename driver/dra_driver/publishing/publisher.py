@@ -59,6 +59,7 @@ _WAIT_MAX = 3600.0
 #: These Events tell dra explain and dra doctor why devices are missing, so they must not expire.
 _RENEWED_EVENTS = ("DevicesRejected", "InvalidPool", "DiscoveryFailed", "PoolNameConflict")
 #: Names of the tasks that do not publish a pool. No pool can have such a name.
+_LIST = "<list>"
 _WITHDRAW = "<withdraw>"
 _DELETE_OTHERS = "<delete others>"
 
@@ -175,6 +176,11 @@ class Publisher:
         self._metrics = metrics
         metrics.pools_rejected.set_function(lambda: self._desired.invalid_count)
         self._census = DeviceCensus(driver, node, metrics, pod_interfaces)
+        self._has_discovery_failed = False
+        #: The tasks whose last attempt failed. A delayed write is no attempt.
+        self._failed_tasks: set[str] = set()
+        metrics.export_last_attempt("pools", lambda: self._has_discovery_failed)
+        metrics.export_last_attempt("publish", lambda: bool(self._failed_tasks))
         self._started = clock()
         self._synchronized = False
         self._last_error = "the pools are not published yet"
@@ -242,6 +248,7 @@ class Publisher:
         if isinstance(message, DiscoveryResult):
             if not self._inbox.is_withdrawing:
                 self._metrics.discoveries_total.labels("failed" if message.error else "done").inc()
+                self._has_discovery_failed = bool(message.error)
                 self._desired.update(message, self.features.minor or NEWEST.minor)
             return Again.now()
         if isinstance(message, Relisted):
@@ -275,7 +282,9 @@ class Publisher:
             return Again.after(_LOCK_INTERVAL)
         if not self._store.synced:
             self._last_error = "the ResourceSlices in the cluster are not listed yet, see the log"
+            self._failed_tasks.add(_LIST)
             return Again.on_change()
+        self._failed_tasks.discard(_LIST)
         server_ready = self._retries.server_ready
         if server_ready > Again.now() and not self._inbox.is_withdrawing:
             return server_ready
@@ -295,8 +304,10 @@ class Publisher:
         """Stand by or become the publisher, depending on who holds the lock."""
         was_standby = self.standby
         self.standby = not self._holds_lock()
+        self._metrics.is_standby = self.standby
         if self.standby:
             self._last_error = ""
+            self._failed_tasks.clear()
             if not was_standby:
                 _log.info("another instance is the publisher, standing by")
                 self._metrics.devices_rejected.clear()  # only the publisher keeps it up to date
@@ -414,10 +425,13 @@ class Publisher:
                 continue
             except Exception as error:  # noqa: BLE001 - other pools must be published
                 errors[name] = error
+            else:
+                self._failed_tasks.discard(name)
             if name not in errors or self._writer.writes_made > writes_before:
                 self._retries.reset(name)  # a half-written pool must not wait for long
         self._retention.remember(self._pool_writer.published())
         self._retries.retain(tasks)
+        self._failed_tasks.intersection_update(tasks)
         self._metrics.features_unavailable.set(len(self.features.reasons()))
         if errors:
             return self._report_failure(errors, again)
@@ -429,6 +443,7 @@ class Publisher:
         texts = [_describe(error) for error in errors.values()]
         self._last_error = f"failed to publish: {'; '.join(texts)}"
         self._metrics.failures_total.inc()
+        self._failed_tasks.update(errors)
         again = self._retries.fail(errors, others)
         _log.warning("failed to publish", errors=texts, retry_seconds=round(again.seconds, 2))
         return again

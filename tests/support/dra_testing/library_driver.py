@@ -4,6 +4,7 @@ Files in the directory ``$STATE`` control it: ``hang-METHOD``, ``fail-METHOD``, 
 ``invalid`` for a device with an invalid version, and ``thread`` for a library that starts a thread
 when it is loaded. A call that hangs creates ``hanging``, and counts as slow after half a second.
 With ``lost-CARD``, a card is no longer found. With ``network``, it is prepared as an interface.
+With ``unhealthy-CARD``, a card has a fault.
 """
 
 import ctypes
@@ -60,7 +61,11 @@ class Cards:
 
     def health(self):
         call_library("health")
-        return {f"card-{n}": api.Health("Healthy") for n in range(4)}
+        states = {f"card-{n}": api.Health("Healthy") for n in range(4)}
+        for card in states:
+            if is_set(f"unhealthy-{card}"):
+                states[card] = api.Health("Unhealthy", "too hot", "NoSchedule", "heat")
+        return states
 
     def prepare(self, _claim, results):
         call_library("prepare")

@@ -13,6 +13,7 @@ from dra_driver import api
 from dra_driver.health import monitor
 from dra_driver.health.faults import Faults
 from dra_driver.process.metrics import Metrics
+from dra_testing.metric_values import values
 from testcluster.polling import wait_for
 
 POOLS = [api.Pool("node", [api.Device("gpu-0")])]
@@ -24,7 +25,7 @@ def first_pool(health):
 
 
 @contextlib.contextmanager
-def running(driver, folder, report=None):
+def running(driver, folder, report=None, metrics=None):
     health = monitor.HealthMonitor(
         "gpu.example.com",
         driver,
@@ -33,7 +34,7 @@ def running(driver, folder, report=None):
         prepared=list,
         pools_changed=Mock(),
         report=report or Mock(),
-        metrics=Metrics(),
+        metrics=metrics or Metrics(),
     )
     thread = threading.Thread(target=health.run)
     thread.start()
@@ -131,3 +132,33 @@ def test_checks_go_on_after_one_has_failed(error, tmp_path, monkeypatch):
         wait_for(
             "the taint", lambda: first_pool(health).devices[0].taints, timeout=5, interval=0.01
         )
+
+
+def wait_for_metric(metrics, name, value):
+    wait_for(f"{name} is {value}", lambda: values(metrics, "dra_driver_")[name] == value, 30)
+
+
+def test_a_failed_check_counts_until_one_succeeds_but_not_on_a_standby(tmp_path):
+    metrics = Metrics()
+    driver = Mock(pools=lambda: POOLS, health=Mock(side_effect=api.InvalidValue("")))
+    with running(driver, tmp_path, metrics=metrics) as health:
+        health.pools()
+        wait_for_metric(metrics, "last_attempt_failed/health", 1)
+        metrics.is_standby = True
+        wait_for_metric(metrics, "last_attempt_failed/health", 0)
+        metrics.is_standby = False
+        driver.health = dict
+        health.refresh()
+        wait_for_metric(metrics, "last_attempt_failed/health", 0)
+
+
+def test_an_unplugged_device_that_no_claim_has_is_not_counted_as_unhealthy(tmp_path):
+    metrics = Metrics()
+    driver = Mock(pools=lambda: POOLS, health=lambda: {"gpu-0": api.Health("Unhealthy")})
+    with running(driver, tmp_path, metrics=metrics) as health:
+        health.pools()
+        wait_for_metric(metrics, "device_health/Unhealthy", 1)
+        driver.pools = list
+        health.pools()
+        wait_for_metric(metrics, "device_health/Unhealthy", 0)
+        wait_for_metric(metrics, "device_faults_total", 1)
