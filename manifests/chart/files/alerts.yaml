@@ -345,3 +345,46 @@ spec:
               the driver does not run, does not find them, or has withdrawn them. The alert can end after 6 hours even
               if the devices do not return.
             runbook: docs/operate/runbooks.md#deviceslost
+        - alert: DevicesFaulty
+          # The 5-minute ranges bridge a brief recovery, a restart of the driver and a change of the operator's leader.
+          # The counter shows repeated faults that are further apart, or too short to be scraped.
+          expr: |-
+            max by (driver, node) (
+              (
+                max_over_time(dra_driver_device_health{state="Unhealthy"}[5m]) > 0
+                or (increase(dra_driver_device_faults_total[12m]) > 0 and changes(dra_driver_device_faults_total[1h]) >= 3)
+              )
+              * on (job, instance, namespace, pod) group_left (driver, node)
+              topk by (job, instance, namespace, pod) (1, max_over_time(dra_driver_info[5m]))
+            )
+            unless on (driver, node) max_over_time(dra_operator_repairs_open[5m]) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: Driver {{ $labels.driver }} reports unhealthy devices on node {{ $labels.node }}.
+            description: >-
+              Devices have been unhealthy, or have kept failing, for about 15 minutes, and no repair is under way. Run
+              `kubectl dra doctor`. The DeviceUnhealthy Events in `kubectl describe node {{ $labels.node }}` and the
+              driver's log message "device unhealthy" name the devices and their faults.
+            runbook: docs/operate/runbooks.md#devicesfaulty
+        - alert: DeviceDriverFailing
+          # The average ignores an occasional failure or success, and the ranges bridge a restart of the driver.
+          expr: |-
+            max by (driver, node, operation) (
+              (avg_over_time(dra_driver_last_attempt_failed[3m]) > 0.5)
+              * on (job, instance, namespace, pod) group_left (driver, node)
+              topk by (job, instance, namespace, pod) (1, max_over_time(dra_driver_info[3m]))
+            )
+          for: 14m
+          labels: {severity: warning}
+          annotations:
+            summary: >-
+              Driver {{ $labels.driver }}{{ with $labels.node }} on node {{ . }}{{ end }} keeps failing
+              {{ if eq $labels.operation "publish" }}to publish ResourceSlices{{ else }}in
+              {{ $labels.operation }}(){{ end }}.
+            description: >-
+              Attempts have been failing for about 15 minutes, so new pods may get broken or missing devices. Find the
+              driver's pod with `kubectl get pods -A{{ with $labels.node }} --field-selector
+              spec.nodeName={{ . }}{{ end }}`, and read the error in its log. `kubectl dra devices
+              --driver={{ $labels.driver }}` shows which devices are still offered.
+            runbook: docs/operate/runbooks.md#devicedriverfailing

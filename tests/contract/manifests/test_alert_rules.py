@@ -105,6 +105,45 @@ def attaching(leader, first, last, **options):
     }
 
 
+def sampled(value_at, first=0, last=80):
+    """A series that is scraped between two minutes. ``value_at`` gets the minute of each sample."""
+    values = [str(int(value_at(time / 60))) for time in TIMES[2 * first : 2 * last]]
+    return " ".join(["_"] * 2 * first + [*values, "stale"])
+
+
+def faults(*starts, minutes=80, pod=POD, first=0, last=80):
+    """A device becomes Unhealthy at each of the minutes ``starts``."""
+
+    def is_unhealthy(now):
+        return any(start <= now < start + minutes for start in starts)
+
+    def count(now):
+        return sum(start <= now for start in starts)
+
+    return {
+        info(pod): during(first, last),
+        f'dra_driver_device_health{{{pod},state="Unhealthy"}}': sampled(is_unhealthy, first, last),
+        f"dra_driver_device_faults_total{{{pod}}}": sampled(count, first, last),
+    }
+
+
+def repairing(leader, first, last, names=NAMES):
+    return {f'dra_operator_repairs_open{{pod="{leader}",{names}}}': during(first, last)}
+
+
+def attempts(operation, has_failed, first=0, last=80, *, pod=POD, names=NAMES):
+    name = f'dra_driver_last_attempt_failed{{{pod},operation="{operation}"}}'
+    return {info(pod, names): during(first, last), name: sampled(has_failed, first, last)}
+
+
+def between(first, last):
+    return lambda minute: first <= minute < last
+
+
+def driver_failing(operation, names=NAMES):
+    return f'alertname="DeviceDriverFailing",operation="{operation}",{names}'
+
+
 ALWAYS = during(0, 80)
 AGE = f'dra_driver_oldest_call_seconds{{{POD},method="health"}}'
 HUNG = f'alertname="DeviceDriverCallHung",method="health",{NAMES}'
@@ -115,6 +154,7 @@ LOST = f'alertname="DevicesLost",{NAMES}'
 VANISHED = f'alertname="DevicesVanishedInUse",{NAMES}'
 PENDING = 'alertname="DeviceClaimsPending",namespace="ml",class="gpu"'
 NOT_ATTACHED = 'alertname="DevicesNotAttached",driver="gpu"'
+FAULTY = f'alertname="DevicesFaulty",{NAMES}'
 EIGHT = {0: 8}
 STOPPED = devices(last=10, present=EIGHT)
 CORDONED = "node.kubernetes.io/unschedulable"
@@ -196,7 +236,7 @@ CASES = {
         devices(present={0: 8, 10: 0, 40: 8}, withdrawn={10: 8, 40: 0}),
         {26: LOST, 41: None},
     ),
-    "unhealthy device": (
+    "unhealthy device is not lost": (
         devices(present=EIGHT)
         | {f'dra_driver_device_health{{{POD},state="Healthy"}}': "8x20 7x140"},
         NEVER,
@@ -241,6 +281,68 @@ CASES = {
         attaching("a", 0, 10) | attaching("b", 11, 80),
         {14: None, 15: NOT_ATTACHED},
     ),
+    "device stays unhealthy": (faults(10, minutes=30), {24: None, 25: FAULTY, 45: None}),
+    "device flaps": (faults(*range(5, 80, 5), minutes=3), dict.fromkeys(range(20, 80), FAULTY)),
+    "device fails every ten minutes": (
+        faults(*range(5, 60, 10), minutes=1),
+        dict.fromkeys(range(40, 60), FAULTY) | {68: None},
+    ),
+    "faults between scrapes": (faults(*range(1, 80), minutes=0), {14: None, 18: FAULTY}),
+    "one fault of two minutes": (faults(10, minutes=2), NEVER),
+    "one burst of faults": (faults(10, 10.5, 11, 11.5, 12, minutes=0.5), NEVER),
+    "two brief faults": (faults(10, 16, minutes=2), NEVER),
+    "unused host device is unplugged": (
+        faults(10, minutes=0.5) | devices(present={0: 8, 10: 7}),
+        {24: None} | dict.fromkeys(range(25, 80), LOST),
+    ),
+    "driver restarts during a fault": (
+        faults(0, last=20) | faults(22, pod=NEXT_POD, first=22),
+        dict.fromkeys(range(15, 80), FAULTY),
+    ),
+    "repair succeeds": (faults(0, minutes=40) | repairing("a", 2, 41), NEVER),
+    "repair is cancelled": (faults(0) | repairing("a", 2, 30), {45: None, 50: FAULTY}),
+    "leader changes during a repair": (
+        faults(0) | repairing("a", 2, 30) | repairing("b", 38, 80),
+        NEVER,
+    ),
+    "repair on another node": (
+        faults(0) | repairing("a", 0, 80, 'driver="gpu",node="n2"'),
+        {15: FAULTY},
+    ),
+    "repair for another driver": (
+        faults(0) | repairing("a", 0, 80, 'driver="nic",node="n1"'),
+        {15: FAULTY},
+    ),
+    "health() fails": (
+        attempts("health", between(10, 40)),
+        {24: None, 26: driver_failing("health"), 42: None},
+    ),
+    "health() rarely succeeds": (
+        attempts("health", lambda minute: minute % 3 != 0),
+        dict.fromkeys(range(16, 80), driver_failing("health")),
+    ),
+    "health() rarely fails": (attempts("health", lambda minute: minute % 2 == 0), NEVER),
+    "pools() fails across a restart": (
+        attempts("pools", between(0, 80), last=20)
+        | attempts("pools", between(0, 80), first=22, pod=NEXT_POD),
+        dict.fromkeys(range(15, 80), driver_failing("pools")),
+    ),
+    "writes fail without a node": (
+        attempts("publish", between(0, 80), pod=NEXT_POD, names='driver="fabric"'),
+        {15: driver_failing("publish", 'driver="fabric"')},
+    ),
+    "driver without health()": (attempts("pools", between(0, 0)), NEVER),
+    "standby cannot open the hardware": (
+        attempts("pools", between(0, 0), pod=NEXT_POD)
+        | {f'dra_driver_publisher_discoveries_total{{{NEXT_POD},result="failed"}}': counting(30)},
+        NEVER,
+    ),
+    "both pods fail briefly in a rolling upgrade": (
+        attempts("publish", between(19, 20), last=20)
+        | attempts("publish", between(20, 22), first=18, pod=NEXT_POD),
+        NEVER,
+    ),
+    "five-minute outage of the API server": (attempts("publish", between(10, 16)), NEVER),
 }
 
 

@@ -52,6 +52,8 @@ WITH_HISTORIES = {
     "DeviceClaimsPending",
     "DevicesLost",
     "DevicesVanishedInUse",
+    "DevicesFaulty",
+    "DeviceDriverFailing",
 }
 FAILING_WATCH = {"DeviceOperatorBlind": ("watch_up", {"resource": "resourceclaims"}, 1, 0)}
 

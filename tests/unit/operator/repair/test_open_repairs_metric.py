@@ -20,6 +20,7 @@ def failed_card(**spec):
     return world
 
 
+@pytest.mark.variation
 def test_a_repair_counts_for_its_node_until_the_card_returns():
     world = failed_card()
     assert open_repairs(world) == ONE_REPAIR
@@ -46,6 +47,7 @@ def test_a_card_that_waits_for_its_vendor_counts_under_each_leader():
 
 def test_a_deleted_policy_silences_nothing():
     world = failed_card()
+    assert open_repairs(world) == ONE_REPAIR
     world.delete_policy()
     world.run(1)
     assert not open_repairs(world)
