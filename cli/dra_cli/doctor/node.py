@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_core import names
 from dra_core.claims import checkpoints
 from dra_core.errors import DraError, InvalidObject, listed
+from dra_core.model.claims import Claim
 
 #: The kubelet serves sockets of this name for device plugins and for monitoring.
 KUBELET_SOCKET: Final = "kubelet.sock"
@@ -52,13 +54,7 @@ def examine(node: NodeFolders) -> Iterator[Finding]:
             yield Finding(Code.CDI_FOLDER, str(folder.path), folder.error)
     yield from _sockets(node)
     yield from _cdi(node.cdi_files)
-    for path, content in node.records.items():
-        if problem := _damage(path, content):
-            text = f"the record of a prepared claim is damaged: {problem}"
-            yield Finding(Code.RECORD_DAMAGED, str(path), text)
-        elif node.kubelet_state is not None and path.stem.encode() not in node.kubelet_state:
-            text = "the driver has this claim prepared, but the kubelet no longer tracks it"
-            yield Finding(Code.CLAIM_FORGOTTEN, str(path), text)
+    yield from _records(node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,9 +130,57 @@ def _devices(content: Any) -> list[str]:
     return [f"{kind}={device}" for device in devices]
 
 
-def _damage(path: PurePath, content: bytes) -> str:
-    try:
-        checkpoints.decode(content)
-    except DraError as error:
-        return str(error)
-    return "the driver renamed the file to *.damaged" if path.suffix == ".damaged" else ""
+def _records(node: NodeFolders) -> Iterator[Finding]:
+    """Reports records of prepared claims that are damaged, or that the kubelet has forgotten."""
+    for path, content in node.records.items():
+        if path.suffix == ".damaged":
+            yield _renamed_record(node, path)
+            continue
+        try:
+            claim = checkpoints.decode(content).claim
+        except DraError as error:
+            text = f"the record of a prepared claim is damaged: {error}"
+            advice = f"check the disk, and run: {_repair_command(node, path)}"
+            yield Finding(Code.RECORD_DAMAGED, str(path), text, advice)
+            continue
+        if node.kubelet_state is not None and path.stem.encode() not in node.kubelet_state:
+            yield _forgotten_claim(node, path, claim)
+
+
+def _renamed_record(node: NodeFolders, path: PurePath) -> Finding:
+    """Describes the copy that a repair leaves behind, which can point to a failing disk."""
+    if path.with_suffix(".json") in node.records:
+        text = "the record of a prepared claim was damaged, and the driver has written a new one"
+        advice = "check the disk, then delete this file"
+    else:
+        text = "the record of a prepared claim was damaged, and the driver has not replaced it"
+        advice = "keep this file; start the driver, or see its log and the Node's Events"
+    return Finding(Code.RECORD_DAMAGED, str(path), text, advice)
+
+
+def _forgotten_claim(node: NodeFolders, path: PurePath, claim: Claim) -> Finding:
+    """Describes a claim that the kubelet has forgotten. No file shows whether its pods run."""
+    namespace, name = claim.reference.namespace, claim.reference.name
+    devices = listed(result.device for result in claim.results or ())
+    text = (
+        f"the driver has claim {namespace}/{name} prepared ({devices}), but the kubelet no longer "
+        "tracks it; its pods may still be running"
+    )
+    look = shlex.join(["kubectl", "get", "resourceclaim", "-n", namespace, name])
+    forget = _repair_command(node, path, "--forget", path.stem)
+    advice = (
+        f"leave it while it is reserved for a pod on this node ({look}); "
+        f"once no container uses its devices, run: {forget}"
+    )
+    return Finding(Code.CLAIM_FORGOTTEN, str(path), text, advice)
+
+
+def _repair_command(node: NodeFolders, record: PurePath, *flags: str) -> str:
+    """Returns ``dra state repair`` with the directories that the record's driver uses."""
+    plugin = record.parent.parent
+    command = ["dra", "state", "repair", *flags, "--yes", str(plugin)]
+    for path in node.cdi_files:
+        if path.name.startswith(f"k8s.{plugin.name}-claim_"):
+            command.append(f"--cdi-dir={path.parent}")
+            break
+    return shlex.join(command)
