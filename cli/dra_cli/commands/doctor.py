@@ -16,7 +16,7 @@ from dra_cli import terminal
 from dra_cli.doctor import cluster as checks
 from dra_cli.doctor.findings import Finding, Severity
 from dra_cli.doctor.view import ApiFacts, View
-from dra_cli.inputs import api_facts, cluster, options
+from dra_cli.inputs import api_facts, autoscaler, cluster, options
 from dra_cli.inputs.connection import connect
 from dra_cli.outputs import doctor_reports
 from dra_core import times
@@ -183,10 +183,16 @@ def _files(
 
 
 def _examined(
-    snapshot: ClusterSnapshot, server: ApiFacts | None, min_age: int, notices: list[str]
+    snapshot: ClusterSnapshot,
+    server: ApiFacts | None,
+    min_age: int,
+    notices: list[str],
+    *,
+    has_autoscaler_status: bool = False,
 ) -> list[Finding]:
     gates = server.gates if server else None
-    view = View(snapshot, times.add_seconds(snapshot.now, -min_age), gates or {})
+    before = times.add_seconds(snapshot.now, -min_age)
+    view = View(snapshot, before, gates or {}, has_autoscaler_status)
     notices += checks.left_out(view)
     with cluster.valid("the cluster"), terminal.progress("checking the cluster"):
         return list(checks.examine(view))
@@ -200,11 +206,12 @@ def _server(
     found = list(checks.examine_api(server))
     if "v1" not in server.versions:
         return server, found
+    has_status = autoscaler.has_status_config_map(client)
 
     def read(notices: list[str]) -> list[Finding]:
         snapshot = ClusterSnapshot(whole=True, now=datetime.now(UTC))
         snapshots.read_all(client, snapshot, namespace or default, notices.append)
-        return _examined(snapshot, server, min_age, notices)
+        return _examined(snapshot, server, min_age, notices, has_autoscaler_status=has_status)
 
     examined = read(notices)
     if any(finding.severity is not Severity.INFO for finding in examined):

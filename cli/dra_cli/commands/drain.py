@@ -253,7 +253,7 @@ def _select(
 ) -> tuple[list[Maintenance], list[Selector], set[DeviceId]]:
     """Returns the existing maintenances, and the selectors and devices of the new one.
 
-    Warns if a scheduler may ignore the taints of these devices.
+    Warns if a scheduler or an autoscaler may ignore the taints of these devices.
     """
     require_rules(client)
     existing = read_maintenances(client)  # fails if the operator is not installed
@@ -271,6 +271,8 @@ def _select(
         raise known.unknown_flags()
     selected = known.selected(selectors)
     for warning in drain_warnings.about_schedulers(client, snapshot, selected):
+        _warn(warning)
+    for warning in drain_warnings.about_autoscaler(client, snapshot, selected):
         _warn(warning)
     return existing, selectors, selected
 

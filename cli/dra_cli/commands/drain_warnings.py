@@ -1,4 +1,4 @@
-"""Warns about what a drain cannot guarantee: that schedulers respect it, and that Jobs survive.
+"""Warns about schedulers and autoscalers that ignore a drain, and about Jobs that it would fail.
 
 A warning never stops a drain, so objects that cannot be read are skipped.
 """
@@ -11,8 +11,10 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
+from dra_cli.inputs import autoscaler
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError
+from dra_core.cluster.installed_programs import AUTOSCALER_STATUS
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.job_retries import failure_after_eviction
 from dra_core.errors import DraError, listed
@@ -37,12 +39,7 @@ def about_schedulers(
     pods = _pods_of_other_schedulers(client)
     if not pods:
         return
-    published = [
-        device
-        for pool in snapshot.devices.pools()
-        for device in pool.devices
-        if device.id in devices
-    ]
+    published = _published_devices(snapshot, devices)
     drivers = {device.driver for device in devices}
     classes = _classes_selecting(published, snapshot)
     schedulers = set()
@@ -58,6 +55,35 @@ def about_schedulers(
         "ignore the taint and allocate the devices again; to keep new pods away, also run: "
         f"kubectl cordon {_nodes_to_cordon(published)}"
     )
+
+
+def about_autoscaler(
+    client: ApiClient, snapshot: ClusterSnapshot, devices: Collection[DeviceId]
+) -> Iterator[str]:
+    """Yields a warning if Cluster Autoscaler may count these devices as free capacity of a node."""
+    published = _published_devices(snapshot, devices)
+    node_local = [device for device in published if device.node_selection[0]]
+    if not node_local:
+        return
+    if not autoscaler.has_status_config_map(client):
+        return
+    nodes = _nodes_to_cordon(node_local)
+    yield (
+        f"warning: Cluster Autoscaler seems to run ({AUTOSCALER_STATUS}). It counts a "
+        "drained or cordoned device as free, so it may add no node, or remove a healthy one; to "
+        f"prevent that, also run: kubectl cordon {nodes}"
+    )
+    yield (
+        "a cordoned node gets no new pods for its other devices either, and may be removed once "
+        f"it is empty; when the devices are back in service, run: kubectl uncordon {nodes}"
+    )
+
+
+def _published_devices(
+    snapshot: ClusterSnapshot, devices: Collection[DeviceId]
+) -> list[PublishedDevice]:
+    pools = snapshot.devices.pools()
+    return [device for pool in pools for device in pool.devices if device.id in devices]
 
 
 def _pods_of_other_schedulers(client: ApiClient) -> list[Pod]:

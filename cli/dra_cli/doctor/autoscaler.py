@@ -21,9 +21,9 @@ def beside_host_profile(view: View) -> Iterator[Finding]:
     nodes = _nodes_with_host_slices(view.cluster)
     if not nodes:
         return
-    if evidence := _trace_of_autoscaler(view.cluster):
+    if evidence := _trace_of_autoscaler(view):
         text = (
-            f"runs in this cluster ({evidence}), and the host profile has ResourceSlices on "
+            f"seems to run ({evidence}), and the host profile has ResourceSlices on "
             f"{listed(sorted(nodes))}. From version 1.35, the autoscaler measures such a node by "
             "its devices alone, so it can remove a busy node as unused"
         )
@@ -41,13 +41,15 @@ def _nodes_with_host_slices(cluster: ClusterSnapshot) -> set[str]:
     return {item.spec.node_name for item in slices if item.spec.node_name}
 
 
-def _trace_of_autoscaler(cluster: ClusterSnapshot) -> str:
+def _trace_of_autoscaler(view: View) -> str:
     """Returns what shows that the autoscaler runs, or "". A managed cluster hides its pod."""
-    for (namespace, name), pod in cluster.objects.get("Pod", {}).items():
+    for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
         if installed_programs.is_cluster_autoscaler(pod) and not has_ended(pod):
             return f"pod {namespace}/{name}"
-    for (_, name), node in cluster.objects.get("Node", {}).items():
+    for (_, name), node in view.cluster.objects.get("Node", {}).items():
         for taint in (node.get("spec") or {}).get("taints") or ():
             if taint.get("key") in _TAINTS:
                 return f"node {name} has the taint {taint['key']}"
+    if view.has_autoscaler_status:
+        return installed_programs.AUTOSCALER_STATUS
     return ""

@@ -38,6 +38,8 @@ class View:
     before: datetime
     #: The feature gates of the API server, as far as they are known.
     gates: Mapping[str, bool] = empty_map()
+    #: Whether Cluster Autoscaler's status ConfigMap was found. Snapshots do not record this.
+    has_autoscaler_status: bool = False
 
     def devices(self) -> Iterator[PublishedDevice]:
         for pool in self.cluster.devices.pools():

@@ -20,6 +20,8 @@ _LEASE_DEFAULTS: Final = {
 }
 _TRUE: Final = ("1", "true", "t", "yes", "y", "on")
 _NAME_LABELS: Final = ("app", "k8s-app", "app.kubernetes.io/name")
+#: How messages name the object in which Cluster Autoscaler reports its state.
+AUTOSCALER_STATUS: Final = "ConfigMap kube-system/cluster-autoscaler-status"
 
 
 def is_cluster_autoscaler(pod: JSON) -> bool:
