@@ -65,7 +65,10 @@ def _why_tainted(stored: JSON | None) -> str:
         )
     if stored and (text := _describe_finalizers(stored)):
         return text
-    return "the DeviceTaintRules were not deleted; check that kube-controller-manager is running"
+    return (
+        "the DeviceTaintRules were not deleted; check that kube-controller-manager is running, and "
+        "that no admission policy, webhook or finalizer blocks their deletion"
+    )
 
 
 def _operator_advice(maintenance: Maintenance) -> str:

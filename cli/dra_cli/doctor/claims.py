@@ -12,10 +12,12 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core.cluster import driver_pods, failed_recoveries, health, repair_phases, terminating
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
+from dra_core.cluster.rejections import pod_interfaces
+from dra_core.control.maintenance import RULE_PREFIX, TAINT_KEY
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
-from dra_core.model.devices import REMOVED_ATTRIBUTE, DeviceId
-from dra_core.model.taints import HELD_RULE_PREFIX, UNREGISTERED_KEY, Effect
+from dra_core.model.devices import REMOVED_ATTRIBUTE
+from dra_core.model.taints import HELD_RULE_PREFIX, UNREGISTERED_KEY, DeviceTaint, Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
@@ -32,6 +34,8 @@ from dra_core.wire.tables import ALLOCATION
 
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
 _NETWORK = re.compile(r"^dra\.net$|^sriovnetwork\.")
+#: Begins the name of every DeviceTaintRule that the operator creates.
+_OPERATOR_RULE_PREFIX = "dragoman-"
 #: How a container runtime says that no CDI file has a device.
 _UNRESOLVABLE = "unresolvable CDI devices"
 _CDI_ADVICE = (
@@ -120,7 +124,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
 
 def removed(view: View) -> Iterator[Finding]:
     marked = {d.id for d in view.devices() if d.device.attributes.get(REMOVED_ATTRIBUTE) is True}
-    marked -= _pod_interfaces(view)
+    marked -= pod_interfaces(view.cluster)
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view) if marked else ():
         if result.device_id in marked:
@@ -140,7 +144,7 @@ def no_longer_offered(view: View) -> Iterator[Finding]:
     }
     if not taints:
         return
-    interfaces = _pod_interfaces(view)
+    interfaces = pod_interfaces(view.cluster)
     lost: dict[tuple[str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view):
         if result.device_id in taints and result.device_id not in interfaces:
@@ -155,20 +159,12 @@ def no_longer_offered(view: View) -> Iterator[Finding]:
         yield Finding(Code.TAINTED_IN_USE, subject, text, advice)
 
 
-def _pod_interfaces(view: View) -> set[DeviceId]:
-    """Returns the unshared devices that may have moved into a pod's network namespace."""
-    interfaces = set()
-    for claim in view.cluster.objects.get("ResourceClaim", {}).values():
-        for entry in (claim.get("status") or {}).get("devices") or ():
-            if entry.get("networkData") is not None and not entry.get("shareID"):
-                interfaces.add(DeviceId(entry["driver"], entry["pool"], entry["device"]))
-    return interfaces
-
-
 def tainted(view: View) -> Iterator[Finding]:
+    """Reports devices in use whose claims do not tolerate a taint, and names its source."""
     taints_of = view.cluster.devices.taints_of
     taints = {device.id: own for device in view.devices() if (own := list(taints_of(device)))}
     found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    sources: dict[tuple[str, str, str], dict[str, str]] = defaultdict(dict)
     for result, claim in _allocated(view) if taints else ():
         for taint, rule in taints.get(result.device_id, ()):
             if rule.startswith(HELD_RULE_PREFIX):
@@ -180,12 +176,35 @@ def tainted(view: View) -> Iterator[Finding]:
             if taint.known_effect is not Effect.NONE and not tolerated and not needs_reboot:
                 key = result.driver, result.pool, f"{taint.key}:{taint.effect}"
                 found[key].append(f"{result.device} of claim {claim}")
+                source, advice = _source_and_advice(taint, rule)
+                sources[key][source] = advice
     for (driver, pool, name), devices in found.items():
-        text = f"devices in use have the taint {name}: {listed(devices)}"
-        advice = ""
-        if name.startswith(f"{UNREGISTERED_KEY}:"):
-            advice = "leave it: the driver lifts it once it has disk space and is registered"
+        advice_by_source = sources[driver, pool, name]
+        origin = listed(sorted(advice_by_source))
+        text = f"devices in use have the taint {name}: {listed(devices)}; it comes from {origin}"
+        advice = advice_by_source[min(advice_by_source)]
         yield Finding(Code.TAINTED_IN_USE, f"pool {pool} of driver {driver}", text, advice)
+
+
+def _source_and_advice(taint: DeviceTaint, rule: str) -> tuple[str, str]:
+    """Returns what has set a taint, and what to do. ``rule`` is "" for a taint in a slice."""
+    if taint.key == UNREGISTERED_KEY:
+        return (
+            "the driver",
+            "leave it: the driver lifts it once it has disk space and is registered",
+        )
+    if not rule:
+        return "the driver", "see the driver's log; if the device is faulty, run dra drain on it"
+    if taint.key == TAINT_KEY and rule.startswith(RULE_PREFIX):
+        advice = f"see why the pods remain: kubectl describe devicemaintenance {taint.value}"
+        return f"DeviceMaintenance {taint.value}", advice
+    if rule.startswith(_OPERATOR_RULE_PREFIX):
+        return f"DeviceTaintRule {rule}", "leave the rule to the operator, whose log has the cause"
+    advice = (
+        "if the rule is meant for these devices, move the pods with dra drain; otherwise narrow "
+        f"its deviceSelector: kubectl edit devicetaintrule {rule}"
+    )
+    return f"DeviceTaintRule {rule}", advice
 
 
 def unhealthy(view: View) -> Iterator[Finding]:

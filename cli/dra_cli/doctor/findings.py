@@ -61,7 +61,8 @@ class Code(enum.StrEnum):
     RULE_WITHOUT_DEVICES = "rule-without-devices"
     #: A DeviceTaintRule taints all devices.
     RULE_FOR_ALL_DEVICES = "rule-for-all-devices"
-    #: A DeviceTaintRule of a drain has outlived its DeviceMaintenance, as after a restore.
+    #: A DeviceTaintRule of a drain has outlived its DeviceMaintenance, as after a restore, or
+    #: because its deletion is denied.
     RULE_ORPHANED = "rule-orphaned"
     # Drivers and the operator
     #: The pod of a driver crashes, cannot start or is missing on a node.
@@ -161,6 +162,10 @@ class Code(enum.StrEnum):
 
 
 _ERROR, _WARNING, _INFO = Severity.ERROR, Severity.WARNING, Severity.INFO
+_DEAD_NODE: Final = (
+    "only if the node is powered off, free its devices with the taint "
+    "node.kubernetes.io/out-of-service (docs/operate/troubleshooting.md#a-node-is-powered-off)"
+)
 #: How bad each finding is, and what to do.
 _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.API_VERSION: (_ERROR, "upgrade to Kubernetes 1.34 or newer, or enable this API"),
@@ -176,7 +181,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     ),
     Code.NODE_CLOCK: (_WARNING, "synchronize the clocks: timedatectl set-ntp true"),
     Code.NODE_MISSING: (_WARNING, "delete the slices if the node does not return"),
-    Code.NODE_NOT_READY: (_WARNING, "repair the node: kubectl describe node"),
+    Code.NODE_NOT_READY: (_WARNING, f"repair the node (see kubectl describe node); {_DEAD_NODE}"),
     Code.DEVICE_PLUGIN: (_ERROR, "remove the device plugin or the DRA driver from the node"),
     Code.PLUGIN_BESIDE_DRIVER: (_WARNING, "run only one of them on the node, or split the devices"),
     Code.KUBELET_OLD: (_WARNING, "upgrade the node, or keep pods with claims off it"),
@@ -192,13 +197,22 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DRIVER_EMPTY: (_WARNING, "see the driver's log and settings: it has found no hardware"),
     Code.DEVICES_REJECTED: (
         _ERROR,
-        "correct the driver or roll it back; see its log",
+        (
+            "see the driver's log, and correct the driver or roll it back; if you have done "
+            "so, this finding may be outdated, and ends with its Event within about an hour"
+        ),
     ),
     Code.FIELDS_DROPPED: (
         _INFO,
         "enable the gate if pods need this feature or devices are missing",
     ),
-    Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
+    Code.DRIVER_SILENT: (
+        _WARNING,
+        (
+            "see the driver's log: it lacks hardware or permissions, or an admission policy "
+            "rejects its ResourceSlices"
+        ),
+    ),
     Code.HOST_WITH_AUTOSCALER: (
         _WARNING,
         (
@@ -230,14 +244,17 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     ),
     Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
     Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
-    Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
+    Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices with dra drain"),
     Code.ATTACHMENT_STUCK: (
         _ERROR,
         "check that the controller that attaches these devices is running, and see its log",
     ),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
     Code.RECOVERY_FAILED: (_WARNING, "see in the driver's log whether its retries still fail"),
-    Code.POD_OVERDUE: (_ERROR, "start the driver and the kubelet of that node, or see their logs"),
+    Code.POD_OVERDUE: (
+        _ERROR,
+        f"start the driver and the kubelet of that node, or see their logs; {_DEAD_NODE}",
+    ),
     Code.FORMER_PLUGIN: (_ERROR, "delete the pods that got the resource from the plugin"),
     Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its directory with --kubelet-root"),
     Code.KUBELET_STOPPED: (_ERROR, "start the kubelet: systemctl status kubelet"),

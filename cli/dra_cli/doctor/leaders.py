@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
@@ -10,6 +11,8 @@ from dra_core import times
 from dra_core.cluster import installed_programs
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, is_deleting
+
+_EXPIRED: Final = "was last renewed at"
 
 
 def missing(view: View) -> Iterator[Finding]:
@@ -33,6 +36,8 @@ def missing(view: View) -> Iterator[Finding]:
             advice = f"scale it up: {kubectl} scale deployment {name} --replicas=2"
         else:
             advice = f"see the logs of its pods, and: {kubectl} describe deployment {name}"
+            if problem.startswith(_EXPIRED):
+                advice += "; if that time advances, the leader's clock or yours is wrong"
         yield Finding(Code.OPERATOR_MISSING, f"Deployment {namespace}/{name}", text, advice)
 
 
@@ -48,5 +53,5 @@ def _lease_problem(lease: JSON | None, view: View) -> str:
         return f"was released at {renewed}"
     expiry = times.add_seconds(times.parse(renewed), spec.get("leaseDurationSeconds") or 0)
     if view.lasts([expiry]):
-        return f"was last renewed at {renewed}"
+        return f"{_EXPIRED} {renewed}"
     return ""

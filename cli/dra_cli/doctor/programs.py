@@ -13,7 +13,7 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core import times
 from dra_core.cluster import driver_pods, rejections
-from dra_core.control.maintenance import OPERATOR_LEASE, RULE_PREFIX
+from dra_core.control.maintenance import OPERATOR_LEASE
 from dra_core.errors import listed
 from dra_core.pools.pool_state import in_use
 from dra_core.wire import JSON
@@ -115,6 +115,7 @@ def operator(view: View) -> Iterator[Finding]:
                     text += "; is repair turned on (operator.repair.enabled)?"
             elif stopped and status.get("phase") not in _AT_REST:
                 text = f"waits for the operator, which has not renewed its Lease since {stopped}"
+                text += ", unless its clock or yours is wrong"
             else:
                 continue
             yield Finding(Code.OPERATOR_MISSING, f"{kind} {name}", text)
@@ -138,18 +139,3 @@ def policies(view: View) -> Iterator[Finding]:
         if (ready := condition_of(item, "Ready")).get("status") == "False":
             text = f"is not ready: {ready.get('message')}"
             yield Finding(Code.POLICY_NOT_READY, f"DeviceRepairPolicy {name}", text)
-
-
-def orphaned_rules(view: View) -> Iterator[Finding]:
-    """A restore drops the owners of rules. A maintenance that is restored too adopts its own."""
-    maintenances = {name for _, name in view.cluster.objects.get("DeviceMaintenance", {})}
-    for name, rule in view.cluster.devices.rules.by_key.items():
-        if not name.startswith(RULE_PREFIX) or rule.metadata.unknown.get("ownerReferences"):
-            continue
-        owner = rule.spec.taint.value
-        if owner in maintenances:
-            continue
-        created = rule.metadata.creation_timestamp
-        if created and view.lasts([created]):
-            text = f"keeps its device out for DeviceMaintenance {owner}, which was not found"
-            yield Finding(Code.RULE_ORPHANED, f"DeviceTaintRule {name}", text)

@@ -16,7 +16,7 @@ from dra_core.cluster.snapshot import namespace_of
 from dra_core.control.maintenance import RULE_PREFIX, TAINT_KEY
 from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
-from dra_core.model.taints import Effect
+from dra_core.model.taints import PROBE_RULE_PREFIX, Effect
 from dra_core.names import original_name
 from dra_core.pools.hardware import identities
 from dra_core.quantity import stored_quantity
@@ -198,6 +198,8 @@ def taint_rules(view: View) -> Iterator[Finding]:
         subject, taint = f"DeviceTaintRule {name}", rule.spec.taint
         if taint.key == TAINT_KEY and name.startswith(RULE_PREFIX):
             continue  # it holds its device until that is published again
+        if name.startswith(PROBE_RULE_PREFIX) and taint.known_effect is Effect.NONE:
+            continue  # it is meant to select nothing, and the operator deletes it
         if not selected[name]:
             text = "selects no published device"
             originals = ((d, d._replace(device=original_name(d.device))) for d in devices)

@@ -20,7 +20,10 @@ def unregistered_drivers(view: View) -> Iterator[Finding]:
         notes[driver][node] = note
     for driver, by_node in notes.items():
         text = f"cannot serve pods on {listed(sorted(by_node))}: {by_node[min(by_node)]}"
-        advice = "set driver.kubeletRoot to the kubelet's --root-dir, or see the kubelet's log"
+        advice = (
+            "after a reboot, wait two minutes; otherwise set driver.kubeletRoot to the kubelet's "
+            "--root-dir, or see the kubelet's log"
+        )
         yield Finding(Code.NOT_REGISTERED, f"driver {driver}", text, advice)
 
 

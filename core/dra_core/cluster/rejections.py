@@ -9,7 +9,7 @@ from typing import Final
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
-from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
+from dra_core.model.devices import REMOVED_ATTRIBUTE, Device, DeviceId
 from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.names import original_name
 from dra_core.wire import JSON
@@ -143,3 +143,16 @@ def is_removed(device: Device, driver: str) -> bool:
     if UNREGISTERED_KEY in keys:
         return True
     return REMOVED_ATTRIBUTE in device.attributes or f"{driver}/removed" in keys
+
+
+def pod_interfaces(cluster: ClusterSnapshot) -> set[DeviceId]:
+    """Returns the unshared devices that may have moved into a pod's network namespace.
+
+    Their driver no longer sees them, so they look removed although they are healthy.
+    """
+    interfaces = set()
+    for claim in cluster.objects.get("ResourceClaim", {}).values():
+        for entry in (claim.get("status") or {}).get("devices") or ():
+            if entry.get("networkData") is not None and not entry.get("shareID"):
+                interfaces.add(DeviceId(entry["driver"], entry["pool"], entry["device"]))
+    return interfaces

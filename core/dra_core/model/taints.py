@@ -16,6 +16,8 @@ UNREGISTERED_KEY: Final = "dragoman.internal/unregistered"
 #: Begins the name of a rule for a sound device that is attached to one node and wanted on another.
 #: Every release deletes expired rules with this prefix, so a rollback leaves none behind.
 HELD_RULE_PREFIX: Final = "dragoman-hold-"
+#: Begins the name of the harmless rule with which the operator tests whether Kubernetes evicts.
+PROBE_RULE_PREFIX: Final = "dragoman-probe-"
 
 
 class Effect(enum.Enum):

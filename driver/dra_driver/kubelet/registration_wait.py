@@ -74,7 +74,7 @@ class RegistrationWait:
         if self._timeout:
             effect = f"it offers no devices, at the latest {self._timeout:g} s after its start"
         return (
-            f"no kubelet has registered this driver, so {effect}; check that the kubelet's "
-            f"--root-dir is {self._kubelet_root}, or else set driver.kubeletRoot or distribution "
-            "in the chart (the flag --kubelet-root)"
+            f"no kubelet has registered this driver, so {effect}; after a reboot, wait two "
+            f"minutes; otherwise check that the kubelet's --root-dir is {self._kubelet_root}, or "
+            "else set driver.kubeletRoot or distribution in the chart (the flag --kubelet-root)"
         )

@@ -8,6 +8,7 @@ from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
 from dra_core.model.objects import Condition
+from dra_core.model.taints import PROBE_RULE_PREFIX
 from dra_core.wire import tables
 from dra_operator.eviction.rule_conditions import TYPE
 from dra_operator.process import installation
@@ -16,7 +17,6 @@ from dra_operator.process.resources import RULES, PathResolver, api_version, col
 from dra_service.kube.client import APPLY, JSON, ApiClient
 from dra_service.kube.snapshots import list_objects
 
-PROBE_PREFIX: Final = "dragoman-probe-"
 #: Test rules select the devices of this driver, which cannot exist (RFC 2606). Without a selector
 #: the scheduler of Kubernetes 1.36 would apply them to all devices.
 _NO_DRIVER: Final = "dragoman-probe.invalid"
@@ -41,7 +41,7 @@ class ProbeRuleClient(_RuleClient):
     """Creates, reads and deletes the test rules of ``--mode=auto``."""
 
     def create(self) -> str:
-        name = f"{PROBE_PREFIX}{os.urandom(6).hex()}"
+        name = f"{PROBE_RULE_PREFIX}{os.urandom(6).hex()}"
         spec = {
             "deviceSelector": {"driver": _NO_DRIVER},
             "taint": {"key": "dragoman/probe", "effect": "None"},
@@ -60,7 +60,7 @@ class ProbeRuleClient(_RuleClient):
     def list_names(self) -> list[str]:
         rules = list_objects(self._api, self._collection(), "DeviceTaintRule")
         names = (str(rule["metadata"]["name"]) for rule in rules)
-        return [name for name in names if name.startswith(PROBE_PREFIX)]
+        return [name for name in names if name.startswith(PROBE_RULE_PREFIX)]
 
 
 class RuleStatusClient(_RuleClient):

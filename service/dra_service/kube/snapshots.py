@@ -271,6 +271,7 @@ def _read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) 
         except ApiNotFound:
             continue
         except ApiForbidden:
+            cluster.unlisted.add(kind)
             notice(f"not allowed to list {path.rpartition('/')[2]}: the operator is not checked")
             break
     if cluster.objects.keys() & {"DeviceMaintenance", "DeviceRepairPolicy"}:

@@ -56,6 +56,14 @@ def test_an_installed_operator_without_a_leader(embedded_api, config, lease):
     assert command_line.dra("doctor", "--kubeconfig", config).status == 0, "it is just installed"
 
 
+@pytest.mark.variation
+def test_a_slow_clock_is_named_as_a_cause_of_an_expired_lease(embedded_api, config):
+    create_lease(embedded_api, renewTime=LONG_AGO)
+    install_operator(embedded_api)
+    (finding,) = findings(config)
+    assert "the leader's clock" in finding["fix"]
+
+
 @pytest.mark.parametrize(
     "container",
     [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -21,6 +22,7 @@ from dra_core.repair import device_repair, repair_policy
 from dra_sandbox.sandbox import NodeFolders, Sandbox
 from dra_testing import command_line, operator_harness
 from dra_testing.command_line import resource
+from dra_testing.fault_proxy import FaultProxy
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from testcluster import kubeconfig as kubeconfigs
 from testcluster.api import Api
@@ -192,8 +194,8 @@ def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
     api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
     drain = {**maintenance.KIND, "metadata": {"name": "restored"}}
     api.ok("POST", maintenance.PATH, drain | {"spec": {"devices": [{"driver": "a.io"}]}})
-    owner = {**maintenance.KIND, "name": "just-deleted", "uid": "1"}
-    for name, owners in (("restored", []), ("lost", []), ("just-deleted", [owner])):
+    owner = {**maintenance.KIND, "name": "not-collected", "uid": "1"}
+    for name, owners in (("restored", []), ("lost", []), ("not-collected", [owner])):
         taint = {"key": maintenance.TAINT_KEY, "value": name, "effect": "NoSchedule"}
         rule = {
             "metadata": {"name": f"dragoman-maintenance-{name}", "ownerReferences": owners},
@@ -205,8 +207,13 @@ def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
 
     assert codes(report) == {
         ("rule-orphaned", "DeviceTaintRule dragoman-maintenance-lost"),
+        ("rule-orphaned", "DeviceTaintRule dragoman-maintenance-not-collected"),
         ("operator-missing", "DeviceMaintenance restored"),
     }
+    assert str(report).count("no admission policy") == 1
+    with contextlib.closing(FaultProxy(tmp_path / "config", tmp_path)) as proxy:
+        proxy.add(lambda call: call.path.endswith("/devicemaintenances"), status=403)
+        assert codes(on_cluster(proxy.kubeconfig)[0]) == set()
 
 
 @pytest.mark.variation

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from dra_core import times
+from dra_core.control.maintenance import KIND, TAINT_KEY
 from dra_testing.command_line import claim_of, dra, resource, resource_slice
 
 DRIVER = "gpu.example.com"
@@ -157,3 +158,49 @@ def test_a_disabled_feature_is_named_without_an_error_for_each_device():
     )
     assert fix == "fix: enable the gate if pods need this feature or devices are missing"
     assert doctor(SLICE, rejection("DRANodeAllocatableResources")).out.count("Invalid value") == 1
+
+
+def rule(name, selector=DEVICE, owners=(), **taint):
+    spec = {"deviceSelector": selector, "taint": {"key": "a.io/b", "effect": "NoSchedule"} | taint}
+    return resource(
+        "DeviceTaintRule", name, spec, creationTimestamp=ago(90), ownerReferences=owners
+    )
+
+
+OWNER = {**KIND, "name": "fan", "uid": "1"}
+DRAIN_RULE = rule("dragoman-maintenance-1", owners=[OWNER], key=TAINT_KEY, value="fan")
+FAULTY = {"name": "gpu-0", "taints": [{"key": f"{DRIVER}/unhealthy", "effect": "NoSchedule"}]}
+
+
+@pytest.mark.parametrize(
+    ("objects", "source", "advice"),
+    [
+        ([SLICE, DRAIN_RULE], "DeviceMaintenance fan", "kubectl describe devicemaintenance fan"),
+        ([SLICE, rule("wide")], "DeviceTaintRule wide", "kubectl edit devicetaintrule wide"),
+        ([resource_slice("n1", FAULTY)], "the driver", "dra drain"),
+    ],
+)
+def test_the_source_of_a_taint_decides_the_advice(objects, source, advice):
+    finding, fix, _ = doctor(*objects, claim()).rows
+    assert f"it comes from {source} [tainted-in-use]" in finding
+    assert advice in fix
+
+
+def test_a_rule_is_no_orphan_because_the_files_lack_maintenances():
+    assert doctor(SLICE, DRAIN_RULE).rows == ["no problems"]
+
+
+@pytest.mark.parametrize(("name", "is_reported"), [("dragoman-probe-1", False), ("mine", True)])
+def test_the_operators_probe_may_select_nothing(name, is_reported):
+    unused = rule(name, {"driver": "dragoman-probe.invalid"}, effect="None")
+    assert ("rule-without-devices" in doctor(SLICE, unused).out) is is_reported
+
+
+def test_the_advice_for_a_dead_node_names_the_taint_that_frees_its_devices():
+    ready = {"type": "Ready", "status": "Unknown", "lastTransitionTime": ago(60)}
+    node = resource("Node", "n1", {}, "v1", status={"conditions": [ready]})
+    deleted = pod(nodeName="n1")
+    deleted["metadata"]["deletionTimestamp"] = ago(50)
+    text = doctor(SLICE, node, deleted, claim()).out
+    assert "[pod-overdue]" in text
+    assert text.count("powered off, free its devices with the taint node.kubernetes.io/out-of") == 2
