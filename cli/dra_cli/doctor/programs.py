@@ -34,10 +34,9 @@ class Installation:
 
 def installations(view: View) -> list[Installation]:
     groups: dict[str, list[JSON]] = defaultdict(list)
-    for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
+    for pod in view.cluster.objects.get("Pod", {}).values():
         if driver_pods.is_driver(pod) and node_of(pod):
-            owner = (pod["metadata"].get("ownerReferences") or [{"kind": "Pod", "name": name}])[0]
-            groups[f"{owner['kind']} {namespace}/{owner['name']}"].append(pod)
+            groups[driver_pods.installation_of(pod)].append(pod)
     known = view.cluster.drivers()
     named = {subject: driver_pods.named_drivers(pods[0], known) for subject, pods in groups.items()}
     others = frozenset(known.difference(*named.values()))

@@ -64,6 +64,15 @@ def named_drivers(pod: JSON, known: Collection[str]) -> frozenset[str]:
     return frozenset(exact or filter(is_in_image, known))
 
 
+def installation_of(pod: JSON) -> str:
+    """Returns the pod's owner, such as ``DaemonSet kube-system/gpu``, or else the pod itself."""
+    metadata = pod["metadata"]
+    namespace = metadata.get("namespace") or "default"
+    if owners := metadata.get("ownerReferences"):
+        return f"{owners[0]['kind']} {namespace}/{owners[0]['name']}"
+    return f"Pod {namespace}/{metadata['name']}"
+
+
 def is_running(pod: JSON) -> bool:
     return phase_of(pod) == "Running" and all("waiting" not in s for s in container_states(pod))
 

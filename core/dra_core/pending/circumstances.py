@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of, repelled_by
@@ -56,18 +56,22 @@ def stopped_drivers(
 
     ``with_devices`` selects the nodes on which the failing driver still has devices instead.
     """
-    failing = [
-        pod
-        for pod in places.fleet.pods
-        if driver_pods.is_driver(pod) and node_of(pod) in places.nodes and driver_pods.failure(pod)
-    ]
+    all_pods = list(filter(driver_pods.is_driver, places.fleet.pods))
+    failing = [pod for pod in all_pods if node_of(pod) in places.nodes and driver_pods.failure(pod)]
     if not failing:
         return
     known = cluster.drivers()
     offering = rejections.offering_nodes(cluster)
+    samples = {driver_pods.installation_of(pod): pod for pod in all_pods}
     missed = []
     for pod in failing:
-        drivers = driver_pods.named_drivers(pod, known) or known
+        drivers = driver_pods.named_drivers(pod, known)
+        if not drivers and with_devices:
+            continue  # the node's devices may be those of another driver
+        if not drivers and known:
+            drivers = frozenset(known) - _drivers_of_others(pod, samples, known)
+            if not drivers:
+                continue
         present = {driver for driver in drivers if (driver, node_of(pod)) in offering}
         concerned = present if with_devices else drivers - present
         if not drivers or any(may_select(findings, driver, cluster) for driver in concerned):
@@ -80,6 +84,15 @@ def stopped_drivers(
             f"{'/'.join(key_of(missed[0]))}: {driver_pods.failure(missed[0])}"
         )
         yield Finding(Code.DRIVER_MISSING, text, {"nodes": nodes})
+
+
+def _drivers_of_others(pod: JSON, samples: Mapping[str, JSON], known: Collection[str]) -> set[str]:
+    """Returns the drivers that other DaemonSets run. ``samples`` has one pod of each DaemonSet."""
+    drivers: set[str] = set()
+    for installation, sample in samples.items():
+        if installation != driver_pods.installation_of(pod):
+            drivers |= driver_pods.named_drivers(sample, known)
+    return drivers
 
 
 def pauses(places: Places) -> Iterator[Finding]:

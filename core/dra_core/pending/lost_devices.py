@@ -38,7 +38,7 @@ def before_advice(
         *_vanished_pools(findings, places, cluster),
     ]
     faults += (fault for fault in stopped if not reported.issuperset(fault.facts["nodes"]))
-    faults += _removed_devices(claims, places)
+    faults += _removed_devices(claims, places, cluster)
     others = [item for item in findings if item.code not in _FAULTS]
     if not faults:
         return _suggesting_doctor(others)
@@ -85,8 +85,12 @@ def _vanished_pools(
             continue
         if all(other.id[0] != driver for other in places.devices.pools_for(places.nodes[pool])):
             nodes_by_driver[driver].append(pool)
-    for driver, nodes in nodes_by_driver.items():
-        if circumstances.may_select(findings, driver, cluster):
+    if not nodes_by_driver:
+        return
+    hidden_pools = {device.pool_id for device in rejections.pod_interfaces(cluster)}
+    for driver, pools in nodes_by_driver.items():
+        nodes = [pool for pool in pools if (driver, pool) not in hidden_pools]
+        if nodes and circumstances.may_select(findings, driver, cluster):
             text = (
                 f"driver {driver} has devices in use on {listed(nodes)}, but no ResourceSlice "
                 "there, so it may have stopped; run dra doctor"
@@ -94,7 +98,9 @@ def _vanished_pools(
             yield Finding(Code.DRIVER_MISSING, text, {"driver": driver, "nodes": nodes})
 
 
-def _removed_devices(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
+def _removed_devices(
+    claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot
+) -> Iterator[Finding]:
     """Finds requested devices that are only published because a claim still has them."""
     removed = [
         device
@@ -102,9 +108,14 @@ def _removed_devices(claims: Sequence[Claim], places: Places) -> Iterator[Findin
         for device in pool.devices
         if rejections.is_removed(device.device, device.id.driver) and any(places.of(device))
     ]
+    if not removed:
+        return
+    interfaces = rejections.pod_interfaces(cluster)
     groups = defaultdict(list)
     for device in idle_nodes.requested_among(removed, claims, places):
         is_unregistered = any(taint.key == UNREGISTERED_KEY for taint in device.device.taints)
+        if device.id in interfaces and not is_unregistered:
+            continue
         groups[device.id.driver, is_unregistered].append(device)
     for (driver, is_unregistered), devices in groups.items():
         nodes = sorted({device.node_selection[0] or "" for device in devices} - {""})

@@ -60,6 +60,30 @@ def test_a_removed_device_of_another_class_is_not_blamed(explain):
     assert text.index("dra doctor") < text.index(DELETE)
 
 
+@pytest.mark.parametrize("published", [node("n2", tainted(f"{GPU}/removed")), node("n2")[:1]])
+def test_an_interface_that_has_moved_into_its_pod_is_not_lost(explain, published):
+    user = running("b", "n2/gpu-0")
+    (claim,) = (item for item in user if item["kind"] == "ResourceClaim")
+    entry = {"driver": GPU, "pool": "n2", "device": "gpu-0"}
+    claim["status"]["devices"] = [entry | {"networkData": {"interfaceName": "net1"}}]
+    text = explain(*FULL, *published, *user)
+    assert "note that" not in text
+    assert DELETE in text
+
+
+@pytest.mark.parametrize("second_node", [[*node("n2", 1), *USER], node("n2")[:1]])
+def test_an_unknown_driver_that_never_started_is_not_blamed(explain, second_node):
+    healthy = pod("gpu-driver", pod_spec(nodeName="n1", resourceClaims=[]), phase="Running")
+    healthy["draDrivers"] = [GPU]
+    text = explain(*FULL, *second_node, healthy, DRIVER | {"draDrivers": []})
+    assert "does not run" not in text
+    assert DELETE in text
+
+
+def test_an_unknown_driver_is_blamed_if_no_other_pod_runs_the_requested_one(explain):
+    assert "does not run on n2" in explain(*FULL, *node("n2")[:1], DRIVER | {"draDrivers": []})
+
+
 @pytest.mark.parametrize("counts", [[8], [4, 4], [8, 1]])
 def test_doctor_is_suggested_once_before_a_lower_count(explain, counts):
     requests = [request(f"r{number}", count=count) for number, count in enumerate(counts)]
