@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from dra_cli.doctor import programs, reboots
-from dra_cli.doctor.findings import Code, Finding
+from dra_cli.doctor.findings import HOW_TO_MOVE_PODS, Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core.cluster import driver_pods, failed_recoveries, health, repair_phases, terminating
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
@@ -152,7 +152,7 @@ def no_longer_offered(view: View) -> Iterator[Finding]:
             lost[subject, taints[result.device_id]].append(f"{result.device} of claim {claim}")
     advice = (
         "see the driver's log and options, and the node's kernel log; if the hardware is gone, "
-        "move the pods to other devices"
+        f"move the pods to other devices: {HOW_TO_MOVE_PODS}"
     )
     for (subject, taint_name), devices in lost.items():
         text = f"the driver no longer offers devices in use (taint {taint_name}): {listed(devices)}"

@@ -166,6 +166,13 @@ _DEAD_NODE: Final = (
     "only if the node is powered off, free its devices with the taint "
     "node.kubernetes.io/out-of-service (docs/operate/troubleshooting.md#a-node-is-powered-off)"
 )
+_TROUBLESHOOTING: Final = "docs/operate/troubleshooting.md"
+#: Deleting pods is not enough if their replacements join the same claim.
+HOW_TO_MOVE_PODS: Final = f"{_TROUBLESHOOTING}#move-pods-to-other-devices"
+_REMOVE_PLUGIN_OR_DRIVER: Final = (
+    "stop the workloads of the plugin or the driver before you remove it from the node; follow "
+    f"{_TROUBLESHOOTING}#a-device-plugin-runs-beside-a-driver"
+)
 #: How bad each finding is, and what to do.
 _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.API_VERSION: (_ERROR, "upgrade to Kubernetes 1.34 or newer, or enable this API"),
@@ -173,7 +180,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.POOL_INCOMPLETE: (_ERROR, "see the driver's log: it stopped while it published the pool"),
     Code.POOL_INVALID: (_ERROR, "update the driver, or report this to its vendor"),
     Code.POOL_OF_SEVERAL_NODES: (_ERROR, "name each node's pool after the node"),
-    Code.PUBLISHED_TWICE: (_WARNING, "exclude the device in the configuration of one driver"),
+    Code.PUBLISHED_TWICE: (
+        _WARNING,
+        "exclude the device in the configuration of a driver through which no pod uses it",
+    ),
     Code.CARDS_MISSING: (_WARNING, "unless it is built so, see its kernel log for a lost card"),
     Code.DEVICES_MISSING: (
         _WARNING,
@@ -182,14 +192,20 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.NODE_CLOCK: (_WARNING, "synchronize the clocks: timedatectl set-ntp true"),
     Code.NODE_MISSING: (_WARNING, "delete the slices if the node does not return"),
     Code.NODE_NOT_READY: (_WARNING, f"repair the node (see kubectl describe node); {_DEAD_NODE}"),
-    Code.DEVICE_PLUGIN: (_ERROR, "remove the device plugin or the DRA driver from the node"),
-    Code.PLUGIN_BESIDE_DRIVER: (_WARNING, "run only one of them on the node, or split the devices"),
+    Code.DEVICE_PLUGIN: (_ERROR, _REMOVE_PLUGIN_OR_DRIVER),
+    Code.PLUGIN_BESIDE_DRIVER: (_WARNING, f"split the devices, or {_REMOVE_PLUGIN_OR_DRIVER}"),
     Code.KUBELET_OLD: (_WARNING, "upgrade the node, or keep pods with claims off it"),
     Code.ROLLOUT_HANGS: (_ERROR, "let the strategy remove an old pod first: maxUnavailable: 1"),
-    Code.PODS_NOT_CREATED: (_WARNING, "follow the message; for a quota, raise it or remove pods"),
+    Code.PODS_NOT_CREATED: (
+        _WARNING,
+        "follow the message; for a quota, raise it or scale down other workloads",
+    ),
     Code.CLASS_EMPTY: (_INFO, "install the driver, or correct the selector: dra cel"),
     Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
-    Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),
+    Code.RULE_WITHOUT_DEVICES: (
+        _WARNING,
+        "keep the rule if its device may return; otherwise correct its deviceSelector, or delete it",
+    ),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
     Code.RULE_ORPHANED: (_WARNING, "delete the rule, if its device is to be used again"),
     Code.DRIVER_DOWN: (_ERROR, "see the driver's log, and the Events of its pod"),
@@ -234,15 +250,30 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CARD_MOVED: (_WARNING, "drain the card on its new node, or test it: dra repair start"),
     Code.RESET_HANGS: (_ERROR, "reboot the node"),
     Code.NODE_PAUSED: (Severity.INFO, "nothing; they come back after the reset or its time limit"),
-    Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
-    Code.ALLOCATED_TWICE: (_ERROR, "delete the pods of one claim; do two schedulers allocate?"),
-    Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
+    Code.CLAIM_UNUSED: (
+        _WARNING,
+        "get kube-controller-manager running, or see its log; delete the claim only if no "
+        "workload needs it",
+    ),
+    Code.ALLOCATED_TWICE: (
+        _ERROR,
+        "check whether two schedulers allocate, and move the pods of one claim, preferably those "
+        f"that have not started: {HOW_TO_MOVE_PODS}",
+    ),
+    Code.CLAIM_DELETED: (
+        _WARNING,
+        "if pods use it, save its spec, stop them, and create it again "
+        f"({_TROUBLESHOOTING}#recreate-a-claim-that-is-in-use); otherwise check its finalizers",
+    ),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
     Code.DEVICE_UNLISTED: (
         Severity.INFO,
         "nothing if the driver hides devices in use; else see its log",
     ),
-    Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
+    Code.DEVICE_REMOVED: (
+        _ERROR,
+        f"plug the device in again, or move its pods: {HOW_TO_MOVE_PODS}",
+    ),
     Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices with dra drain"),
     Code.ATTACHMENT_STUCK: (
@@ -265,12 +296,19 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
         _ERROR,
         "set enable_cdi, add to the directories in cdi_spec_dirs, and restart containerd",
     ),
-    Code.CDI_INVALID: (_ERROR, "delete the file, or restart the program that wrote it"),
-    Code.CDI_CONFLICT: (_ERROR, "delete one of the files"),
-    Code.RECORD_DAMAGED: (_WARNING, "run dra state verify and repair, and check the disk"),
+    Code.CDI_INVALID: (
+        _ERROR,
+        "restart the program that wrote it; delete the file only if that program is gone",
+    ),
+    Code.CDI_CONFLICT: (
+        _ERROR,
+        "remove these devices from the outdated file; if it has no others, move it out of the "
+        "directory",
+    ),
+    Code.RECORD_DAMAGED: (_WARNING, "check the disk, and run: dra state repair --yes DIRECTORY"),
     Code.CLAIM_FORGOTTEN: (
         _WARNING,
-        "if the devices are unused, run: dra state repair --forget UID --yes DIRECTORY",
+        "once no container uses its devices, run: dra state repair --forget UID --yes DIRECTORY",
     ),
 }
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_core import names
-from dra_core.claims import checkpoints
+from dra_core.claims import cdi, checkpoints
 from dra_core.errors import DraError, InvalidObject, listed
 from dra_core.model.claims import Claim
 
@@ -180,7 +180,7 @@ def _repair_command(node: NodeFolders, record: PurePath, *flags: str) -> str:
     plugin = record.parent.parent
     command = ["dra", "state", "repair", *flags, "--yes", str(plugin)]
     for path in node.cdi_files:
-        if path.name.startswith(f"k8s.{plugin.name}-claim_"):
+        if cdi.claim_of_file(names.DriverName(plugin.name), path.name):
             command.append(f"--cdi-dir={path.parent}")
             break
     return shlex.join(command)

@@ -50,7 +50,7 @@ class Code(enum.StrEnum):
     #: Fix: enable it.
     FEATURE_GATE = "feature-gate"
     #: A claim uses the device.
-    #: Fix: rule out lost devices with `dra doctor`; then wait, or delete the pod of that claim.
+    #: Fix: rule out lost devices with `dra doctor`; then wait, or stop the workload of that claim.
     IN_USE = "in-use"
     #: The device is tainted.
     #: Fix: ask why; tolerate the taint if the pod can live with it.
@@ -119,13 +119,13 @@ class Code(enum.StrEnum):
     #: Fix: see the message.
     ALLOCATOR_ERROR = "allocator-error"
     #: A device is in use, and its driver does not publish it meanwhile.
-    #: Fix: wait, or delete the pod that uses it.
+    #: Fix: wait, or stop the workload that uses it.
     IN_USE_UNPUBLISHED = "in-use-unpublished"
     #: A claim that no pod uses any more keeps devices that the pod needs.
     #: Fix: see the message; is kube-controller-manager running?
     CLAIM_LEFT_OVER = "claim-left-over"
     #: A device plugin offers the extended resource on these nodes, and too little of it is left.
-    #: Fix: wait, or delete a pod that uses it.
+    #: Fix: wait, or scale down a workload that uses it.
     DEVICE_PLUGIN = "device-plugin"
     #: A higher priority does not take devices away from other pods.
     NO_PREEMPTION = "no-preemption"
@@ -203,7 +203,7 @@ class Code(enum.StrEnum):
     #: A LimitRange or RuntimeClass adds something to the pod that decides where it fits.
     ADMISSION = "admission"
     #: A ResourceQuota of the namespace leaves no room for the pod or its claims.
-    #: Fix: raise the quota, or delete pods or claims of the namespace.
+    #: Fix: raise the quota, scale down workloads of the namespace, or delete its unused claims.
     QUOTA = "quota"
     #: The controller of the workload fails to create pods.
     #: Fix: see the message.
