@@ -13,7 +13,7 @@ from dra_core.control import maintenance
 from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Group, Maintenance, Selector
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint, Effect
+from dra_core.model.taints import NO_FAULTS, UNREGISTERED_KEY, DeviceTaint, Effect
 from dra_core.pools.cards import Card, spelling
 from dra_core.pools.taints import EffectiveTaint, single_device
 from dra_core.repair.latches import cordon_kind
@@ -28,8 +28,6 @@ from dra_operator.cache.pools import PoolState
 
 #: Keys of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
-#: By these taints a driver only says which layouts cannot be used now, or that it is unregistered.
-NO_FAULTS: Final = ("gpu.amd.com/memory-partition-conflict", UNREGISTERED_KEY)
 _CORDONED: Final = maintenance.Phase.CORDONED.value
 
 

@@ -15,7 +15,7 @@ from dra_core import times
 from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.maintenance import TAINT_KEY, Selector
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import DeviceTaint, Effect
+from dra_core.model.taints import NO_FAULTS, DeviceTaint, Effect
 from dra_core.pools.cards import Card
 from dra_core.repair import latches, pauses, repair_pods, repair_steps
 from dra_core.repair.repair_pods import Role
@@ -27,7 +27,7 @@ from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.repair import lost_cards, pod_results
 from dra_operator.repair.actions import CreateMaintenance, EvictClient, Step
-from dra_operator.repair.card_state import NO_FAULTS, CardState
+from dra_operator.repair.card_state import CardState
 from dra_operator.repair.nodes import NodePods, NodeState, is_ready
 from dra_operator.repair.observed import Observed
 

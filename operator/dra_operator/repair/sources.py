@@ -12,7 +12,7 @@ from dra_core import times
 from dra_core.control.maintenance import Selector
 from dra_core.errors import counted, printable
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import HELD_RULE_PREFIX, Effect
+from dra_core.model.taints import HELD_RULE_PREFIX, NO_FAULTS, Effect
 from dra_core.pools.taints import EffectiveTaint
 from dra_core.repair import device_repair
 from dra_core.repair.latches import Latch
@@ -21,7 +21,6 @@ from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Remedy
 from dra_operator.cache.pools import PoolId, StoredPool
 from dra_operator.repair import alerts, latching
-from dra_operator.repair.card_state import NO_FAULTS
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.faults import Symptom, Target
 from dra_operator.repair.fleet import Fleet, Layouts
