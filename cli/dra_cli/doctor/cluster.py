@@ -11,6 +11,7 @@ from dra_cli.doctor import (
     autoscaler,
     bare_nodes,
     claims,
+    idle_faults,
     leaders,
     missing_cards,
     missing_features,
@@ -21,6 +22,7 @@ from dra_cli.doctor import (
     registration,
     repairs,
     stopped_drivers,
+    unready_drivers,
     updates,
 )
 from dra_cli.doctor.findings import Code, Finding
@@ -52,8 +54,11 @@ CHECKS: Final = (
     Check(published.old_kubelets, "the versions of kubelets", ("Node",)),
     Check(published.classes, "DeviceClasses"),
     Check(published.taint_rules, "DeviceTaintRules"),
+    Check(idle_faults.unhealthy, "unused devices that are unhealthy"),
+    Check(idle_faults.tainted_by_vendor, "unused devices with a vendor's taint"),
     Check(stopped_drivers.failing_pods, "drivers that do not run", ("Pod",), since=2),
     Check(stopped_drivers.missing_pods, "nodes without a driver's pod", ("Pod", "Node"), since=2),
+    Check(unready_drivers.still_offering, "drivers that are not ready", ("Pod", "Node"), since=2),
     Check(stopped_drivers.awaited, "drivers for which pods wait", ("Pod",)),
     Check(bare_nodes.awaited, "nodes without the devices of their peers", ("Pod", "Node")),
     Check(programs.empty_drivers, "drivers without devices"),

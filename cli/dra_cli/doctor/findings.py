@@ -39,6 +39,11 @@ class Code(enum.StrEnum):
     CARDS_MISSING = "cards-missing"
     #: Pods wait for a kind of device, and a node that should have one publishes none.
     DEVICES_MISSING = "devices-missing"
+    #: Unused devices have the taint `DRIVER/unhealthy`, and are under no drain or repair.
+    DEVICES_FAULTY = "devices-faulty"
+    #: Unused devices have a vendor's NoSchedule or NoExecute taint in their slice, and are under no
+    #: drain or repair.
+    DEVICES_TAINTED = "devices-tainted"
     #: The clock of a node differs from that of the API server by more than 30 s.
     NODE_CLOCK = "node-clock"
     #: Slices belong to a node that does not exist.
@@ -67,6 +72,8 @@ class Code(enum.StrEnum):
     # Drivers and the operator
     #: The pod of a driver crashes, cannot start or is missing on a node.
     DRIVER_DOWN = "driver-down"
+    #: The pod of a driver stays unready on a ready node, while its devices are still offered.
+    DRIVER_UNREADY = "driver-unready"
     #: The DaemonSet of a driver selects no node, or pods wait for a driver without ResourceSlices.
     DRIVER_NOWHERE = "driver-nowhere"
     #: A driver has ResourceSlices, but no device in any of them.
@@ -189,6 +196,11 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
         _WARNING,
         "see whether the driver's DaemonSet selects and tolerates the node, and its log there",
     ),
+    Code.DEVICES_FAULTY: (
+        _WARNING,
+        "find the fault in the driver's log, and repair the devices; the driver lifts its taint",
+    ),
+    Code.DEVICES_TAINTED: (_INFO, "look up the taint in the vendor's manual: it may mean a fault"),
     Code.NODE_CLOCK: (_WARNING, "synchronize the clocks: timedatectl set-ntp true"),
     Code.NODE_MISSING: (_WARNING, "delete the slices if the node does not return"),
     Code.NODE_NOT_READY: (_WARNING, f"repair the node (see kubectl describe node); {_DEAD_NODE}"),
@@ -209,6 +221,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
     Code.RULE_ORPHANED: (_WARNING, "delete the rule, if its device is to be used again"),
     Code.DRIVER_DOWN: (_ERROR, "see the driver's log, and the Events of its pod"),
+    Code.DRIVER_UNREADY: (_WARNING, "see the driver's log"),
     Code.DRIVER_NOWHERE: (_WARNING, "label the nodes, or correct its selectors and tolerations"),
     Code.DRIVER_EMPTY: (_WARNING, "see the driver's log and settings: it has found no hardware"),
     Code.DEVICES_REJECTED: (
