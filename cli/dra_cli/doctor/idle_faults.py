@@ -9,7 +9,6 @@ from typing import Final
 from dra_cli.doctor import reboots
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
-from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cluster import repair_phases
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.errors import listed
@@ -22,22 +21,26 @@ _OWN_TAINTS: Final = (TAINT_NAME, "removed", "replaced")
 
 
 def unhealthy(view: View) -> Iterator[Finding]:
-    """Reports unused devices with the taint ``DRIVER/unhealthy``, once for each pool."""
-    by_pool: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for device, taint in _unattended_taints(view):
+    """Reports unused devices with the taint ``DRIVER/unhealthy``, once for each pool.
+
+    Intel's Gaudi driver sets that taint through a DeviceTaintRule.
+    """
+    by_pool: dict[tuple[str, str], dict[DeviceId, str]] = defaultdict(dict)
+    for device, taint, rule in _unattended_taints(view):
         if _is_named(taint, device, TAINT_NAME):
             fault = f" ({taint.value})" if taint.value else ""
-            by_pool[device.pool_id].append(device.device + fault)
+            source = f" by DeviceTaintRule {rule}" if rule else ""
+            by_pool[device.pool_id].setdefault(device, device.device + fault + source)
     for (driver, pool), devices in by_pool.items():
-        text = f"the driver has tainted unused devices as unhealthy: {listed(devices)}"
+        text = f"unused devices are tainted as unhealthy: {listed(devices.values())}"
         yield Finding(Code.DEVICES_FAULTY, f"pool {pool} of driver {driver}", text)
 
 
 def tainted_by_vendor(view: View) -> Iterator[Finding]:
-    """Reports unused devices with other taints of their driver, which need not mean a fault."""
+    """Reports unused devices with other taints in their slice, which need not mean a fault."""
     by_driver: dict[str, dict[DeviceId, str]] = defaultdict(dict)
-    for device, taint in _unattended_taints(view):
-        if taint.known_effect is Effect.NONE or taint.key in NO_FAULTS:
+    for device, taint, rule in _unattended_taints(view):
+        if rule or taint.known_effect is Effect.NONE or taint.key in NO_FAULTS:
             continue
         if taint.key == reboots.LOST_TAINT:
             continue  # that has a finding of its own
@@ -52,20 +55,18 @@ def _is_named(taint: DeviceTaint, device: DeviceId, name: str) -> bool:
     return taint.key.lower() == f"{device.driver.lower()}/{name}"
 
 
-def _unattended_taints(view: View) -> Iterator[tuple[DeviceId, DeviceTaint]]:
-    """Yields the lasting taints in slices, for devices without a claim, a drain or a repair."""
+def _unattended_taints(view: View) -> Iterator[tuple[DeviceId, DeviceTaint, str]]:
+    """Yields each lasting taint and its rule, for devices without a claim, a drain or a repair."""
     under_repair: set[DeviceId] = set()
     for repair in repair_phases.out_of_service(view.cluster):
         under_repair |= {repair.device, *repair.device_ids}
     for published in view.devices():
-        if not published.device.taints or view.cluster.devices.claims(published.id):
+        taints = list(view.cluster.devices.taints_of(published))
+        if not taints or view.cluster.devices.claims(published.id):
             continue
-        if published.id in under_repair or _is_drained(published, view):
+        is_drained = any(taint.key == TAINT_KEY for taint, _ in taints)
+        if is_drained or published.id in under_repair:
             continue
-        for taint in published.device.taints:
+        for taint, rule in taints:
             if view.lasts([taint.time_added]):
-                yield published.id, taint
-
-
-def _is_drained(published: PublishedDevice, view: View) -> bool:
-    return any(taint.key == TAINT_KEY for taint, _ in view.cluster.devices.taints_of(published))
+                yield published.id, taint, rule
