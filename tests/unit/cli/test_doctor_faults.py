@@ -1,0 +1,125 @@
+"""What ``dra doctor`` says about failed devices that no pod uses, and about unready drivers."""
+
+import json
+
+import pytest
+
+from dra_core.control.maintenance import TAINT_KEY
+from dra_core.model.taints import NO_FAULTS
+from dra_testing.command_line import claim_of, dra, resource, resource_slice
+
+DRIVER = "gpu.example.com"
+UNHEALTHY = f"{DRIVER}/unhealthy"
+XID = f"{DRIVER}/xid"
+OLD = "2020-01-01T00:00:00Z"
+TOO_RECENT = "2999-01-01T00:00:00Z"
+SOUND = resource_slice("n1", {"name": "gpu-0"})
+
+
+def findings(*objects):
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    return dra("doctor", "-o", "json", "-f", "-", stdin=text).json()["findings"]
+
+
+def codes(*objects):
+    return [finding["code"] for finding in findings(*objects)]
+
+
+def tainted(key, effect="NoSchedule", node="n1", since=OLD):
+    taint = {"key": key, "value": "79", "effect": effect, "timeAdded": since}
+    return resource_slice(node, {"name": "gpu-0", "taints": [taint]}, {"name": "gpu-1"})
+
+
+def rule(key, device):
+    selector = {"driver": DRIVER, "pool": "n1", "device": device}
+    spec = {"deviceSelector": selector, "taint": {"key": key, "effect": "NoSchedule"}}
+    return resource("DeviceTaintRule", "r", spec)
+
+
+def policy(phase):
+    repair = {"driver": DRIVER, "pool": "n1", "device": "gpu-0", "maintenance": "m"}
+    repair |= {"phase": phase, "since": OLD, "fault": "hot"}
+    status = {"repairs": [repair]}
+    return resource("DeviceRepairPolicy", "p", {}, "dragoman.internal/v1alpha1", status=status)
+
+
+@pytest.mark.parametrize("effect", ["None", "NoSchedule", "NoExecute"])
+def test_an_unused_unhealthy_device_is_a_warning(effect):
+    (finding,) = findings(tainted(UNHEALTHY, effect))
+    assert (finding["code"], finding["severity"]) == ("devices-faulty", "warning")
+    assert finding["object"] == f"pool n1 of driver {DRIVER}"
+    assert finding["text"].endswith(": gpu-0 (79)")
+
+
+def test_a_vendors_taints_are_one_info_for_the_driver():
+    slices = tainted(XID), tainted(XID, "NoExecute", "n2"), tainted(XID, "None", "n3")
+    (finding,) = findings(*slices)
+    assert (finding["code"], finding["severity"]) == ("devices-tainted", "info")
+    assert finding["text"].endswith(
+        f": n1/gpu-0 ({XID}=79:NoSchedule), n2/gpu-0 ({XID}=79:NoExecute)"
+    )
+
+
+@pytest.mark.parametrize("key", [*NO_FAULTS, f"{DRIVER}/removed", f"{DRIVER}/replaced"])
+def test_some_taints_are_no_faults(key):
+    assert codes(tainted(key)) == []
+
+
+def test_a_lost_gpu_is_reported_once():
+    assert codes(tainted("gpu.nvidia.com/gpu-lost")) == ["needs-reboot"]
+
+
+@pytest.mark.parametrize(("key", "code"), [(UNHEALTHY, "devices-faulty"), (XID, "devices-tainted")])
+def test_only_lasting_faults_that_nobody_attends_to_are_reported(key, code):
+    assert codes(tainted(key, since=TOO_RECENT)) == []
+    assert codes(tainted(key), claim_of(f"{DRIVER}/n1/gpu-0")) == ["tainted-in-use"]
+    assert codes(tainted(key), rule(TAINT_KEY, "gpu-0")) == []
+    assert codes(tainted(key), rule(TAINT_KEY, "gpu-1")) == [code]
+    assert codes(tainted(key), policy("Testing")) == []
+    assert codes(tainted(key), policy("Returned")) == [code]
+
+
+def test_a_rule_counts_only_with_the_unhealthy_taint():
+    (finding,) = findings(SOUND, rule(UNHEALTHY, "gpu-0"))
+    assert finding["text"].endswith("unhealthy: gpu-0 by DeviceTaintRule r")
+    assert codes(SOUND, rule(XID, "gpu-0")) == []
+
+
+def readiness(status, since):
+    return {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": since}]}
+
+
+def node(ready="True", since=OLD):
+    return resource("Node", "n1", {}, "v1", status=readiness(ready, since))
+
+
+def driver_pod(ready="False", since=OLD, driver=DRIVER, phase="Running", **metadata):
+    folders = "plugins_registry", f"plugins/{driver}"
+    volumes = [{"hostPath": {"path": f"/var/lib/kubelet/{folder}"}} for folder in folders]
+    spec = {"nodeName": "n1", "containers": [{"name": "driver"}], "volumes": volumes}
+    status = {"phase": phase, **readiness(ready, since)}
+    return resource("Pod", "d", spec, "v1", status=status, namespace="system", **metadata)
+
+
+def test_an_unready_driver_that_offers_devices_is_a_warning():
+    (finding,) = findings(SOUND, node(), driver_pod())
+    assert (finding["code"], finding["severity"]) == ("driver-unready", "warning")
+    assert "not ready on n1" in finding["text"]
+    assert "kubectl -n system logs d" in finding["fix"]
+
+
+OTHER_CASES = {
+    "ready": (node(), driver_pod("True"), []),
+    "briefly unready": (node(), driver_pod(since=TOO_RECENT), []),
+    "terminating": (node(), driver_pod(deletionTimestamp=OLD), []),
+    "node has just returned": (node(since=TOO_RECENT), driver_pod(), []),
+    "node is down": (node("Unknown"), driver_pod(), ["node-not-ready"]),
+    "not running": (node(), driver_pod(phase="Pending"), ["driver-down"]),
+    "offers nothing": (node(), driver_pod(driver="nic.example.com"), ["driver-silent"]),
+}
+
+
+@pytest.mark.parametrize("case", OTHER_CASES)
+def test_other_drivers_are_not_reported_as_unready(case):
+    *objects, expected = OTHER_CASES[case]
+    assert codes(SOUND, *objects) == expected
