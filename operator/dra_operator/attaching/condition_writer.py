@@ -98,11 +98,17 @@ class ConditionWriter:
                 self._count(report, "written")
                 return written.claim
 
+    def read_claim(self, claim: ClaimReference) -> ClaimInUse | None:
+        """Reads the claim from the API server; None if it is deleted."""
+        try:
+            return self._api.read(claim).claim
+        except ApiNotFound:
+            return None
+
     def find_claim(self, claim: ClaimReference, device: DeviceId) -> ClaimInUse | None:
         """Reads the claim from the API server; None if the device is no longer allocated to it."""
-        try:
-            current = self._api.read(claim).claim
-        except ApiNotFound:
+        current = self.read_claim(claim)
+        if current is None:
             return None
         return current if any(r.device_id == device for r in current.results) else None
 

@@ -30,7 +30,8 @@ from dra_core.control.binding import AttachTarget, ConditionState, ExternalCondi
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import DriverName
-from dra_operator.api import Attacher
+from dra_operator.api import Attacher, Attachment
+from dra_operator.attaching import return_values
 from dra_operator.attaching.condition_writer import ConditionWriter
 from dra_operator.attaching.device_taints import DeviceTaints
 from dra_operator.attaching.interfaces import Dependencies, Limits
@@ -193,7 +194,7 @@ class AttachmentController:
         try:
             attachments = list(self._attachers[driver].list_attachments(self._limits.call))
             with self._lock:
-                self._records.compare(driver, attachments, listed_at, clock.now())
+                self._compare(driver, attachments, listed_at)
                 for device in rules.keys() - {item.device for item in attachments}:
                     self._taints.end_early(rules[device])
         except Exception as error:  # noqa: BLE001 - an attacher can raise and return anything
@@ -203,6 +204,13 @@ class AttachmentController:
         with self._lock:
             self._list_at[driver] = clock.monotonic() + self._limits.list_interval
         self._dependencies.wake()
+
+    def _compare(self, driver: DriverName, attachments: list[Attachment], listed_at: float) -> None:
+        try:
+            self._records.compare(driver, attachments, listed_at, self._dependencies.clock.now())
+        except (AttributeError, TypeError):
+            return_values.check_items(attachments)
+            raise
 
     def _reconcile(self, record: AttachmentRecord) -> None:
         with self._lock:
@@ -232,6 +240,8 @@ class AttachmentController:
         count: Counter[tuple[str, str]] = Counter()
         oldest = dict.fromkeys(self._attachers, 0.0)
         for record in self._records.records.values():
+            if record.kept:
+                continue
             driver = record.device.driver
             state = _state(record)
             count[driver, state] += 1

@@ -24,6 +24,7 @@ from dra_core.control.binding import (
 )
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, DraError, printable
 from dra_core.model.devices import DeviceId
+from dra_core.model.usage import ClaimInUse
 from dra_core.names import DriverName
 from dra_operator.api import (
     Attacher,
@@ -34,17 +35,16 @@ from dra_operator.api import (
     AttachRequest,
     RetryLater,
 )
-from dra_operator.attaching import sharing
+from dra_operator.attaching import misnamed, sharing
 from dra_operator.attaching.condition_writer import ClaimChanged, ConditionWriter
 from dra_operator.attaching.device_taints import DeviceTaints
 from dra_operator.attaching.interfaces import ConditionConflict, Dependencies, Limits
-from dra_operator.attaching.records import AttachmentRecord, AttachmentRecords
+from dra_operator.attaching.records import LOST, AttachmentRecord, AttachmentRecords
 from dra_service.kube import claim_status
 from dra_service.process.retries import Again
 
 _log = structlog.get_logger(__name__)
 
-LOST: Final = "DeviceAttachmentLost"
 #: Shortest time in seconds between two writes of progress to a claim.
 _PROGRESS_PERIOD: Final = 10.0
 #: Failed calls after which a failure is reported even if the device could not be tainted.
@@ -295,7 +295,6 @@ class Reconciler:
         if not progress.done:
             return Again.after(self._limits.poll)
         record.misplaced = record.lost = False
-        record.reported_reasons.discard(LOST)
         return Again.on_change()
 
     def _fail(self, record: AttachmentRecord, target: AttachTarget) -> Again:
@@ -400,11 +399,13 @@ class Reconciler:
 
     def _release(self, record: AttachmentRecord) -> Again:
         """Detach the device unless the claim, read again from the API server, still needs it."""
-        claim = self._conditions.find_claim(record.claim, record.device)
-        if claim is not None:
+        claim = self._conditions.read_claim(record.claim)
+        if claim is not None and any(r.device_id == record.device for r in claim.results):
             with self._lock:
                 is_applied = self._records.apply_response(record, claim, self._clock.now())
                 return Again.on_change() if is_applied and record.target is None else Again.now()
+        if self._keep_if_misnamed(record, claim):
+            return Again.on_change()
         stays_attached = self._is_used_by_others(record, record.attachment_owner)
         again = self._detach(record)
         if not again.is_done:
@@ -420,6 +421,15 @@ class Reconciler:
             _log.info("device detached", **_log_fields(record))
             self._record_event(record, "Normal", "DeviceDetached", f"{record.device} detached")
         return Again.on_change()
+
+    def _keep_if_misnamed(self, record: AttachmentRecord, claim: ClaimInUse | None) -> bool:
+        """Keep an attachment that may be a pod's device, and return whether it is kept."""
+        with self._lock:
+            record.kept = False
+            if claim is not None:
+                record.kept = misnamed.must_keep(self._records, record, claim)
+                misnamed.warn_once(self._records, record, claim)
+            return record.kept
 
     # -- conditions, logs and Events
 

@@ -24,6 +24,10 @@ from dra_service.process.retries import Retry
 
 #: The UID of a claim, and one of its devices.
 Key = tuple[str, DeviceId]
+#: One result of ``list_attachments``, by device.
+Listing = Mapping[DeviceId, list[Attachment]]
+#: The reason of the Event for a ready device that the fabric does not list on its node.
+LOST: Final = "DeviceAttachmentLost"
 #: Monotonic times in the far future and the far past. A step that is due NEVER waits until the
 #: claim or the fabric changes, and one that is due in the past runs at once.
 NEVER: Final = float("inf")
@@ -76,6 +80,12 @@ class AttachmentRecord:
     lost: bool = False
     #: Reasons of Events that were written and must not be repeated.
     reported_reasons: set[str] = field(default_factory=set)
+    #: For an attachment that matches no device of its claim: the last list that contained it.
+    unmatched_in: Listing | None = None
+    #: That attachment stays until the next list, since it may be a ready device under a wrong name.
+    kept: bool = False
+    #: The names that were logged as listed instead of this device, and whether each was kept.
+    reported_names: set[tuple[DeviceId, bool]] = field(default_factory=set)
 
     @property
     def key(self) -> Key:
@@ -134,6 +144,9 @@ class AttachmentRecord:
         self.misplaced = False
         self.lost = False
         self.reported_reasons.clear()
+        self.unmatched_in = None
+        self.kept = False
+        self.reported_names.clear()
 
     def mark_reported(self, reason: str) -> bool:
         """Note that an Event with this reason is sent. Returns False if one was sent already."""
@@ -261,6 +274,9 @@ class AttachmentRecords:
         record.statuses = claim.devices
         if previous_target is None or not previous_target.same_allocation(target):
             record.reset(target, now)
+            for other in self.others(record):
+                if other.kept:
+                    other.due = LONG_AGO  # it would block this claim
             return
         record.target = target
         if record.condition_state is not previous_state:
@@ -298,10 +314,13 @@ class AttachmentRecords:
         listed: dict[DeviceId, list[Attachment]] = {}
         for item in own_attachments:
             listed.setdefault(item.device, []).append(item)
+        self._forget_kept(driver)
         for record in self.records.values():
             if record.device.driver != driver:
                 continue
             device_attachments = listed.get(record.device, [])
+            if record.unmatched_in and _is_listed(listed, record.device, record.owner.uid):
+                record.unmatched_in = listed
             is_outdated = record.busy or record.reconciled_at >= listed_at
             if record.attachment is None or not is_outdated:
                 self._adopt(record, _attachment_of(record, device_attachments))
@@ -311,9 +330,30 @@ class AttachmentRecords:
         for item in own_attachments:
             if item not in used and (item.owner.uid, item.device) not in self.records:
                 orphan = AttachmentRecord(
-                    item.device, item.owner, now, attachment=item, listed=True
+                    item.device, item.owner, now, attachment=item, listed=True, unmatched_in=listed
                 )
                 self._add(orphan)
+
+    def _forget_kept(self, driver: str) -> None:
+        for record in list(self.records.values()):
+            if record.kept and not record.busy and record.device.driver == driver:
+                self.delete(record)
+
+    def unlisted_targets(
+        self, unmatched: AttachmentRecord, claim: ClaimInUse
+    ) -> list[AttachTarget]:
+        """Returns the claim's devices that the list with this unmatched attachment lacks."""
+        if unmatched.unmatched_in is None:
+            return []
+        unlisted = []
+        for device, target in binding.attach_targets(claim, self._external).items():
+            if device.driver != unmatched.device.driver:
+                continue
+            record = self.records.get((claim.uid, device))
+            owner_uid = record.attachment_owner.uid if record else claim.uid
+            if not _is_listed(unmatched.unmatched_in, device, owner_uid):
+                unlisted.append(target)
+        return unlisted
 
     def _adopt(self, record: AttachmentRecord, attachment: Attachment | None) -> None:
         """Note that the claim uses an attachment which the fabric has listed."""
@@ -333,12 +373,16 @@ class AttachmentRecords:
             if item.owner.uid == record.attachment_owner.uid
         ]
         record.listed = bool(nodes)
+        if record.listed:
+            record.reported_names.clear()
         target = record.target
         if target is None:
             record.due = LONG_AGO
         elif record.condition_state is ConditionState.READY:
             record.misplaced = nodes != [target.node]
             record.lost = target.node not in nodes
+            if not record.lost:
+                record.reported_reasons.discard(LOST)
             if record.misplaced:
                 record.due = LONG_AGO
         elif record.listed and record.due == NEVER:
@@ -350,6 +394,15 @@ class AttachmentRecords:
         )
 
 
+def may_be_in_use(state: ConditionState) -> bool:
+    """Returns whether a pod may be running with a device whose conditions have this state."""
+    return state not in (ConditionState.PENDING, ConditionState.FAILED)
+
+
+def _is_listed(listing: Listing, device: DeviceId, owner_uid: str) -> bool:
+    return any(item.owner.uid == owner_uid for item in listing.get(device, ()))
+
+
 def _attachment_of(
     record: AttachmentRecord, device_attachments: list[Attachment]
 ) -> Attachment | None:
@@ -358,7 +411,7 @@ def _attachment_of(
     If the claim's pod may be running, another claim's attachment on the same node also counts.
     """
     candidates = [item for item in device_attachments if item.owner.uid == record.owner.uid]
-    if record.condition_state not in (ConditionState.PENDING, ConditionState.FAILED):
+    if may_be_in_use(record.condition_state):
         candidates += device_attachments
     for item in candidates:
         if record.target is None or item.node == record.target.node:

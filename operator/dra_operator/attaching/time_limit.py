@@ -18,6 +18,7 @@ from dra_operator.api import (
     AttachRequest,
     RetryLater,
 )
+from dra_operator.attaching import return_values
 from dra_service.process import threads, vendor_code
 
 _log = structlog.get_logger(__name__)
@@ -45,7 +46,9 @@ class TimeLimitedAttacher:
         self._running: set[_Key] = set()
 
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
-        return self._call((request.device, request.owner), timeout, self._attacher.attach, request)
+        key = request.device, request.owner
+        result = self._call(key, timeout, self._attacher.attach, request)
+        return return_values.progress("attach", result)
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
         key = request.device, request.owner
@@ -54,10 +57,12 @@ class TimeLimitedAttacher:
             raise RetryLater(f"verify() of the attacher returned {result}")
 
     def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:
-        return self._call((device, owner), timeout, self._attacher.detach, device, owner)
+        result = self._call((device, owner), timeout, self._attacher.detach, device, owner)
+        return return_values.progress("detach", result)
 
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:
-        return self._call(None, timeout, self._attacher.list_attachments)
+        result = self._call(None, timeout, self._attacher.list_attachments)
+        return return_values.attachments(result)
 
     def _call(self, key: _Key, timeout: float, method: Callable[..., T], *values: object) -> T:
         future: Future[T] = Future()
