@@ -69,8 +69,15 @@ def _usable_file(wanted: str, specs: Mapping[Path, Mapping[str, Any]]) -> Path:
 
 
 def describe(changes: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Returns a line for each change to a container."""
-    return list(dict.fromkeys(line for found in changes for line in _lines(found)))
+    """Returns a line for each change to a container, except for overwritten variables."""
+    lines = [line for found in changes for line in _lines(found)]
+    last_lines = {_subject(line): line for line in lines}
+    return [line for line in dict.fromkeys(lines) if line == last_lines[_subject(line)]]
+
+
+def _subject(line: str) -> str:
+    """Returns the part that a line has in common with the lines that it overwrites."""
+    return line.partition("=")[0] if line.startswith("env ") else line
 
 
 def _specs(folder: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]:
