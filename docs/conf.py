@@ -18,6 +18,7 @@ root_doc = "README"
 include_patterns = [
     "*.md",
     "docs/**",
+    "examples/README.md",
     "examples/*/README.md",
     "manifests/**",
     "tests/cluster/*.md",

@@ -1,6 +1,7 @@
 """The commands and files of the pages that a reader follows, run on the sandbox."""
 
 import re
+import subprocess
 
 import pytest
 
@@ -122,7 +123,7 @@ def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(sh
     steps.insert(-2, counted)
     printed = follow(steps, short_path, {"kubectl": kubectl})
     assert re.search(r"my-device +allocated,reserved .* team=default", printed)
-    assert "env MY_DEVICE=dev-0" in printed
+    assert "env MY_DEVICE_DEV_0=dev-0" in printed
     (resource_slice,) = blocks("README.md", "yaml")
     for line in resource_slice.splitlines():
         assert f"    {line}" in printed.splitlines()
@@ -132,7 +133,7 @@ def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(sh
 @pytest.mark.variation
 def test_the_attacher_of_the_page_passes_its_test(short_path):
     save_manifest = next(sessions.steps(ROOT / BINDING))
-    assert "1 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
+    assert "3 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
 
 
 def test_the_readme_has_the_handler_that_helm_installs():
@@ -158,6 +159,16 @@ def test_no_block_of_the_readme_reaches_the_cluster_of_a_new_terminal(dra, short
     calls = [line.split() for line in (short_path / "calls").read_text().splitlines()]
     assert {name for name, _ in calls} >= {"kopf", "kubectl", "python"}
     assert {kubeconfig for _, kubeconfig in calls} == {"/dev/null"}
+
+
+def test_the_cleanup_of_the_readme_stops_both_programs_in_a_posix_shell(tmp_path):
+    scripts = {"python": "exec sleep 20", "kopf": "exec sleep 20", "dra": "", "kubectl": ""}
+    for name, script in scripts.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    commands = [step.command for step in readme_section("Run both in the sandbox")]
+    script = "\n".join([f"PATH={tmp_path}:$PATH", *commands, "wait"])
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, timeout=15)
 
 
 def test_the_status_of_a_stopped_sandbox_can_be_evaluated(short_path):

@@ -30,7 +30,7 @@ def test_the_api_for_drivers_exports_each_error_that_its_reference_names():
 
 def test_links_and_mentions_of_pages_lead_somewhere():
     files = [*ROOT.iterdir(), *(f for name in FOLDERS.split() for f in (ROOT / name).rglob("*"))]
-    files += ROOT.glob("examples/*/README.md")
+    files += [ROOT / "examples/README.md", *ROOT.glob("examples/*/README.md")]
     # Test data is what other versions wrote.
     ours = [f for f in files if f.suffix in SUFFIXES and f.is_file() and "data" not in f.parts[-4:]]
     assert ROOT / "README.md" in ours
