@@ -213,7 +213,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
     Code.RULE_WITHOUT_DEVICES: (
         _WARNING,
-        "keep the rule if its device may return; otherwise correct its deviceSelector, or delete it",
+        (
+            "keep the rule if its device may return; otherwise correct its deviceSelector, "
+            "or delete it"
+        ),
     ),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
     Code.RULE_ORPHANED: (_WARNING, "delete the rule, if its device is to be used again"),
@@ -262,18 +265,24 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.NODE_PAUSED: (Severity.INFO, "nothing; they come back after the reset or its time limit"),
     Code.CLAIM_UNUSED: (
         _WARNING,
-        "get kube-controller-manager running, or see its log; delete the claim only if no "
-        "workload needs it",
+        (
+            "get kube-controller-manager running, or see its log; delete the claim only if no "
+            "workload needs it"
+        ),
     ),
     Code.ALLOCATED_TWICE: (
         _ERROR,
-        "check whether two schedulers allocate, and move the pods of one claim, preferably those "
-        f"that have not started: {HOW_TO_MOVE_PODS}",
+        (
+            "check whether two schedulers allocate, and move the pods of one claim, preferably those "
+            f"that have not started: {HOW_TO_MOVE_PODS}"
+        ),
     ),
     Code.CLAIM_DELETED: (
         _WARNING,
-        "if pods use it, save its spec, stop them, and create it again "
-        f"({_TROUBLESHOOTING}#recreate-a-claim-that-is-in-use); otherwise check its finalizers",
+        (
+            "if pods use it, save its spec, stop them, and create it again "
+            f"({_TROUBLESHOOTING}#recreate-a-claim-that-is-in-use); otherwise check its finalizers"
+        ),
     ),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
     Code.DEVICE_UNLISTED: (
@@ -312,8 +321,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     ),
     Code.CDI_CONFLICT: (
         _ERROR,
-        "remove these devices from the outdated file; if it has no others, move it out of the "
-        "directory",
+        (
+            "remove these devices from the outdated file; if it has no others, move it out of the "
+            "directory"
+        ),
     ),
     Code.RECORD_DAMAGED: (_WARNING, "check the disk, and run: dra state repair --yes DIRECTORY"),
     Code.CLAIM_FORGOTTEN: (
