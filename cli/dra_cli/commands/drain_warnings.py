@@ -146,7 +146,7 @@ def about_jobs(client: ApiClient, evicted_pods: Sequence[JSON]) -> Iterator[str]
         yield (
             "To let the pods finish, use --no-evict without --deadline. A new Job survives "
             "evictions if the first rule of its podFailurePolicy ignores the condition "
-            "DisruptionTarget."
+            "DisruptionTarget, and its program exits with a status other than 0 on SIGTERM."
         )
 
 

@@ -22,6 +22,8 @@ _FINAL_CONDITIONS: Final = ("Failed", "FailureTarget", "Complete", "SuccessCrite
 _DEFAULT_BACKOFF_LIMIT: Final = 6
 _INDEX: Final = "batch.kubernetes.io/job-completion-index"
 _INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
+#: The annotations that the pods need to have for a correct prediction.
+POD_ANNOTATIONS: Final = (_INDEX, _INDEX_FAILURES)
 
 
 class JobFailure(NamedTuple):

@@ -20,11 +20,6 @@ from dra_core.wire.pods import other_scheduler
 from dra_core.workloads import admission, namespaces, quotas, volumes, workloads
 from dra_core.workloads.pod_claims import PodClaims
 
-#: Labels and annotations by which the coscheduling plugin, Volcano and Kueue know a pod's group.
-_GROUPS: Final = (
-    "scheduling.x-k8s.io/pod-group", "scheduling.k8s.io/group-name",
-    "kueue.x-k8s.io/pod-group-name",
-)  # fmt: skip
 _NAME: Final = "kubernetes.io/metadata.name"
 
 
@@ -121,7 +116,7 @@ def _group(pod: JSON) -> str:
     names = (
         (spec.get("schedulingGroup") or {}).get("podGroupName"),
         (spec.get("workloadRef") or {}).get("name"),
-        *map(marks.get, _GROUPS),
+        *map(marks.get, workloads.POD_GROUP_KEYS),
     )
     return next(filter(None, names), "")
 

@@ -39,6 +39,11 @@ KINDS: Final = {
 }
 #: Reasons of Events. The sandbox writes the second for the kinds that it does not run.
 CREATION_FAILURES: Final = ("FailedCreate", "NotSupported")
+#: Labels and annotations by which the coscheduling plugin, Volcano and Kueue know a pod's group.
+POD_GROUP_KEYS: Final = (
+    "scheduling.x-k8s.io/pod-group", "scheduling.k8s.io/group-name",
+    "kueue.x-k8s.io/pod-group-name",
+)  # fmt: skip
 #: The taints that the controller of DaemonSets tolerates for their pods.
 _DAEMON_TAINTS: Final = {
     "not-ready": "NoExecute",

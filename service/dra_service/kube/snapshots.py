@@ -22,7 +22,7 @@ from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.repair_phases import pause_role
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
-from dra_core.control import maintenance
+from dra_core.control import job_retries, maintenance
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.repair import device_repair, repair_policy
 from dra_core.schema.servers import newer_notice
@@ -64,6 +64,7 @@ DRIVER_EVENTS: Final = (
     *refused_writes.REASONS,
     failed_recoveries.REASON,
 )
+_POD_ANNOTATIONS: Final = (*job_retries.POD_ANNOTATIONS, *workloads.POD_GROUP_KEYS)
 #: The path and query of each of dragoman's own kinds.
 _OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "DeviceMaintenance": (maintenance.PATH, {}),
@@ -98,11 +99,21 @@ def read(
     try:
         for query in queries:
             pods = list_objects(client, f"{CORE}/pods", "Pod", query)
-            cluster.add(pod if is_driver(pod) else reduced_pod(pod) for pod in pods)
+            cluster.add(map(_needed_fields, pods))
         cluster.has_all_pods = all_pods
     except ApiForbidden:
         cluster.unlisted.add("Pod")
         notice("not allowed to list Pods: the CPU and memory requests of other pods are ignored")
+
+
+def _needed_fields(pod: JSON) -> JSON:
+    """Returns the parts of a pod that the commands read, which saves memory in a large cluster."""
+    if is_driver(pod):
+        return pod
+    reduced = reduced_pod(pod)
+    if annotations := workloads.only(pod["metadata"].get("annotations"), _POD_ANNOTATIONS):
+        reduced["metadata"]["annotations"] = annotations
+    return reduced
 
 
 def _read_nodes(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:

@@ -481,9 +481,9 @@ def test_another_scheduler_of_the_drivers_pods_is_named(cluster, scheduler, driv
         assert ("kubectl cordon node-2\n" in done.err) == warns
 
 
-def add_job(cluster, retries):
+def add_job(cluster, retries, **fields):
     pod_spec = {"restartPolicy": "Never", "containers": [{"name": "app", "image": "app"}]}
-    spec = {"backoffLimit": retries, "template": {"spec": pod_spec}}
+    spec = {"backoffLimit": retries, "template": {"spec": pod_spec}, **fields}
     body = {"metadata": {"name": "train"}, "spec": spec}
     return cluster.api.ok("POST", "/apis/batch/v1/namespaces/default/jobs", body)["metadata"]
 
@@ -497,6 +497,25 @@ def test_the_preview_counts_the_evictions_of_a_job(cluster):
     assert "Job default/train would fail for good: 2 evictions would exceed its" in done.out
     assert "fail" not in cluster.dra("drain node-1/gpu-0 --dry-run=client").out
     assert "fail" not in cluster.dra("drain --node=node-1 --no-evict --dry-run=client").out
+
+
+@pytest.mark.parametrize(
+    ("limit", "failures", "warns"), [(1, 1, True), (0, 0, True), (2, 1, False)]
+)
+def test_the_preview_names_an_index_on_its_last_retry(cluster, limit, failures, warns):
+    job = add_job(cluster, 99, completionMode="Indexed", completions=4, backoffLimitPerIndex=limit)
+    add_pod(cluster, "a", "gpu-0", job=job)
+    annotations = {
+        "batch.kubernetes.io/job-completion-index": "3",
+        "batch.kubernetes.io/job-index-failure-count": str(failures),
+    }
+    patch = {"metadata": {"annotations": annotations}}
+    cluster.api.ok("PATCH", "/api/v1/namespaces/default/pods/a", patch)
+    for flags in ("", "--no-evict --deadline=1h"):
+        printed = cluster.dra(f"drain node-1/gpu-0 --dry-run=client {flags}").out
+        assert ("leaves no retry for index 3." in printed) is warns
+        assert ("a status other than 0 on SIGTERM" in printed) is warns
+    assert "job-completion-index" not in cluster.dra("snapshot").out
 
 
 @pytest.mark.parametrize("retries", [0, 1])
