@@ -236,7 +236,8 @@ def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
                 return explanation
             raise InvalidValue(
                 f"{workloads.title(item)} has no pods that wait or run, going by the label "
-                f"{custom.name_label}; check name and namespace, or try its manifest with "
+                f"{custom.name_label}; it may have failed or finished, which kubectl describe "
+                "shows; otherwise check name and namespace, or try its manifest with "
                 "dra simulate -f"
             )
         return explain_workload(item, snapshot)

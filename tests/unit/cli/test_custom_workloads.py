@@ -324,6 +324,7 @@ def test_explain_finds_the_pods_by_their_labels(kind, tmp_path):
     other = dra("explain", f"{kind[1]}.{kind[0].partition('/')[0]}/ml/other", "-f", file)
     assert other.status == 1
     assert "ml/other has no pods" in other.err
+    assert "it may have failed or finished" in other.err
 
 
 def test_explain_finds_a_pod_in_a_namespace_that_is_named_like_a_kind(tmp_path):
