@@ -24,6 +24,15 @@ nvidia.yaml:
   code: selector-error
   says: did you mean device.attributes["gpu.nvidia.com"].architecture?
   change: with gpu.nvidia.com instead of nvidia.com
+- mistake: an attribute without its domain
+  select: device.attributes['architecture'].string == "Ampere"
+  code: selector-error
+  says: did you mean device.attributes["gpu.nvidia.com"].architecture?
+  change: with device.attributes["gpu.nvidia.com"].architecture instead of device.attributes["architecture"].string
+- mistake: an unknown attribute without its domain
+  select: device.attributes['numa_node'].int == 1
+  code: selector-error
+  says: must be a domain, as in device.attributes["gpu.nvidia.com"].NAME
 - mistake: an attribute of other drivers
   select: device.attributes["gpu.nvidia.com"].model == "NVIDIA A100-PCIE-40GB"
   code: selector-error

@@ -218,4 +218,8 @@ def _nearest(devices: Sequence[_Device], named: DeviceField) -> str | None:
     near = similar_field(named, (device.input for device in devices))
     if near is None:
         return None
-    return repr(near.identifier) if near.domain == named.domain else f"the domain {near.domain!r}"
+    if near.domain == named.domain:
+        return repr(near.identifier)
+    if near.identifier == named.identifier:
+        return f"the domain {near.domain!r}"
+    return str(near)

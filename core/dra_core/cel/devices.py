@@ -56,12 +56,17 @@ def similar_field(named: DeviceField, devices: Iterable[DeviceInput]) -> DeviceF
     """Suggests an existing attribute or capacity for ``named``, which may be misspelt.
 
     Prefers the same name in another domain, then a similar name in the same domain. If no device
-    has the domain, suggests a similar domain.
+    has the domain, it may be the name of a field, as in ``attributes['numa'].int``. Otherwise
+    suggests a similar domain.
     """
     domains: dict[str, set[str]] = {}
     for device in devices:
         for domain, identifiers in device.identifiers(named.map).items():
             domains.setdefault(domain, set()).update(identifiers)
+    if named.domain not in domains:
+        for domain in sorted(domains):
+            if named.domain in domains[domain]:
+                return DeviceField(named.map, domain, named.domain)
     same = [domain for domain in sorted(domains) if named.identifier in domains[domain]]
     if same:
         nearest = difflib.get_close_matches(named.domain, same, 1, 0) or same

@@ -194,6 +194,9 @@ def _about_missing(
             )
         named = near
     known = published.candidate.input.identifiers(named.map).get(named.domain, ())
+    if not known and "." not in named.domain:
+        form = DeviceField(named.map, published.id.driver, "NAME")
+        return None, f"; the key in brackets must be a domain, as in {form}"
     return None, f"; the device has: {', '.join(sorted(known)) or 'none'}"
 
 
