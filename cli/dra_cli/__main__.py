@@ -20,8 +20,8 @@ def main() -> int:
         return run()
     except ModuleNotFoundError as error:
         sys.stderr.write(
-            f"dra: the package {error.name!r} is missing; install it with: "
-            "pip install 'dragoman[cli]'\n"
+            f"dra: the package {error.name!r} is missing; "
+            "in dragoman's source directory, run: pip install .\n"
         )
         return 2
     finally:

@@ -11,7 +11,7 @@ def main() -> int:
     except ModuleNotFoundError as error:
         sys.stderr.write(
             f"dra-operator: the package {error.name!r} is missing; "
-            "install it with: pip install 'dragoman[operator]'\n"
+            "in dragoman's source directory, run: pip install .\n"
         )
         return 2
     return run()

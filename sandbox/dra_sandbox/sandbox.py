@@ -121,8 +121,8 @@ class Sandbox(Cluster):
         missing = [package for package in _PACKAGES if importlib.util.find_spec(package) is None]
         if missing:
             raise SandboxFailed(
-                f"the package {missing[0]!r} is missing; install it with: "
-                "pip install 'dragoman[sandbox]'"
+                f"the package {missing[0]!r} is missing; "
+                "in dragoman's source directory, run: pip install ."
             )
         nodes = [names.check_node_name(node) for node in nodes]
         gates = servers.server(version, feature_gates).gates

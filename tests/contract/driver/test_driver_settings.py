@@ -352,7 +352,7 @@ def test_without_its_extra_the_program_names_the_package_to_install() -> None:
     assert done.stdout == ""
     pattern = (
         r"dra-driver: the package '\w+' is missing; "
-        r"install it with: pip install 'dragoman\[driver\]'\n"
+        r"in dragoman's source directory, run: pip install \.\n"
     )
     assert re.fullmatch(pattern, done.stderr), done.stderr
 
