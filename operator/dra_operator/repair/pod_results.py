@@ -19,6 +19,7 @@ from dra_core.wire.pods import (
     phase_of,
     status_of,
 )
+from dra_operator.repair import sidecars
 
 #: Characters of a pod's last words that are kept.
 _WORDS_MAX: Final = 300
@@ -95,10 +96,13 @@ def describe(pod: JSON) -> str:
         text = f"failed: {reason or f'exit code {exit_code(pod) or 1}'}"
         if reason == "DeadlineExceeded":
             text = f"did not end within {pod['spec']['activeDeadlineSeconds']} s"
+            text += sidecars.note_for(pod)
         return f"{text}: {last_words(pod)}".removesuffix(": ")
     if why := pending_reason(pod):
         return f"is pending: {why}"
-    return "runs" if phase_of(pod) == "Running" else "is pending"
+    if phase_of(pod) == "Running":
+        return f"runs{sidecars.note_for(pod)}"
+    return "is pending"
 
 
 def pending_reason(pod: JSON) -> str:

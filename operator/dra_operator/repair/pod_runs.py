@@ -14,7 +14,7 @@ from dra_core.repair.repair_steps import PodEnd, Wait
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
-from dra_operator.repair import jobs, pod_results, restarts
+from dra_operator.repair import jobs, pod_results, restarts, sidecars
 from dra_operator.repair.actions import DeleteClaim, DeletePod, Step
 from dra_operator.repair.card_state import CardState
 from dra_operator.repair.nodes import NodeState
@@ -237,7 +237,7 @@ class PodRun:
     def _await(self, pod: JSON) -> Step:
         repair = self._repair
         if is_deleting(pod):
-            text = f"pod {self._name} is terminating{self._was_pending}"
+            text = f"pod {self._name} is terminating{sidecars.note_for(pod)}{self._was_pending}"
             return Step(Wait(text, blames_card=self._is_test and repair.pod.has_overrun))
         if not (self._is_reported or repair.pod.rerun_reason):  # deleting would lose its result
             return Step(Wait(f"node {repair.node} does not report on pod {self._name}"))
@@ -295,7 +295,8 @@ class PodRun:
             return PodEnd(pod_results.ended_between(pod, self._repair.since, self._now))
         gone = "was deleted"
         if has_overrun or self._was_pending:
-            gone = f"did not end within {self._time_limit} s{self._was_pending}"
+            sidecar_note = sidecars.note_in(self._repair.message)
+            gone = f"did not end within {self._time_limit} s{sidecar_note}{self._was_pending}"
         return PodEnd(self._now, f"pod {self._name} {gone}", blames_card=has_overrun)
 
     def _had_its_time(self, pod: JSON) -> bool:
