@@ -82,3 +82,24 @@ def excess(data: object, *, has_aliases: bool) -> str:
         most = f"more than {MAX_ALIASED} additional values"
         return f"the document has {most} after expanding YAML aliases"
     return f"the document has more than {MAX_VALUES} values; split it" if size > MAX_VALUES else ""
+
+
+def excess_of_node(root: Any) -> str:
+    """Returns an error message if the document with this PyYAML node is too large, else "".
+
+    Call it before constructing the values, because merging with ``<<`` already expands aliases.
+    """
+    return excess(_outline(root, {}), has_aliases=True)
+
+
+def _outline(node: Any, seen: dict[Any, list[object]]) -> list[object] | None:
+    """Returns a list for each collection, and the same list for each of its aliases."""
+    if node.id == "scalar":
+        return None
+    if node not in seen:
+        seen[node] = []
+        children = node.value
+        if node.id == "mapping":
+            children = [child for pair in node.value for child in pair]
+        seen[node].extend(_outline(child, seen) for child in children)
+    return seen[node]

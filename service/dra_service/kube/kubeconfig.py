@@ -13,13 +13,14 @@ from typing import Any, Final
 
 import yaml
 
+from dra_core import input_limits
 from dra_core.errors import InvalidValue
 
 Entry = Mapping[str, Any]
 
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 #: libyaml accepts tabs where kubectl does, such as in JSON.
-LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_SafeLoader: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 #: For each kind of entry, the fields with a path, which is relative to the file of the entry.
 _PATHS: Final = {
     "cluster": ("certificate-authority",),
@@ -35,6 +36,15 @@ _REPLACES: Final = {
     "client-key": ("client-key-data",),
     "token": ("tokenFile",),
 }
+
+
+class LimitedLoader(_SafeLoader):  # type: ignore[misc]
+    """A safe YAML loader that raises ValueError if aliases would make a document too large."""
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        if reason := input_limits.excess_of_node(node):
+            raise ValueError(reason)
+        return super().construct_document(node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +199,7 @@ def _load(paths: list[Path]) -> _Files:
     merged = _Files()
     for path in paths:
         try:
-            content = next(yaml.load_all(path.read_bytes(), LOADER), None) or {}
+            content = next(yaml.load_all(path.read_bytes(), LimitedLoader), None) or {}
             _merge(merged, content, path.absolute().parent)
         except OSError as error:
             raise refusal(path, error.strerror) from error

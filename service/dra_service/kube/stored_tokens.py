@@ -10,7 +10,7 @@ from pathlib import Path
 
 import yaml
 
-from dra_service.kube.kubeconfig import LOADER
+from dra_service.kube.kubeconfig import LimitedLoader
 
 _STRING = "tag:yaml.org,2002:str"
 
@@ -52,7 +52,7 @@ def provider_config(path: Path, user: str) -> Iterator[dict[str, str]]:
 def _parse(content: bytes, user: str) -> tuple[list[yaml.Node], yaml.Node]:
     """Returns nodes and no values, so that each other value is written as it was read."""
     try:
-        documents = list(yaml.compose_all(content, LOADER))
+        documents = list(yaml.compose_all(content, LimitedLoader))
         users = {_field(item, "name").value: item for item in _field(documents[0], "users").value}
         return documents, _field(users[user], "user", "auth-provider", "config")
     except (yaml.YAMLError, LookupError, TypeError, ValueError) as error:

@@ -29,8 +29,7 @@ class _Loader(yaml.SafeLoader):
         return int(node.value) if re.fullmatch("0|[1-9][0-9]{0,17}", node.value) else node.value
 
     def construct_document(self, node: yaml.Node) -> Any:
-        """Checks the limits first, because merging with ``<<`` already expands aliases."""
-        if reason := input_limits.excess(_outline(node, {}), has_aliases=True):
+        if reason := input_limits.excess_of_node(node):
             raise api.InvalidValue(reason)
         return super().construct_document(node)
 
@@ -47,19 +46,6 @@ class _Loader(yaml.SafeLoader):
                     )
                 lines[key.value] = line
         return node
-
-
-def _outline(node: yaml.Node, seen: dict[yaml.Node, list[object]]) -> list[object] | None:
-    """Returns a list for each collection, and the same list for each of its aliases."""
-    if isinstance(node, yaml.ScalarNode):
-        return None
-    if node not in seen:
-        seen[node] = []
-        children = node.value
-        if isinstance(node, yaml.MappingNode):
-            children = [child for pair in node.value for child in pair]
-        seen[node].extend(_outline(child, seen) for child in children)
-    return seen[node]
 
 
 for _tag in ("int", "float", "timestamp"):
