@@ -270,7 +270,7 @@ protos: build/protos-venv/.installed  ## Generate protos/dra_protos anew (CHECK=
 reference: venv  ## Generate docs/reference from the code
 	@PYTHONPATH=tools $(PY) -m dra_docs.reference
 
-pictures: venv  ## Make docs/images from the output of dra on a sandbox (chromium)
+pictures: venv  ## Make docs/images from real output on a sandbox (kubectl, chromium)
 	@PYTHONPATH=tools $(PY) -m dra_docs.pictures
 
 docs: build/docs-venv/.installed  ## Build the documentation as a site with search; a warning is an error

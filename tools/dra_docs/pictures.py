@@ -1,4 +1,4 @@
-"""Makes ``docs/images`` from the output of ``dra`` on a sandbox: ``make pictures``."""
+"""Makes ``docs/images`` from the output of kubectl and ``dra`` on a sandbox: ``make pictures``."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from html import escape
 from pathlib import Path
 from typing import Any, Final
 
+import yaml
+
 from dra_docs import ROOT
 from dra_docs.sessions import Shell, Step, shell
 from dra_sandbox.sandbox import Sandbox
-from dra_service.kube.client import ApiClient
 
 _FOLDER: Final = ROOT / "docs" / "images"
 _DRIVER: Final = "gpu.example.com"
@@ -26,14 +27,45 @@ _OPTIONS: Final = {
 #: Pixels of a character, a line and the margin.
 _CHARACTER, _LINE, _MARGIN = 8.45, 19, 18
 _COLORS: Final = {
-    r"^\$ .*": "#79c0ff",
-    r"(?<=  )free\b|would fit with .*|^Done.*": "#7ee787",
-    r"(?<=  )used\b": "#e3b341",
-    r"(?<=  )tainted\b|is pending": "#ff7b72",
+    r"^(\$ |    -o ).*": "#79c0ff",
+    r"^# .*": "#8b949e",
+    r"GPU_DEVICE_0=gpu-0": "#7ee787",
+    r"(?<=  )(NoExecute|DeviceTaintEviction)\b": "#ff7b72",
+}
+_RESOURCE_API: Final = "resource.k8s.io/v1"
+_SLICES: Final = (
+    "kubectl get resourceslices \\\n    -o 'custom-columns=POOL:..pool.name,"
+    "GENERATION:..pool.generation,DEVICES:..devices[*].name'"
+)
+_RULE: Final = (
+    "kubectl get devicetaintrules \\\n    -o custom-columns=NAME:.metadata.name,"
+    "POOL:..pool,DEVICE:..device,EFFECT:..effect"
+)
+_EVICTION: Final = (
+    "kubectl get events --field-selector reason=DeviceTaintEviction \\\n"
+    "    -o custom-columns=POD:.involvedObject.name,REASON:.reason,FROM:.reportingComponent"
+)
+#: The comments of the terminal picture, and the commands below each.
+_STORY: Final = {
+    "The driver publishes each node's GPUs": [Step("", _SLICES)],
+    "A claim gives a pod its GPU": [
+        Step("", "kubectl apply -f train-0.yaml"),
+        Step("", "kubectl logs train-0 | grep GPU_DEVICE_0=", "…gpu-0"),
+    ],
+    "A taint rule makes the operator evict the pod": [
+        Step("", "kubectl apply -f taint-rule.yaml"),
+        Step("", _RULE),
+        Step("", _EVICTION, "…train-0…"),
+        Step("", "kubectl get pods", "No resources…"),
+    ],
 }
 
 
-def _create_pod(api: ApiClient, name: str, memory: str) -> None:
+def _object(api_version: str, kind: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+
+def _claim_and_pod(name: str, memory: str) -> list[dict[str, Any]]:
     exactly = {"deviceClassName": _DRIVER, "capacity": {"requests": {"memory": memory}}}
     claim = {"devices": {"requests": [{"name": "gpu", "exactly": exactly}]}}
     pod = {
@@ -41,33 +73,49 @@ def _create_pod(api: ApiClient, name: str, memory: str) -> None:
         "resourceClaims": [{"name": "gpu", "resourceClaimName": name}],
         "containers": [{"name": "main", "image": "x", "resources": {"claims": [{"name": "gpu"}]}}],
     }
-    _create(api, "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims", name, claim)
-    _create(api, "/api/v1/namespaces/default/pods", name, pod)
+    return [_object(_RESOURCE_API, "ResourceClaim", name, claim), _object("v1", "Pod", name, pod)]
 
 
-def _create(api: ApiClient, path: str, name: str, spec: dict[str, Any]) -> None:
-    api.request("POST", path, None, {"metadata": {"name": name}, "spec": spec})
+def _write_manifests(folder: Path) -> None:
+    device_class = {"selectors": [{"cel": {"expression": f"device.driver == '{_DRIVER}'"}}]}
+    rule = {
+        "deviceSelector": {"driver": _DRIVER, "pool": "node-1", "device": "gpu-0"},
+        "taint": {"key": "example.com/broken", "effect": "NoExecute"},
+    }
+    manifests = {
+        "class": [_object(_RESOURCE_API, "DeviceClass", _DRIVER, device_class)],
+        "taint-rule": [_object(_RESOURCE_API, "DeviceTaintRule", "broken", rule)],
+        "train-0": _claim_and_pod("train-0", "80Gi"),
+    }
+    for name, objects in manifests.items():
+        (folder / f"{name}.yaml").write_text(yaml.safe_dump_all(objects))
 
 
-def _session(sandbox: Sandbox, terminal: Shell) -> Iterator[str]:
+def _start_programs(sandbox: Sandbox, terminal: Shell) -> None:
     for node, options in _OPTIONS.items():
         sandbox.run_driver(node, "gpu", options)
     sandbox.run("operator", "dra_operator", "--mode=evict", "--no-leader-election")
     terminal.run(f"export KUBECONFIG={sandbox.kubeconfig}")
     terminal.follow(Step("", "dra devices", "…4 devices…"))
-    api = ApiClient.connect(sandbox.kubeconfig)
-    selectors = [{"cel": {"expression": f"device.driver == '{_DRIVER}'"}}]
-    _create(api, "/apis/resource.k8s.io/v1/deviceclasses", _DRIVER, {"selectors": selectors})
-    for name, memory in (("train-0", "80Gi"), ("infer-0", "40Gi")):
-        _create_pod(api, name, memory)
-        terminal.follow(Step("", "dra devices", f"…default/{name}…"))
-    _create_pod(api, "train-1", "80Gi")
-    for step in (
-        Step("", "dra devices -L memory"),
-        Step("", "dra explain pod train-1", "…would fit…"),
-        Step("", "dra drain node-2/gpu-0"),
-    ):
-        yield from (f"$ {step.command}", *terminal.follow(step).splitlines(), "")
+    terminal.follow(Step("", "kubectl apply -f class.yaml"))
+
+
+def _session(terminal: Shell) -> Iterator[str]:
+    for comment, steps in _STORY.items():
+        yield f"# {comment}"
+        for step in steps:
+            yield from f"$ {step.command}".splitlines()
+            yield from terminal.follow(step).splitlines()
+        yield ""
+
+
+def _write_map(terminal: Shell) -> None:
+    """Write ``map.html`` with a used, a drained, a free and a failed GPU."""
+    terminal.follow(Step("", "kubectl delete -f taint-rule.yaml"))
+    terminal.follow(Step("", "kubectl apply -f train-0.yaml"))
+    terminal.follow(Step("", "dra devices", "…default/train-0…"))
+    terminal.follow(Step("", "dra drain node-2/gpu-0"))
+    terminal.follow(Step("", "dra devices --html map.html"))
 
 
 def _svg(lines: Sequence[str]) -> str:
@@ -106,8 +154,10 @@ def main() -> None:
         shell(Path(folder)) as terminal,
         Sandbox.start("pictures") as sandbox,
     ):
-        (_FOLDER / "terminal.svg").write_text(_svg(list(_session(sandbox, terminal))[:-1]))
-        terminal.follow(Step("", "dra devices --html map.html"))
+        _write_manifests(Path(folder))
+        _start_programs(sandbox, terminal)
+        (_FOLDER / "terminal.svg").write_text(_svg(list(_session(terminal))[:-1]))
+        _write_map(terminal)
         _screenshot(Path(folder, "map.html"), _FOLDER / "device-map.png")
 
 
