@@ -1,0 +1,94 @@
+"""The drivers and the attacher that readers copy, taken from the pages themselves."""
+
+import json
+import re
+import subprocess
+import sys
+
+import pytest
+
+from dra_docs import ROOT
+
+BINDING = "docs/build/binding.md"
+DRIVERS = {
+    "my_driver.py": "README.md",
+    "card_driver.py": "docs/build/publishing.md",
+    "core_driver.py": "docs/build/node-resources.md",
+    "health_driver.py": "docs/build/health.md",
+}
+
+
+def save(page, name, folder):
+    (code,) = re.findall(rf"(?s)```python\n(# {name}\n.*?)```", (ROOT / page).read_text())
+    (folder / name).write_text(code)
+
+
+def edit(file, old, new):
+    assert file.read_text().count(old) == 1
+    file.write_text(file.read_text().replace(old, new))
+
+
+def python(folder, *arguments):
+    command = [sys.executable, *arguments]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    for name, page in DRIVERS.items():
+        save(page, name, tmp_path)
+    return tmp_path
+
+
+def add_second_device(folder):
+    edit(folder / "my_driver.py", "(device,)", '(device, api.Device("dev-1"))')
+
+
+def passed_checks(folder, name, *flags):
+    flags = [*flags, "-o", "json", "--feature-gates=DRANodeAllocatableResources=true"]
+    run = python(folder, "-m", "dra_cli", "conformance", *flags, "--", sys.executable, name)
+    assert run.returncode == 0, run.stdout + run.stderr
+    checks = json.loads(run.stdout)["checks"]
+    return {check["check"] for check in checks if check["outcome"] == "passed"}
+
+
+def test_the_driver_of_the_readme_gives_a_container_two_devices(folder):
+    add_second_device(folder)
+    passed = passed_checks(folder, "my_driver.py", "--only=two-devices,two-requests")
+    assert passed == {"two-devices", "two-requests"}
+
+
+@pytest.mark.variation
+@pytest.mark.parametrize("name", DRIVERS)
+def test_a_driver_with_several_devices_passes_all_checks(folder, name):
+    add_second_device(folder)
+    assert "two-devices" in passed_checks(folder, name)
+
+
+@pytest.mark.variation
+@pytest.mark.parametrize("name", ["my_driver.py", "health_driver.py"])
+def test_a_driver_with_one_device_passes_all_checks(folder, name):
+    assert "prepare" in passed_checks(folder, name)
+
+
+LISTED = "list(self.fabric.values())"
+RENAMED = f"[api.Attachment(a.device._replace(%s), a.node, a.owner) for a in {LISTED}]"
+MISTAKES = {
+    "wrong pool": (LISTED, RENAMED % "pool='node-1'"),
+    "wrong name": (LISTED, RENAMED % "device='GPU0'"),
+    "empty list": (LISTED, "[]"),
+    "detaches nothing": ("del self.fabric[device]", "pass"),
+    "detaches for anybody": (" and attachment.owner == owner", ""),
+    "detaches only once": ("self.fabric.get(device)", "self.fabric[device]"),
+}
+
+
+@pytest.mark.variation
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_the_tests_of_the_page_catch_a_wrong_attacher(folder, mistake):
+    save(BINDING, "my_attacher.py", folder)
+    save(BINDING, "test_attacher.py", folder)
+    edit(folder / "my_attacher.py", *MISTAKES[mistake])
+    run = python(folder, "-m", "pytest", "test_attacher.py", "-k", "is_listed")
+    assert run.returncode == pytest.ExitCode.TESTS_FAILED, run.stdout
