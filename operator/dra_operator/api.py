@@ -13,8 +13,8 @@ also name it with an entry point in the group ``dragoman.attachers``, for ``DRIV
         def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float): ...
         def list_attachments(self, timeout: float) -> Sequence[Attachment]: ...
 
-The operator keeps no record of attachments. The attacher must store the :class:`AttachmentOwner`
-with each attachment in the fabric, and return both from ``list_attachments``.
+The operator keeps no record of attachments. The attacher must store the device, node and owner of
+each request in the fabric, and return them unchanged from ``list_attachments``.
 
 Each method of the attacher must
 
