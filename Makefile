@@ -16,8 +16,8 @@ help:  ## List the targets
 
 # -- environment -----------------------------------------------------------------------------------
 VERSION_OF = $(shell $(1) -c 'import sys; print(sys.version)' 2>/dev/null)
-# The environment is made anew once its Python has gone or is another version, as after an upgrade of
-# the system, and if PYTHON=… names another one.
+# Recreate the virtual environment if its Python no longer works, as after an upgrade of the system,
+# or if PYTHON=… names another version.
 ifeq ($(shell $(PY) -c 'import pip; print(1)' 2>/dev/null),)
 NEW_PYTHON := $(PYTHON)
 else ifneq ($(origin PYTHON),file)
@@ -40,11 +40,11 @@ $(VENV)/.installed: requirements/dev.txt $(VENV)/.runs
 	@touch $@
 
 .PHONY: venv venv-run
-venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed packages
-venv-run: $(VENV)/.runs  ## The same with only what dragoman needs to run
+venv: $(VENV)/.installed  ## Create the virtual environment with pinned, hashed packages
+venv-run: $(VENV)/.runs  ## Create the virtual environment with only the runtime dependencies
 
 .PHONY: clean
-clean:  ## Remove what make made in this folder (the build cache outside stays)
+clean:  ## Remove the venv and the build output (the cache outside the checkout stays)
 	@rm -rf $(VENV) dist build requirements/wheels .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 	@find . -name __pycache__ -prune -exec rm -rf {} +
 
@@ -52,7 +52,7 @@ clean:  ## Remove what make made in this folder (the build cache outside stays)
 DEMO_sandbox := $(VENV)/bin/dra demo $(if $(KEEP),--keep)
 
 .PHONY: demo
-demo: $(if $(filter real,$(CLUSTER)),venv,venv-run)  ## Claims, a repair, an eviction and more in a sandbox (KEEP=1: leave it running)
+demo: $(if $(filter real,$(CLUSTER)),venv,venv-run)  ## Show claims, a repair, an eviction and more in a sandbox (KEEP=1: leave it running)
 	@$(or $(DEMO_$(or $(CLUSTER),sandbox)),echo "make demo [KEEP=1]; in a checkout also CLUSTER=real" >&2; exit 2)
 
 # -- container image -------------------------------------------------------------------------------
@@ -85,7 +85,7 @@ PIN := $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11
   --no-emit-index-url --no-header
 
 .PHONY: requirements
-requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
+requirements: venv  ## Update the pins in requirements/*.txt from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
 	@$(PIN) pyproject.toml --extra dev -o requirements/dev.txt
 	@$(PIN) pyproject.toml requirements/run.in -c requirements/dev.txt -o requirements/run.txt
@@ -96,30 +96,30 @@ requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requi
 
 # -- checks ----------------------------------------------------------------------------------------
 .PHONY: lint
-lint: venv  ## Lint and format check
+lint: venv  ## Run the linter and check the formatting
 	@$(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check .
 
-# nice: in `make test` it has time to spare, and fills the gaps that the tests leave.
+# mypy runs with a low priority, because `make test` waits longer for the tests beside it.
 .PHONY: types
-types: venv  ## mypy, strict, on the source
+types: venv  ## Check the source with mypy in strict mode
 	@nice $(VENV)/bin/mypy
 
 .PHONY: layers
-layers: venv  ## import-linter: who may import whom
+layers: venv  ## Check the import rules between packages
 	@$(VENV)/bin/lint-imports --no-logo 2>/dev/null || $(VENV)/bin/lint-imports
 
 TIMES_FLAG := $(if $(TIMES),--seconds-by-file)
 
 # How many processes run the tests of `make test`. With WORKERS=…, one runs the unit tests.
 UNIT_WORKERS = $(if $(WORKERS),0,$(shell $(PY) tools/worker_count.py unit))
-EDGE_WORKERS = $(or $(WORKERS),$(shell $(PY) tools/worker_count.py edges))
+INTEGRATION_WORKERS = $(or $(WORKERS),$(shell $(PY) tools/worker_count.py edges))
 
 .PHONY: unit
-unit: venv  ## Unit tests without the long variations
+unit: venv  ## Run the unit tests, except the slow ones
 	@$(PY) -m pytest -q -n $(UNIT_WORKERS) $(TIMES_FLAG) --suite=quick --cluster=sandbox tests/unit
 
 .PHONY: check
-check: lint types layers unit  ## Lint, types, layers, unit tests
+check: lint types layers unit  ## Run the linter, the type checker, the import rules and the unit tests
 
 PYTEST := $(PY) -m pytest --no-loadscope-reorder $(TIMES_FLAG)
 
@@ -127,18 +127,19 @@ PYTEST := $(PY) -m pytest --no-loadscope-reorder $(TIMES_FLAG)
 IN_TURN := $(PY) tools/run_tests.py --in-turn
 
 .PHONY: test
-test: venv  ## Lint, types and each feature's tests, on sandboxes; needs Python alone (TIMES=1: seconds by file)
+test: venv  ## Run all checks and each feature's tests on sandboxes; needs only Python (TIMES=1: seconds by file)
 	@$(PY) tools/plain_shell.py $(PY) tools/run_tests.py $(if $(TIMES),--verbose) lint layers types unit test-edges
 
-# Python and pytest compile modules when they first import them. Each worker would do that by itself.
-# The run itself reports a module that cannot be imported.
+# Compile the test modules once, or each worker would do so when it first imports them.
+# Import errors are ignored here, because the test run reports them.
 $(VENV)/.compiled: $(VENV)/.installed
 	@$(PYTEST) --collect-only --ignore=tests/unit tests >/dev/null || true
 	@touch $@
 
+# The integration tests, which use the programs through processes, sockets and an API server.
 .PHONY: test-edges
 test-edges: $(VENV)/.compiled
-	@$(PYTEST) -q -n $(EDGE_WORKERS) --suite=quick --cluster=sandbox --ignore=tests/unit tests
+	@$(PYTEST) -q -n $(INTEGRATION_WORKERS) --suite=quick --cluster=sandbox --ignore=tests/unit tests
 
 # -- the gate: what .ci/run adds to `make test` ----------------------------------------------------
 GATE = grep -v -e '^\#' -e '^$$' tests/gate/$(1).txt | tr '\n' '\0' | xargs -0 $(PYTEST) --suite=gate
@@ -165,23 +166,23 @@ PART_kernel := test-kernel
 TARGETS_OF = $(or $(PART_$(1)),$(error PART=$(1): there is no such part; choose from $(PARTS)))
 
 .PHONY: test-release $(foreach part,$(PARTS),$(PART_$(part)))
-test-release: venv  ## Every test except the soaks, for hours (PART=quick|variations|kubernetes|kind|versions|lowest|kernel)
+test-release: venv  ## Run every test except the soak tests, which takes hours (PART=quick|variations|kubernetes|kind|versions|lowest|kernel)
 	@$(IN_TURN) $(foreach part,$(or $(PART),$(PARTS)),$(call TARGETS_OF,$(part)))
 
 RELEASE_SUITE := $(PYTEST) --suite=release
 
-# Some of them call make in other folders, where the variables of this call must not apply.
-test-variations: venv  ## The tests without Kubernetes that `make test` leaves out
+# Some of these tests call make in other folders, where the variables of this call must not apply.
+test-variations: venv  ## Run the tests without Kubernetes that `make test` leaves out
 	@env -u MAKEFLAGS -u VENV -u PYTHON $(RELEASE_SUITE) --cluster=sandbox -n $(or $(WORKERS),4) tests
 
 .PHONY: test-sandbox test-kubernetes test-versions
 test-sandbox: venv
 	@$(IN_TURN) unit test-edges test-variations
 
-test-kubernetes: venv  ## The tests on real Kubernetes 1.37 and in kind (root, Go; cold: builds it)
+test-kubernetes: venv  ## Test on real Kubernetes 1.37 and in kind (root, Go; the first run builds Kubernetes)
 	@$(IN_TURN) $(PART_kubernetes) $(PART_kind)
 
-# These run alone. All of a kind cluster is in one cgroup, which gets as much processor time as a
+# The tests in kind run alone. A whole kind cluster is in one cgroup, which gets as much processor time as a
 # single component of another cluster. Beside other tests, its pods can take minutes to start.
 IN_KIND := tests/e2e/test_kind*.py
 
@@ -191,19 +192,21 @@ test-default-version: cluster-build
 test-kind: cluster-build
 	@$(RELEASE_SUITE) --cluster=kubernetes $(IN_KIND)
 
-STORIES := tests/e2e/test_versions.py
-VERDICTS := $(addprefix tests/contract/core/,validation/test_slice_verdicts.py validation/test_claim_verdicts.py cel/test_cel_verdicts.py)
+# One end-to-end scenario on each Kubernetes version, and an upgrade of the cluster.
+VERSION_SCENARIOS := tests/e2e/test_versions.py
+# These tests compare our validation with that of a real API server.
+VALIDATION_TESTS := $(addprefix tests/contract/core/,validation/test_slice_verdicts.py validation/test_claim_verdicts.py cel/test_cel_verdicts.py)
 ON_OTHER_VERSIONS := $(RELEASE_SUITE) --cluster=other-versions
 
-test-versions: venv  ## Kubernetes 1.34 to 1.38 (VERSION=1.35, upgrade or control-planes: only that; root, Go)
+test-versions: venv  ## Test on Kubernetes 1.34 to 1.38 (VERSION=1.35, upgrade or control-planes: only that; root, Go)
 ifeq ($(VERSION),)
 	@$(IN_TURN) $(PART_versions)
 else ifeq ($(VERSION),control-planes)
 	@$(IN_TURN) test-other-versions test-other-verdicts
 else ifeq ($(VERSION),upgrade)
-	@$(ON_OTHER_VERSIONS) -v '$(STORIES)::test_upgrade'
+	@$(ON_OTHER_VERSIONS) -v '$(VERSION_SCENARIOS)::test_upgrade'
 else
-	@$(ON_OTHER_VERSIONS) -v '$(STORIES)::test_story[$(VERSION)]'
+	@$(ON_OTHER_VERSIONS) -v '$(VERSION_SCENARIOS)::test_story[$(VERSION)]'
 endif
 
 .PHONY: all-versions
@@ -211,15 +214,15 @@ all-versions: venv
 	@$(TESTCLUSTER) build all
 
 test-stories: all-versions
-	@$(ON_OTHER_VERSIONS) -v $(STORIES)
+	@$(ON_OTHER_VERSIONS) -v $(VERSION_SCENARIOS)
 
 test-other-versions: all-versions
-	@$(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --ignore=$(STORIES) tests
+	@$(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --ignore=$(VERSION_SCENARIOS) tests
 
 test-other-verdicts: all-versions
-	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --timeout=3000 $(VERDICTS)
+	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(ON_OTHER_VERSIONS) -n $(or $(WORKERS),2) --timeout=3000 $(VALIDATION_TESTS)
 
-test-kernel: venv  ## Emulated hardware, and a node with cgroup v2, in QEMU (Debian, root, Go; CAPTURE=1: write tests/data/host anew)
+test-kernel: venv  ## Test emulated hardware, and a node with cgroup v2, in QEMU (Debian, root, Go; CAPTURE=1: rewrite tests/data/host)
 	@DRAGOMAN_CAPTURE=$(CAPTURE) $(RELEASE_SUITE) --cluster=qemu -v -x --timeout=3600 tests/kernel
 
 # -- other versions of the dependencies; the tools of the tests stay as they are pinned ------------
@@ -228,8 +231,8 @@ REQUIREMENT_lowest := \1==\2
 REQUIREMENT_newest := \1
 
 .PHONY: test-newest
-test-lowest:  ## All tests without Kubernetes, with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
-test-newest:  ## The same with the newest dependencies, also beyond the upper bounds
+test-lowest:  ## Run all tests without Kubernetes, with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
+test-newest:  ## Run those tests with the newest dependencies, also beyond the upper bounds
 test-lowest test-newest: test-%:
 	@rm -rf build/$*-venv
 	@$(MAKE) --no-print-directory venv VENV=build/$*-venv
@@ -239,11 +242,11 @@ test-lowest test-newest: test-%:
 	@$(MAKE) --no-print-directory test-sandbox VENV=build/$*-venv
 
 .PHONY: soak
-soak: venv  ## Long random runs and mutants (K=words of pytest -k, FACTOR=20 times the usual cases)
+soak: venv  ## Run the long random tests and the mutants (K=words of pytest -k, FACTOR=20 times the usual cases)
 	@DRAGOMAN_SOAK=$(or $(FACTOR),20) $(PYTEST) -v -n $(or $(WORKERS),0) --suite=soak --timeout=3000 -k "$(K)" tests
 
 .PHONY: bench
-bench: venv  ## Speed beside a reference: NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year, see docs/benchmarks.md
+bench: venv  ## Compare speed with a reference: NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year, see docs/benchmarks.md
 	@case "$(NAME)" in \
 	  allocate|cel|publish|prepare|evict|scale|sandbox|commands|year) $(PY) benchmarks/$(NAME).py ;; \
 	  *) echo "make bench NAME=allocate|cel|publish|prepare|evict|scale|sandbox|commands|year" >&2; exit 2 ;; esac
@@ -262,7 +265,7 @@ format: venv  ## Format and fix what can be fixed
 	@$(VENV)/bin/ruff check --quiet --fix-only . && $(VENV)/bin/ruff format --quiet .
 
 .PHONY: protos
-protos: build/protos-venv/.installed  ## Generate protos/dra_protos anew (CHECK=1: only compare; Python up to 3.14)
+protos: build/protos-venv/.installed  ## Regenerate protos/dra_protos (CHECK=1: only compare; Python up to 3.14)
 	@build/protos-venv/bin/python protos/generate.py $(if $(CHECK),--check)
 
 # -- documentation ---------------------------------------------------------------------------------
