@@ -28,9 +28,10 @@ _ONE: Final = api.Quantity.parse("1")
 
 
 def _numa_device(node: api.NumaNode, settings: CpuSettings) -> api.Device:
-    """Mapping by capacity: claims share one device, and each takes what it consumes of ``cpus``.
+    """Returns one shared device for a NUMA node, with a mapping by capacity.
 
-    So all CPUs of a request are on one NUMA node.
+    Each claim takes as much of the node's ``cpu`` as it consumes of the capacity ``cpus``. All CPUs
+    of a request are therefore on one NUMA node.
     """
     # A claim for 3 cpus takes 3 times the multiplier.
     mapping = api.AllocatableMapping(
@@ -47,7 +48,7 @@ def _numa_device(node: api.NumaNode, settings: CpuSettings) -> api.Device:
 
 
 def _cpu_devices(node: api.NumaNode, settings: CpuSettings) -> list[api.Device]:
-    """Mapping by count: each CPU is a device, and a claim takes a fixed amount for each device."""
+    """Returns one device for each CPU of a NUMA node, with a mapping by count."""
     # A claim for 3 devices takes 3 times the multiplier.
     mapping = api.AllocatableMapping(device_multiplier=settings.multiplier)
     attributes = _attributes(node, settings)
@@ -74,7 +75,7 @@ class CpuProfile:
         self._settings = CpuSettings.parse(context.options())
 
     def pools(self) -> Sequence[api.Pool]:
-        # The framework calls this after the options have changed, so only this reads them again.
+        # The framework calls `pools` after the options change, so no other method rereads them.
         self._settings = settings = CpuSettings.parse(self._context.options())
         nodes = _numa_nodes(settings)
         if not nodes:  # an empty pool would say that the CPUs are gone
@@ -113,7 +114,7 @@ def _numa_nodes(settings: CpuSettings) -> Sequence[api.NumaNode]:
 
 
 def _whole_cpus(count: int) -> api.RequestPolicy:
-    """A request is rounded up to whole CPUs, and gets one if it names no amount."""
+    """Returns a request policy that rounds up to whole CPUs, and gives one CPU by default."""
     if count <= 1:  # the API requires a step within the capacity
         return api.RequestPolicy(default=_ONE, valid_values=(_ONE,))
     steps = api.RequestRange(minimum=_ONE, maximum=api.Quantity(count), step=_ONE)
@@ -123,15 +124,16 @@ def _whole_cpus(count: int) -> api.RequestPolicy:
 def _variables(
     nodes: Sequence[api.NumaNode], settings: CpuSettings, result: api.AllocationResult
 ) -> Mapping[str, str]:
-    # Both kinds are known: a claim may have been allocated before the option `devices` changed.
-    sizes = {f"numa-{node.number}": len(node.cpus) for node in nodes}
-    single = {f"cpu-{number}": 1 for node in nodes for number in node.cpus}
-    size = sizes.get(result.device) or single.get(result.device)
+    """Returns the environment variables that tell a container how many CPUs it has."""
+    # Accept both kinds of device, since the option `devices` may have changed after the allocation.
+    numa_sizes = {f"numa-{node.number}": len(node.cpus) for node in nodes}
+    cpu_sizes = {f"cpu-{number}": 1 for node in nodes for number in node.cpus}
+    size = numa_sizes.get(result.device) or cpu_sizes.get(result.device)
     if size is None:
-        known = sizes if settings.devices == "numa" else single
+        published = numa_sizes if settings.devices == "numa" else cpu_sizes
         raise api.UnknownDevice(
             f"pool {result.pool!r} has no device {result.device!r} (devices: "
-            f"{', '.join(known)}); delete the pod to get another device allocated"
+            f"{', '.join(published)}); delete the pod to get another device allocated"
         )
     kind, _, number = result.device.partition("-")
     count = str(simulation.consumed(result, settings.capacity) or size)
@@ -155,11 +157,11 @@ def _attributes(node: api.NumaNode, settings: CpuSettings) -> dict[str, api.Attr
 
 
 def _pcie_roots(sysfs: Path, node: int) -> list[str]:
-    """Returns the roots of the node's PCI devices. Those without affinity belong to all nodes."""
+    """Returns a NUMA node's PCIe roots. A device without affinity counts for all NUMA nodes."""
     roots = set()
     for device in (sysfs / "bus" / "pci" / "devices").glob("*"):
-        with contextlib.suppress(api.DraError):  # it was removed, or has no PCIe root
-            found = api.Sysfs(sysfs).pci_attributes(device.name)
-            if found.get(simulation.NUMA_NODE, node) == node:
-                roots.add(str(found[simulation.PCIE_ROOT]))
+        with contextlib.suppress(api.DraError):  # the device was removed, or has no PCIe root
+            attributes = api.Sysfs(sysfs).pci_attributes(device.name)
+            if attributes.get(simulation.NUMA_NODE, node) == node:
+                roots.add(str(attributes[simulation.PCIE_ROOT]))
     return sorted(roots)

@@ -71,6 +71,7 @@ class FabricProfile:
             threading.Thread(target=agent.run, name="fabric-agent", daemon=True).start()
 
     def pools(self) -> Sequence[api.Pool]:
+        """Returns the fabric's devices or, on a node, only the node's own devices."""
         try:
             inventory = self._client().devices(_TIMEOUT)
             if self._context.node is None:
@@ -91,9 +92,10 @@ class FabricProfile:
         )
 
     def _scan(self, attached: Sequence[Attachment]) -> list[str]:
-        own = [f"local-{index}" for index in range(_count(self._options()["local"]))]
+        """Simulates a scan of the node's bus, which finds local and attached devices alike."""
+        local = [f"local-{index}" for index in range(_count(self._options()["local"]))]
         node = self._context.node_name
-        return own + [i.device for i in attached if i.node == node and i.state == "attached"]
+        return local + [i.device for i in attached if i.node == node and i.state == "attached"]
 
     def _device(self, name: str) -> api.Device:
         conditions = (ATTACHED, NODE_READY) if self._confirms() else (ATTACHED,)
@@ -108,8 +110,9 @@ class FabricProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
+        """Returns each device's container edits. Fails unless all fabric devices are attached."""
         try:
-            # Whoever owns it: all claims of a device on this node share one attachment.
+            # The owner does not matter, since all claims of a device share its attachment.
             attached = {item.device for item in self._attached() if item.state == "attached"}
         except (Unreachable, RequestError) as error:
             raise api.PreparationFailed(str(error)) from error
@@ -134,16 +137,20 @@ class FabricProfile:
         )
 
     def _attached(self) -> list[Attachment]:
+        """Returns the fabric's attachments on this node, in any state."""
         return self._client().attachments(_TIMEOUT, self._context.node_name)
 
     def _confirm(self, item: Attachment) -> None:
+        """Set the condition NodeReady in the claim that the attachment's tag names."""
         claim = api.ClaimReference(
             item.tag["namespace"], item.tag["name"], api.ClaimUID(item.tag["uid"])
         )
         pool, device = api.PoolName(self._options()["pool"]), api.DeviceName(item.device)
-        found = f"found on node {self._context.node_name}"
+        message = f"found on node {self._context.node_name}"
         self._context.set_binding_condition(
-            api.BindingConditionUpdate(claim, pool, device, NODE_READY, True, "DeviceFound", found)
+            api.BindingConditionUpdate(
+                claim, pool, device, NODE_READY, True, "DeviceFound", message
+            )
         )
 
     def _node_pool(self) -> api.PoolName:
@@ -168,7 +175,7 @@ class Agent:
         self._attached = attached
         self._confirm = confirm
         self._monotonic = monotonic
-        #: By ID of an attachment and UID of a claim.
+        #: When to confirm again, by the attachment's ID and the claim's UID.
         self._next: dict[tuple[int, str | None], float] = {}
 
     def run(self) -> None:
@@ -177,6 +184,7 @@ class Agent:
             time.sleep(_INTERVAL)
 
     def confirm_all(self) -> None:
+        """Confirm each attached device for each of its claims, unless that was done recently."""
         try:
             attached = [item for item in self._attached() if item.state == "attached"]
         except (Unreachable, RequestError) as error:

@@ -1,7 +1,8 @@
 """Profile ``gpu``: simulated GPUs, and an example of a driver with all four methods.
 
-The framework speaks gRPC with the kubelet, writes ResourceSlices and CDI files, and keeps records
-of claims. A driver only says which devices there are, what a container gets, and what has failed.
+The framework speaks gRPC with the kubelet, writes ResourceSlices and CDI files, and keeps a
+checkpoint of each claim. A driver only says which devices exist, what a container gets, and which
+devices have failed.
 
 Each GPU has a device file in ``/dev``, but no kernel driver. Opening the file always fails: the
 error is ENXIO if the container may access the device, and EPERM if it may not.
@@ -28,8 +29,9 @@ class GpuProfile:
 
     SUMMARY: ClassVar[str] = "simulated GPUs"
     DRIVER_NAME: ClassVar[str] = "gpu.example.com"
-    #: What an administrator sets for the driver, and what a claim sets for its devices.
+    #: The settings that an administrator gives the driver.
     OPTIONS: ClassVar[Sequence[api.Option]] = gpu_settings.OPTIONS
+    #: The parameters that a claim or a DeviceClass can set for its devices.
     CONFIG: ClassVar[type] = GpuConfig
 
     def __init__(self, context: api.Context) -> None:
@@ -37,25 +39,25 @@ class GpuProfile:
         self._gpus = self._discover()
 
     def _discover(self) -> Gpus:
-        """A real driver asks its hardware here. This one makes GPUs up from its options."""
+        """Returns the node's GPUs, simulated from the options. A real driver asks its hardware."""
         return Gpus(self._context.node_name, GpuSettings.parse(self._context.options()))
 
     def pools(self) -> Sequence[api.Pool]:
-        """Returns all devices, each time. The framework works out what to change in the cluster."""
-        # The framework calls this after the options have changed, so only this reads them again.
+        """Returns all of the node's devices. The framework updates the ResourceSlices to match."""
+        # The framework calls `pools` after the options change, so no other method rereads them.
         self._gpus = gpus = self._discover()
         devices = tuple(
             api.Device(
                 name=gpu.name,
-                # The selectors of claims see these two, and not the name.
+                # CEL selectors can read the attributes and the capacity, but not the name.
                 attributes=gpus.attributes(gpu),
                 capacity=gpu.part.capacity,
                 allow_multiple_allocations=gpus.settings.shared or None,
                 # A GPU and its partitions use the same counters, so they exclude each other.
                 consumes_counters=gpu.part.consumption(gpu.index),
-                # The scheduler adds this to what a pod requests of the node.
+                # The scheduler adds this overhead to the pod's resource requests.
                 node_allocatable=gpus.overhead,
-                # The scheduler binds a pod only after a controller has set these in its claim.
+                # The scheduler binds a pod only after a controller has set these conditions.
                 binding_conditions=gpus.settings.binding_conditions,
                 binding_failure_conditions=gpus.settings.binding_failure_conditions,
                 taints=gpu_faults.taints(gpu.index, gpus.settings),
@@ -71,14 +73,14 @@ class GpuProfile:
 
         The call is repeated after a crash or a reboot, so it must be safe to run twice.
         """
-        gpus = self._gpus  # `pools` may replace it meanwhile, in another thread
+        gpus = self._gpus  # `pools` may replace self._gpus meanwhile, in another thread
         prepared = []
         for result in results:
-            gpu = gpus.find(result)  # raises if it has gone since it was allocated
+            gpu = gpus.find(result)  # raises if the GPU has gone since it was allocated
             description = gpu_containers.write_description(self._context.plugin_dir, gpu)
             edits = api.ContainerEdits(
                 env=gpu_containers.variables(self._context, gpus.settings, claim, result, results),
-                # The runtime creates the file, and lets this container alone open it.
+                # The runtime creates the device file, and lets only this container open it.
                 device_nodes=(api.DeviceNode(gpu.device_file, "c", _MAJOR, gpu.minor),),
                 mounts=(api.Mount(str(description), f"/run/sim-gpu/gpu-{gpu.index}.json"),),
             )
@@ -95,9 +97,13 @@ class GpuProfile:
         """
 
     def health(self) -> Mapping[str, api.Health]:
-        """The framework tells the kubelet, which tells the pods, and it taints failed devices."""
+        """Returns the health of each device, by its name.
+
+        The framework taints failed devices, and tells the kubelet, which updates the pods' status.
+        """
         gpus = self._gpus
         states = gpu_faults.health(self._context.plugin_dir, gpus.settings)
-        # A GPU fails with all its partitions. Its plain name may still be in use from before them.
+        # A GPU fails with all its partitions. The empty suffix covers a claim that was allocated
+        # before the GPU was partitioned.
         suffixes = {"", *gpus.parts}
         return {f"{name}{suffix}": state for name, state in states.items() for suffix in suffixes}

@@ -39,7 +39,7 @@ class Sharing:
             raise ValueError("timeSlicingConfig needs the strategy TimeSlicing")
 
     def variables(self) -> dict[str, str]:
-        """Returns the settings by the ends of the names of their environment variables."""
+        """Returns the settings as environment variables, whose names still lack a prefix."""
         if self.strategy == "TimeSlicing":
             interval = (self.time_slicing_config or TimeSlicing()).interval
             return {"SHARING_STRATEGY": self.strategy, "TIMESLICE_INTERVAL": interval.value}
@@ -49,6 +49,8 @@ class Sharing:
 
 @dataclass(frozen=True)
 class GpuConfig:
+    """The opaque parameters of a claim or a DeviceClass. The framework validates them."""
+
     api_version: Literal["gpu.resource.example.com/v1alpha1"] = "gpu.resource.example.com/v1alpha1"
     kind: Literal["GpuConfig"] = "GpuConfig"
     sharing: Sharing | None = None

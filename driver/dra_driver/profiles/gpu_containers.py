@@ -1,4 +1,4 @@
-"""What profile ``gpu`` gives a container beside the device file: variables, and a file to mount."""
+"""The environment variables and the mounted file that profile ``gpu`` gives a container."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ def variables(
     result: api.AllocationResult,
     results: Sequence[api.AllocationResult],
 ) -> dict[str, str]:
-    """A container gets the variables of all its devices, so each name has the device in it."""
+    """Returns the environment variables for one allocated device.
+
+    A container gets the variables of all its devices, so their names include the device.
+    """
     name = f"GPU_DEVICE_{result.device.removeprefix('gpu-').upper().replace('-', '_')}"
 
     def describe(share: api.AllocationResult) -> dict[str, str]:
@@ -43,7 +46,10 @@ def variables(
 
 
 def write_description(plugin_dir: Path, gpu: Gpu) -> Path:
-    """Returns its path. The runtime finds ``plugin_dir`` at the same path on the node."""
+    """Write the JSON file that describes the GPU to its containers, and return its path.
+
+    The runtime can mount it, because ``plugin_dir`` has the same path on the node.
+    """
     path = plugin_dir / "gpu-runtime" / f"gpu-{gpu.index}.json"
     text = json.dumps({"index": gpu.index, "uuid": gpu.uuid}) + "\n"
     try:

@@ -31,8 +31,9 @@ class Gpu:
 
     @property
     def partition(self) -> int | None:
-        _, found, number = self.suffix.partition("-partition-")
-        return int(number) if found else None
+        """Returns the number of the partition, or None for a whole GPU."""
+        _, separator, number = self.suffix.partition("-partition-")
+        return int(number) if separator else None
 
     @property
     def device_file(self) -> str:
@@ -42,13 +43,14 @@ class Gpu:
 
     @property
     def minor(self) -> int:
+        """Returns the minor number of the device file, which is unique on the node."""
         if self.partition is None:
             return self.index
         return self.index + COUNT_MAX * (self.partition + 1)
 
 
 class Gpus:
-    """The GPUs of a node. They never change, so threads can share them."""
+    """The GPUs of a node. An instance never changes, so threads can share it."""
 
     def __init__(self, node: str, settings: GpuSettings) -> None:
         self.node = node
@@ -71,6 +73,7 @@ class Gpus:
         return gpu_partitions.counter_sets(self.settings)
 
     def find(self, result: api.AllocationResult) -> Gpu:
+        """Returns the allocated device. Raises UnknownDevice if the node no longer has it."""
         gpu = self._named(result.device)
         if gpu is None or result.pool != self.node:
             raise api.UnknownDevice(
@@ -81,7 +84,10 @@ class Gpus:
         return gpu
 
     def current_name(self, name: str) -> str | None:
-        """After the option ``partitions`` has changed, a device in use takes its whole GPU."""
+        """Maps a device name from an earlier partitioning to today's name of its whole GPU.
+
+        After the option ``partitions`` has changed, a device that is still in use blocks that GPU.
+        """
         gpu = self._named(name)
         if gpu is None:
             return None
@@ -89,7 +95,7 @@ class Gpus:
 
     def attributes(self, gpu: Gpu) -> dict[str, api.AttributeValue]:
         settings = self.settings
-        found: dict[str, api.AttributeValue] = {
+        attributes: dict[str, api.AttributeValue] = {
             "uuid": gpu.uuid,
             "model": settings.model,
             "driverVersion": api.Version(settings.driver_version),
@@ -97,8 +103,8 @@ class Gpus:
             **gpu.part.attributes,
         }
         if settings.ring:  # link N is between the GPUs N and N + 1
-            found["links"] = tuple(sorted({gpu.index, (gpu.index - 1) % settings.count}))
-        return found | simulation.place(gpu.index, settings.count, settings.numa)
+            attributes["links"] = tuple(sorted({gpu.index, (gpu.index - 1) % settings.count}))
+        return attributes | simulation.place(gpu.index, settings.count, settings.numa)
 
     def status(self, gpu: Gpu) -> dict[str, Any]:
         """Returns the data for the status of a claim."""
@@ -109,7 +115,7 @@ class Gpus:
         }
 
     def _named(self, name: str) -> Gpu | None:
-        """Also knows the names of other partitions than today's, which claims may still have."""
+        """Looks up a device, even by a name from an earlier partitioning that a claim still has."""
         match = _NAME.fullmatch(name)
         if not match or int(match["index"]) >= self.settings.count:
             return None

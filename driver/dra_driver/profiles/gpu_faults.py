@@ -18,19 +18,19 @@ _FAILED: Final = api.DeviceTaint("gpu.example.com/failed", "NoExecute")
 
 
 def taints(index: int, settings: GpuSettings) -> tuple[api.DeviceTaint, ...]:
-    """Returns the taints that the driver publishes itself, beside those for :func:`health`."""
+    """Returns a GPU's permanent taints. The framework adds others according to :func:`health`."""
     return (_FAILED,) if index in settings.failed else ()
 
 
 def health(plugin_dir: Path, settings: GpuSettings) -> dict[str, api.Health]:
     """Returns the state of each whole GPU, by its name."""
     healthy = api.Health("Healthy")
-    found = {f"gpu-{index}": healthy for index in range(settings.count)}
+    states = {f"gpu-{index}": healthy for index in range(settings.count)}
     for index in settings.failed:
-        found[f"gpu-{index}"] = api.Health("Unhealthy", "named in the option 'failed'")
+        states[f"gpu-{index}"] = api.Health("Unhealthy", "named in the option 'failed'")
     for path in (plugin_dir / FAULTS_DIR).glob("gpu-*"):
-        with contextlib.suppress(FileNotFoundError):  # it has just recovered
+        with contextlib.suppress(FileNotFoundError):  # the GPU has just recovered
             text = path.read_text(errors="replace").strip() if path.is_file() else ""
             message = text or "simulated fault"
-            found[path.name] = api.Health("Unhealthy", message, settings.fault_effect, "simulated")
-    return found
+            states[path.name] = api.Health("Unhealthy", message, settings.fault_effect, "simulated")
+    return states

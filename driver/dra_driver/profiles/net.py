@@ -84,15 +84,15 @@ class NetProfile:
         return [api.Pool(self._node, devices)]
 
     def _attributes(self, index: int, options: Mapping[str, str]) -> dict[str, api.AttributeValue]:
-        place = simulation.place(index, int(options["count"]), int(options["numa"]))
-        if place:  # as vendors who know no standard attribute would say it
-            place["slot"] = f"numa{place[simulation.NUMA_NODE]}/slot{index}"
+        topology = simulation.place(index, int(options["count"]), int(options["numa"]))
+        if topology:  # imitates a vendor that encodes the NUMA node in its own attribute
+            topology["slot"] = f"numa{topology[simulation.NUMA_NODE]}/slot{index}"
         return {
             "uuid": f"NIC-{uuid.uuid5(uuid.NAMESPACE_DNS, f'nic-{index}.{self._node}')}",
             "model": "SIM-NIC",
             "driverVersion": api.Version("1.0.0"),
             "index": index,
-            **place,
+            **topology,
         }
 
     def prepare(
@@ -129,25 +129,29 @@ class NetProfile:
             shares = [r for r in results if r.device == result.device and not r.admin_access]
             share = result.share_id or claim.reference.uid
             network = _interface(index, shares.index(result), share)
-        described = simulation.yes(options["metadata"])
+        has_metadata = simulation.yes(options["metadata"])
         return api.PreparedDevice(
             api.ContainerEdits(env=env),
             network=network,
-            metadata=self._attributes(index, options) if described else None,
+            metadata=self._attributes(index, options) if has_metadata else None,
         )
 
 
 def _limits(index: int, claim: api.Claim, result: api.AllocationResult) -> dict[str, str]:
+    """Returns a share's rates and bursts as environment variables."""
     burst = api.configuration(claim, result, NetConfig).burst or Burst()
     amounts = {"INGRESS_BURST": burst.ingress_burst, "EGRESS_BURST": burst.egress_burst}
-    for way in ("ingress", "egress"):
-        if (rate := simulation.consumed(result, f"{way}Bandwidth")) is not None:
-            amounts[f"{way.upper()}_RATE"] = rate.nanos // 10**9
+    for direction in ("ingress", "egress"):
+        if (rate := simulation.consumed(result, f"{direction}Bandwidth")) is not None:
+            amounts[f"{direction.upper()}_RATE"] = rate.nanos // 10**9
     return {f"NET_DEVICE_{index}_{name}": str(bits) for name, bits in amounts.items() if bits}
 
 
 def _interface(index: int, number: int, share: str) -> api.NetworkData:
-    """``number`` counts the claim's shares of the card. The addresses survive a reboot."""
+    """Returns the simulated interface of a share, with addresses that survive a reboot.
+
+    ``index`` is the card, and ``number`` is the position among the claim's shares of that card.
+    """
     name = f"net{index}-{number}" if number else f"net{index}"
     digest = hashlib.sha256(f"{index}/{share}".encode()).digest()
     address = ipaddress.IPv6Address(b"\xfd\0\0\0\0\0" + index.to_bytes(2) + digest[:8])

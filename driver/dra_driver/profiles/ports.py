@@ -50,6 +50,7 @@ class PortsProfile:
         self._context = context
 
     def pools(self) -> Sequence[api.Pool]:
+        """Returns the ports if this instance runs with ``--no-node``, and otherwise nothing."""
         if self._context.node is not None:
             return []
         options = self._context.options()

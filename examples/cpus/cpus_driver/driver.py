@@ -50,6 +50,7 @@ class CpusDriver:
         context.start_thread("nri", lambda: client.serve(self.set_connected))
 
     def set_connected(self, connected: bool) -> None:
+        """Record whether the NRI plugin is connected, on which `pools` and containers depend."""
         if not connected:
             self.connected.clear()
             self.link.unlink(missing_ok=True)
@@ -80,7 +81,8 @@ class CpusDriver:
         return [self.edits(claim, result) for result in results]
 
     def edits(self, claim: api.Claim, result: api.AllocationResult) -> api.ContainerEdits:
-        if result.admin_access:  # it must not run on the owner's CPU
+        """Returns the edits that mark a container for pinning, so that it never runs unpinned."""
+        if result.admin_access:  # a monitoring pod must not run on the owner's CPU
             return api.ContainerEdits()
         if result.device not in self.offered:
             raise api.UnknownDevice(
@@ -94,11 +96,14 @@ class CpusDriver:
         return api.ContainerEdits(hooks=(hook,), device_nodes=(null,))
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """The others got the CPUs back when the claim's last container stopped."""
+        """Does nothing, because the CPUs were released when the claim's last container stopped."""
 
 
 def check_cpu_manager(state: Path) -> None:
-    """The kubelet's static policy would overwrite the CPUs of every container within seconds."""
+    """Raise InvalidValue unless the kubelet's CPU manager has the policy `none`.
+
+    The kubelet's static policy would overwrite the CPUs of every container within seconds.
+    """
     try:
         policy = json.loads(state.read_bytes())["policyName"]
     except (OSError, ValueError, KeyError) as error:

@@ -1,6 +1,6 @@
 """A client of NRI, the interface by which containerd and CRI-O let a plugin change containers.
 
-It needs only nri.proto, so you can take both along. The plugin connects and registers; from then on
+It needs only nri.proto, so you can copy the two files. The plugin connects and registers, and then
 the runtime calls it. Calls in either direction are ttrpc, on two channels of one Unix socket.
 """
 
@@ -19,9 +19,9 @@ from . import nri_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-#: Before each piece of a channel's bytes: channel and length.
+#: The header of a frame, which carries a piece of one channel's bytes: channel and length.
 FRAME_HEADER = struct.Struct(">II")
-#: Before each message in a channel: length, stream, type and flags.
+#: The header of a ttrpc message within a channel: length, stream, type and flags.
 MESSAGE_HEADER = struct.Struct(">IIBB")
 PLUGIN_CHANNEL = 1
 RUNTIME_CHANNEL = 2
@@ -41,10 +41,13 @@ class Rejected(Exception):
 
 
 class Plugin(Protocol):
-    """Gets one call at a time. The runtime hangs up if one takes more than two seconds."""
+    """The callbacks through which a plugin sees and changes containers.
+
+    They are called one at a time. The runtime disconnects if one takes more than two seconds.
+    """
 
     def synchronize(self, containers: Sequence[pb.Container]) -> Sequence[pb.ContainerUpdate]:
-        """Gets all containers of the node, first on each connection."""
+        """Returns updates for the node's containers. This is the first call on each connection."""
 
     def create_container(self, container: pb.Container) -> pb.CreateContainerResponse: ...
 
@@ -54,7 +57,7 @@ class Plugin(Protocol):
 
 
 class Client:
-    """Run `serve` in a thread. It returns once `stopping` is set."""
+    """Connects a plugin to the container runtime. Run `serve` in a thread."""
 
     def __init__(self, path: Path, name: str, plugin: Plugin, stopping: threading.Event) -> None:
         self._path = path
@@ -63,7 +66,10 @@ class Client:
         self._stopping = stopping
 
     def serve(self, set_connected: Callable[[bool], None]) -> None:
-        """Stay connected: the runtime can restart, and it drops a plugin that was slow."""
+        """Answer the runtime's calls until `stopping` is set.
+
+        It reconnects, because the runtime can restart, and drops a plugin that was slow.
+        """
         while not self._stopping.is_set():
             try:
                 self._connect(set_connected)
@@ -74,7 +80,10 @@ class Client:
             self._stopping.wait(1)
 
     def _connect(self, set_connected: Callable[[bool], None]) -> None:
-        """Register rarely: containerd then starts no container until all stopping ones end."""
+        """Register the plugin, and answer calls until the connection ends.
+
+        Avoid registering often: containerd then starts no container until all stopping ones end.
+        """
         self._containers: list[pb.Container] = []
         self._synchronized = False
         plugin = pb.RegisterPluginRequest(plugin_name=self._name, plugin_idx=_INDEX)
@@ -96,7 +105,10 @@ class Client:
                     raise ConnectionError(f"the runtime refuses the plugin: {status.message}")
 
     def _respond(self, request: pb.Request) -> pb.Response:
-        """Other errors end the connection. As answers, they would fail every new container."""
+        """Returns the response to a call, with an error status if the plugin raises Rejected.
+
+        Other errors end the connection. As responses, they would fail every new container.
+        """
         try:
             answer = self._answer(request)
         except Rejected as error:
@@ -104,6 +116,7 @@ class Client:
         return pb.Response(status=pb.Status(), payload=answer.SerializeToString())
 
     def _answer(self, request: pb.Request) -> Message:
+        """Passes a call to the plugin's method, and returns the result."""
         match request.method:
             case "Configure":
                 return pb.ConfigureResponse(events=sum(1 << (event - 1) for event in _EVENTS))
@@ -142,7 +155,7 @@ def _send(link: socket.socket, channel: int, stream: int, kind: int, message: Me
 
 
 def _messages(link: socket.socket, stopping: threading.Event) -> Iterator[tuple[int, int, bytes]]:
-    """Yield channel, stream and body. A message can span frames, and a frame can have several."""
+    """Yields each message's channel, stream and body. Messages can span or share frames."""
     buffers: dict[int, bytearray] = defaultdict(bytearray)
     for channel, frame in _frames(link, stopping):
         buffer = buffers[channel]
@@ -157,6 +170,7 @@ def _messages(link: socket.socket, stopping: threading.Event) -> Iterator[tuple[
 
 
 def _frames(link: socket.socket, stopping: threading.Event) -> Iterator[tuple[int, bytes]]:
+    """Yields the channel and the bytes of each frame, until `stopping` is set."""
     buffer = bytearray()
     while not stopping.is_set():
         try:

@@ -11,7 +11,7 @@ from dra_driver import api
 
 from . import parent
 
-#: The host has no file of this image, so its shell gets the script as an argument.
+#: The hook runs on the host, which lacks this image's files. So the script is an argument.
 ATTACH = Path(__file__).with_name("attach.sh").read_text()
 
 
@@ -26,7 +26,7 @@ class NetworkDriver:
     DRIVER_NAME = "network.example.com"
     SUMMARY = "network interfaces with an address"
     OPTIONS = (api.Option("subnet", "198.51.100.0/28", "the pods' addresses", check=parse_subnet),)
-    # Or the last claim could remove the parent link just after a new one has found it.
+    # With concurrent calls, `unprepare` could delete the parent link that `prepare` has just found.
     SERIALIZE_CALLS = True
 
     def __init__(self, context: api.Context) -> None:
@@ -34,10 +34,10 @@ class NetworkDriver:
         self.subnet = parse_subnet(context.options()["subnet"])
         # The scheduler gives a device to one claim, so it also manages the addresses.
         self.ports = {f"port-{n}": n for n in range(1, self.subnet.num_addresses - 1)}
-        #: Has a file for each claim that needs the parent link.
+        #: This directory has a file for each claim that needs the parent link.
         self.users = context.plugin_dir / "users"
-        # A restarted node of kind has lost its links, but keeps the boot ID by which dragoman
-        # notices a reboot. So have each claim prepared again.
+        # A restarted kind node has lost its links, but keeps the boot ID by which dragoman
+        # notices a reboot. So ask dragoman to prepare each claim again.
         context.edits_changed()
 
     def pools(self) -> Sequence[api.Pool]:
@@ -50,12 +50,14 @@ class NetworkDriver:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.PreparedDevice]:
+        """Create the node's parent link if it is missing, and describe each pod interface."""
         api.write_file(self.users / f"{claim.reference.uid}.claim", b"")
         parent.ensure()
         return [self.interface(result) for result in results]
 
     def interface(self, result: api.AllocationResult) -> api.PreparedDevice:
-        if result.admin_access:  # it must not take the owner's address
+        """Returns the hook that creates a device's interface, and its data for the claim status."""
+        if result.admin_access:  # a monitoring pod must not take the owner's address
             return api.PreparedDevice(api.ContainerEdits())
         if result.device not in self.ports:
             raise api.UnknownDevice(
@@ -64,7 +66,7 @@ class NetworkDriver:
         number = self.ports[result.device]
         name = f"dra{number}"
         address = f"{self.subnet[number]}/{self.subnet.prefixlen}"
-        # An address keeps its MAC from pod to pod, so the ARP caches of the others stay right.
+        # An address keeps its MAC from pod to pod, so the ARP caches of other pods stay valid.
         mac = f"02:00:{self.subnet[number].packed.hex(':')}"
         env = {
             "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
@@ -79,6 +81,7 @@ class NetworkDriver:
         )
 
     def unprepare(self, claim: api.ClaimReference) -> None:
+        """Forget the claim, and delete the parent link if no other claim needs it."""
         (self.users / f"{claim.uid}.claim").unlink(missing_ok=True)
         if not any(self.context.is_prepared(user.stem) for user in self.users.glob("*.claim")):
             parent.remove()

@@ -1,4 +1,4 @@
-"""The link of the node on which the pods' interfaces sit.
+"""Manages the node's parent link, on which the pods' macvlan interfaces are created.
 
 It stands for a network card: a pair of veth links that leads nowhere. Unlike the ports of a bridge,
 macvlans reach each other without passing the node's rules for filtering and masquerading.
@@ -10,11 +10,12 @@ from dra_driver import api
 
 NAME = "dra-parent"
 _PEER = "dra-peer"
-#: A name does not show who has made a link. This does, and the link has it from its first moment.
+#: Identifies the link as ours, which its name does not. It is set when the link is created.
 _MAC = "06:64:72:61:00:01"
 
 
 def ensure() -> None:
+    """Create the parent link unless it exists, and bring it up."""
     mac = _current_mac()
     if mac is None:
         _ip("link", "add", NAME, "address", _MAC, "type", "veth", "peer", "name", _PEER)
@@ -28,11 +29,13 @@ def ensure() -> None:
 
 
 def remove() -> None:
+    """Delete the parent link if this driver has created it."""
     if _current_mac() == _MAC:
         _ip("link", "delete", NAME)
 
 
 def _current_mac() -> str | None:
+    """Returns the MAC address of the parent link, or None if there is no such link."""
     for link in json.loads(_ip("-json", "link", "show")):
         if link["ifname"] == NAME:
             return str(link.get("address", ""))

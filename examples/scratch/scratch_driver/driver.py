@@ -28,7 +28,7 @@ class ScratchDriver:
         # This folder has the same path on the host, where the runtime looks for a mount's source.
         self.folder = context.plugin_dir / "pads"
         # The daemons have ended with the driver's last container, and the kubelet does not call
-        # again for running pods. This has `prepare` called for each prepared claim.
+        # again for running pods. So ask dragoman to prepare each claim again.
         context.edits_changed()
 
     def pools(self) -> Sequence[api.Pool]:
@@ -42,7 +42,8 @@ class ScratchDriver:
         return [self.set_up(claim, result) for result in results]
 
     def set_up(self, claim: api.Claim, result: api.AllocationResult) -> api.ContainerEdits:
-        if result.admin_access:  # it gets neither space nor the owner's data
+        """Mount a device's file system, start its daemon, and return the container's mounts."""
+        if result.admin_access:  # a monitoring pod gets neither space nor the owner's data
             return api.ContainerEdits()
         if result.device not in self.names:
             raise api.UnknownDevice(f"{result.device} is gone; delete the pod to get another one")
@@ -51,11 +52,12 @@ class ScratchDriver:
         pad.start_daemon()
         target = f"/scratch/{result.device}"
         data = api.Mount(str(pad.data), f"{target}/data", ("rw", "nosuid", "nodev"))
-        # The folder: with a mount of a pipe or socket itself, a container would miss a new one.
+        # Mount the pipe's directory. A mount of the pipe itself would miss its replacement.
         daemon = api.Mount(str(pad.pipe.parent), f"{target}/daemon")
         return api.ContainerEdits(mounts=(data, daemon))
 
     def unprepare(self, claim: api.ClaimReference) -> None:
+        """Stop the claim's daemons, and delete its file systems."""
         folder = self.folder / claim.uid
         if not folder.exists():
             return

@@ -1,4 +1,4 @@
-"""What a device is on the node. Each step looks at what is there, so each is safe to repeat."""
+"""Sets up and removes one device. Each step checks the current state, so it is safe to repeat."""
 
 import contextlib
 import fcntl
@@ -27,7 +27,7 @@ class Pad:
             options = f"size={mebibytes}m,nosuid,nodev"
             command = ["mount", "-t", "tmpfs", "-o", options, "scratch", str(self.data)]
             api.run_command(command, timeout=10)
-        # For SELinux. This comes after the mount, which hides the label of the directory below it.
+        # Set the SELinux label after mounting, because a mount hides the directory's own label.
         api.label_for_pods(self.data, writable=True)
 
     def unmount(self) -> None:
@@ -49,10 +49,13 @@ class Pad:
         with self._pid_file.open() as file:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(int(file.read()), signal.SIGKILL)
-            fcntl.flock(file, fcntl.LOCK_SH)  # waits for its end
+            fcntl.flock(file, fcntl.LOCK_SH)  # waits until the daemon has exited
 
     def has_daemon(self) -> bool:
-        """Asks the lock: after a restart of the driver's pod, another process may have the PID."""
+        """Returns whether the daemon is running, which it shows by locking its PID file.
+
+        The PID alone proves nothing: after a restart of the pod, another process may have it.
+        """
         try:
             with self._pid_file.open() as file:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)

@@ -14,14 +14,15 @@ from pathlib import Path
 
 
 def main(mount: Path, pipe: Path, pid_file: Path) -> None:
+    """Fork the daemon, which answers readers until it is killed."""
     with pid_file.open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not pipe.exists():  # readers may already wait at that of an earlier daemon
+        if not pipe.exists():  # readers may already be waiting at an earlier daemon's pipe
             replace_pipe(pipe)
         if os.fork():  # this is not the driver's process, so it may fork
             return
         pid_file.write_text(str(os.getpid()))
-        # `run_command` returns when the output is closed.
+        # Close stdout and stderr, because the driver's `run_command` waits for that.
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, sys.stdout.fileno())
         os.dup2(null, sys.stderr.fileno())
@@ -30,8 +31,9 @@ def main(mount: Path, pipe: Path, pid_file: Path) -> None:
 
 
 def answer(mount: Path, pipe: Path) -> None:
-    with contextlib.suppress(BrokenPipeError), pipe.open("w") as reader:  # waits for one
-        replace_pipe(pipe)  # or a slow reader would get the next answer, too
+    """Wait for a reader of the pipe, and send it the file system's usage."""
+    with contextlib.suppress(BrokenPipeError), pipe.open("w") as reader:
+        replace_pipe(pipe)  # otherwise a slow reader would get the next answer, too
         usage = shutil.disk_usage(mount)
         reader.write(f"{usage.used} of {usage.total} bytes used\n")
 

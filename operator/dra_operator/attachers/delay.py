@@ -1,4 +1,4 @@
-"""The attacher ``delay``, for simulated devices: it attaches nothing, and only takes its time."""
+"""The attacher ``delay``, which simulates a slow attachment without any hardware."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from dra_operator.api import (
 
 
 class DelayAttacher:
-    """Calls a device attached after ``seconds``. After a restart the operator attaches it again."""
+    """Reports a device as attached once the option ``seconds`` has passed.
+
+    Its state is in memory, so after a restart the operator attaches each device again.
+    """
 
     EXTERNAL_CONDITIONS: ClassVar[Sequence[str]] = ()
 
@@ -40,7 +43,7 @@ class DelayAttacher:
         return AttachProgress(done, "" if done else f"attaching takes {self._seconds} s")
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
-        """A simulated device always works."""
+        """Does nothing, because a simulated device always works."""
 
     def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:  # noqa: ARG002
         self._began.pop((device, owner), None)

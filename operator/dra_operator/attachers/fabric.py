@@ -50,6 +50,10 @@ class FabricAttacher:
         self._driver, self._pool = DriverName(context.driver), PoolName(pool)
 
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
+        """Start or continue to attach a device. The operator repeats the call until it is done.
+
+        The owner's other attachments of this device, such as one on another node, are removed.
+        """
         device, node = request.device, request.node
         if device.pool != self._pool:
             raise AttachFailed("UnknownPool", f"the fabric has only the pool {self._pool!r}")
@@ -60,6 +64,7 @@ class FabricAttacher:
             )
         existing = self._find(device, request.owner, timeout)
         usable = [item for item in existing if item.node == node and item.state != "detaching"]
+        # Guests are the other claims that share the owner's attachment.
         guests = [asdict(claim) for claim in request.claims if claim.uid != request.owner.uid]
         has_new_guest = any(guest not in item.guests for item in usable for guest in guests)
         try:
@@ -81,12 +86,14 @@ class FabricAttacher:
         return AttachProgress(state == "attached", f"the fabric reports the device as {state}")
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
+        """Raise RetryLater unless the device is attached to its node and its link is up."""
         for item in self._find(request.device, request.owner, timeout):
             if item.node == request.node and item.state == "attached" and item.link == "up":
                 return
         raise RetryLater(f"the link of {request.device.device} on node {request.node} is not up")
 
     def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:
+        """Start or continue to detach a device, which is done when the fabric stops listing it."""
         existing = self._find(device, owner, timeout)
         try:
             for item in existing:
@@ -97,19 +104,21 @@ class FabricAttacher:
         return AttachProgress(not existing, "the fabric reports the device as detaching")
 
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:
-        found = []
+        """Returns the fabric's attachments that belong to claims, each with its stored owner."""
+        attachments = []
         for item in self._list(timeout):
             try:
                 owner = AttachmentOwner(**item.tag)
             except TypeError:
                 continue  # attached by a client that is not an operator
             device = DeviceId(self._driver, self._pool, DeviceName(item.device))
-            found.append(Attachment(device, item.node, owner))
-        return found
+            attachments.append(Attachment(device, item.node, owner))
+        return attachments
 
     def _find(
         self, device: DeviceId, owner: AttachmentOwner, timeout: float
     ) -> list[client.Attachment]:
+        """Returns the attachments of this device that belong to this owner."""
         tag = asdict(owner)
         attachments = self._list(timeout)
         return [item for item in attachments if (item.device, item.tag) == (device.device, tag)]
