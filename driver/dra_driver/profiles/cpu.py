@@ -76,7 +76,8 @@ class CpuProfile:
 
     def pools(self) -> Sequence[api.Pool]:
         # The framework calls `pools` after the options change, so no other method rereads them.
-        self._settings = settings = CpuSettings.parse(self._context.options())
+        settings = CpuSettings.parse(self._context.options())
+        self._settings = settings
         nodes = _numa_nodes(settings)
         if not nodes:  # an empty pool would say that the CPUs are gone
             raise api.PreparationFailed(
@@ -150,9 +151,14 @@ def _attributes(node: api.NumaNode, settings: CpuSettings) -> dict[str, api.Attr
     if node.socket is not None:
         attributes["socket"] = node.socket
     if settings.pcie:
-        simulated = [simulation.pcie_root(node.number)] if settings.topology else []
-        if roots := simulated or _pcie_roots(settings.sysfs, node.number):
-            attributes[simulation.PCIE_ROOT] = tuple(roots) if len(roots) > 1 else roots[0]
+        if settings.topology:
+            roots = [simulation.pcie_root(node.number)]
+        else:
+            roots = _pcie_roots(settings.sysfs, node.number)
+        if len(roots) == 1:
+            attributes[simulation.PCIE_ROOT] = roots[0]
+        elif roots:
+            attributes[simulation.PCIE_ROOT] = tuple(roots)
     return attributes
 
 

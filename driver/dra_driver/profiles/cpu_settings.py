@@ -37,8 +37,14 @@ def _topology(text: str) -> list[api.NumaNode]:
     match = _TOPOLOGY.fullmatch(text)
     if not match:
         raise ValueError("expected NODESxCPUS such as 2x8, or an empty value to read sysfs")
-    nodes, cpus = int(match[1]), int(match[2])
-    return [api.NumaNode(n, tuple(range(n * cpus, (n + 1) * cpus)), n) for n in range(nodes)]
+    node_count = int(match[1])
+    cpus_per_node = int(match[2])
+    nodes = []
+    for number in range(node_count):
+        first_cpu = number * cpus_per_node
+        cpus = tuple(range(first_cpu, first_cpu + cpus_per_node))
+        nodes.append(api.NumaNode(number, cpus, socket=number))
+    return nodes
 
 
 def _folder(text: str) -> Path:

@@ -25,10 +25,12 @@ ATTACHED: Final = "fabric.example.com/Attached"
 ATTACH_FAILED: Final = "fabric.example.com/AttachFailed"
 #: This driver sets this condition on the node. The operator, which attaches devices, ignores it.
 NODE_READY: Final = "fabric.example.com/NodeReady"
-#: Seconds: timeout of requests to the fabric manager; interval between checks for attached devices;
-#: interval between confirmations of a device, which are repeated because the claim may have been
-#: deallocated and allocated again.
-_TIMEOUT, _INTERVAL, _REPEAT = 5.0, 0.5, 15.0
+#: Seconds until a request to the fabric manager times out.
+_TIMEOUT: Final = 5.0
+#: Seconds between checks for attached devices.
+_INTERVAL: Final = 0.5
+#: Seconds after which a device is confirmed again, since its claim may have been reallocated.
+_REPEAT: Final = 15.0
 #: Major number of the device files, explained in the profile ``gpu``.
 _MAJOR: Final = 120
 
@@ -93,9 +95,10 @@ class FabricProfile:
 
     def _scan(self, attached: Sequence[Attachment]) -> list[str]:
         """Simulates a scan of the node's bus, which finds local and attached devices alike."""
-        local = [f"local-{index}" for index in range(_count(self._options()["local"]))]
-        node = self._context.node_name
-        return local + [i.device for i in attached if i.node == node and i.state == "attached"]
+        local_count = _count(self._options()["local"])
+        local = [f"local-{index}" for index in range(local_count)]
+        on_this_node = [item for item in attached if item.node == self._context.node_name]
+        return local + [item.device for item in on_this_node if item.state == "attached"]
 
     def _device(self, name: str) -> api.Device:
         conditions = (ATTACHED, NODE_READY) if self._confirms() else (ATTACHED,)
@@ -145,7 +148,8 @@ class FabricProfile:
         claim = api.ClaimReference(
             item.tag["namespace"], item.tag["name"], api.ClaimUID(item.tag["uid"])
         )
-        pool, device = api.PoolName(self._options()["pool"]), api.DeviceName(item.device)
+        pool = api.PoolName(self._options()["pool"])
+        device = api.DeviceName(item.device)
         message = f"found on node {self._context.node_name}"
         self._context.set_binding_condition(
             api.BindingConditionUpdate(
@@ -209,4 +213,5 @@ class Agent:
                 _log.warning(
                     "failed to set binding condition", device=item.device, error=str(error)
                 )
-                self._next[key] = now if error.retryable else now + _REPEAT
+                if error.retryable:
+                    self._next[key] = now

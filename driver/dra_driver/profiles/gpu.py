@@ -45,7 +45,8 @@ class GpuProfile:
     def pools(self) -> Sequence[api.Pool]:
         """Returns all of the node's devices. The framework updates the ResourceSlices to match."""
         # The framework calls `pools` after the options change, so no other method rereads them.
-        self._gpus = gpus = self._discover()
+        gpus = self._discover()
+        self._gpus = gpus
         devices = tuple(
             api.Device(
                 name=gpu.name,

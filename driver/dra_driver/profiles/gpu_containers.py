@@ -25,7 +25,8 @@ def variables(
 
     A container gets the variables of all its devices, so their names include the device.
     """
-    name = f"GPU_DEVICE_{result.device.removeprefix('gpu-').upper().replace('-', '_')}"
+    suffix = result.device.removeprefix("gpu-").upper().replace("-", "_")
+    name = f"GPU_DEVICE_{suffix}"
 
     def describe(share: api.AllocationResult) -> dict[str, str]:
         # The parameters of the DeviceClass and of the claim that apply to this request.
@@ -34,7 +35,8 @@ def variables(
             sharing = Sharing("TimeSlicing")
         values = sharing.variables() if sharing else {}
         for capacity in ("memory", "compute"):
-            if (amount := simulation.consumed(share, capacity)) is not None:
+            amount = simulation.consumed(share, capacity)
+            if amount is not None:
                 values[capacity.upper()] = str(amount)
         return {f"{name}_{key}": value for key, value in values.items()}
 

@@ -56,13 +56,12 @@ class Gpus:
         self.node = node
         self.settings = settings
         self.parts = gpu_partitions.parts(settings)
-        pod, container = settings.pod_overhead, settings.container_overhead
-        self.overhead = {
-            name: api.NodeAllocatable(
-                overhead=api.AllocatableOverhead(pod.get(name), container.get(name))
-            )
-            for name in {**pod, **container}
-        }
+        self.overhead: dict[str, api.NodeAllocatable] = {}
+        for resource in {**settings.pod_overhead, **settings.container_overhead}:
+            per_pod = settings.pod_overhead.get(resource)
+            per_container = settings.container_overhead.get(resource)
+            overhead = api.AllocatableOverhead(per_pod, per_container)
+            self.overhead[resource] = api.NodeAllocatable(overhead=overhead)
 
     def all(self) -> Iterator[Gpu]:
         for index in range(self.settings.count):

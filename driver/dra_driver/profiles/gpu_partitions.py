@@ -26,14 +26,14 @@ class Part:
     counters: Mapping[str, api.Counter] = field(default_factory=dict)
 
     def consumption(self, index: int) -> tuple[api.CounterConsumption, ...]:
-        """Returns what it takes of the GPU with this index."""
+        """Returns the counters that this part consumes of the GPU with this index."""
         if not self.counters:
             return ()
         return (api.CounterConsumption(_counter_set_name(index), self.counters),)
 
 
 def parts(settings: GpuSettings) -> dict[str, Part]:
-    """By the suffix of their device's name. The scheduler prefers those that come first."""
+    """Returns one GPU's devices by name suffix. The scheduler prefers those that come first."""
     whole = _whole(settings)
     if not settings.partitions:
         return {"": Part(_capacity(whole, settings))}
@@ -42,14 +42,18 @@ def parts(settings: GpuSettings) -> dict[str, Part]:
         capacity = _capacity(amounts, settings)
         return Part(capacity, {"partitionable": True, **attributes}, _counters(amounts))
 
-    each = {name: _rounded(whole[name], _UNITS[name], settings.partitions) for name in whole}
-    found = {f"-partition-{n}": part(each, partition=n) for n in range(settings.partitions)}
-    found["-full"] = part(whole, full=True)
-    return found
+    per_partition = {
+        name: _rounded(whole[name], _UNITS[name], settings.partitions) for name in whole
+    }
+    by_suffix = {
+        f"-partition-{n}": part(per_partition, partition=n) for n in range(settings.partitions)
+    }
+    by_suffix["-full"] = part(whole, full=True)
+    return by_suffix
 
 
 def counter_sets(settings: GpuSettings) -> tuple[api.CounterSet, ...]:
-    """Returns what each GPU has for its parts to consume."""
+    """Returns one counter set for each GPU, which its parts consume."""
     if not settings.partitions:
         return ()
     counters = _counters(_whole(settings))
@@ -61,6 +65,7 @@ def _counter_set_name(index: int) -> str:
 
 
 def _whole(settings: GpuSettings) -> dict[str, api.Quantity]:
+    """Returns the capacities of a whole GPU."""
     amounts = {"memory": settings.memory}
     if settings.partitions or settings.shared:
         amounts["compute"] = api.Quantity(100)
@@ -81,14 +86,18 @@ def _capacity(
 
 
 def _rounded(amount: api.Quantity, unit: api.Quantity, parts: int = 1) -> api.Quantity:
-    """Returns a part of the amount: in whole units, unless it is less than one."""
-    part, step = amount.nanos // 10**9 // parts, unit.nanos // 10**9
-    return api.Quantity.whole(part - part % step or part, unit.format)
+    """Divides an amount, and rounds it down to whole units unless it is less than one unit."""
+    part = amount.nanos // 10**9 // parts
+    step = unit.nanos // 10**9
+    rounded = part - part % step
+    if rounded == 0:
+        return api.Quantity.whole(part, unit.format)
+    return api.Quantity.whole(rounded, unit.format)
 
 
 def _policy(amount: api.Quantity, unit: api.Quantity) -> api.RequestPolicy:
-    """A claim gets whole units, and all of them if it names no amount."""
-    most = _rounded(amount, unit)
-    if most <= unit:  # the API requires a step within the capacity
-        return api.RequestPolicy(most, valid_values=(most,))
-    return api.RequestPolicy(most, valid_range=api.RequestRange(unit, most, unit))
+    """Returns a request policy that gives a claim whole units, and by default all of them."""
+    maximum = _rounded(amount, unit)
+    if maximum <= unit:  # the API requires a step within the capacity
+        return api.RequestPolicy(maximum, valid_values=(maximum,))
+    return api.RequestPolicy(maximum, valid_range=api.RequestRange(unit, maximum, unit))

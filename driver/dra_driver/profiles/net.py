@@ -117,7 +117,8 @@ class NetProfile:
                 f"{options['count']} cards in pool {self._node!r}); delete the pod to get another "
                 "device allocated"
             )
-        index, style = int(match[1]), options["variables"]
+        index = int(match[1])
+        style = options["variables"]
         env = simulation.share_variables(
             result, results, style, lambda share: _limits(index, claim, share)
         )
@@ -142,7 +143,8 @@ def _limits(index: int, claim: api.Claim, result: api.AllocationResult) -> dict[
     burst = api.configuration(claim, result, NetConfig).burst or Burst()
     amounts = {"INGRESS_BURST": burst.ingress_burst, "EGRESS_BURST": burst.egress_burst}
     for direction in ("ingress", "egress"):
-        if (rate := simulation.consumed(result, f"{direction}Bandwidth")) is not None:
+        rate = simulation.consumed(result, f"{direction}Bandwidth")
+        if rate is not None:
             amounts[f"{direction.upper()}_RATE"] = rate.nanos // 10**9
     return {f"NET_DEVICE_{index}_{name}": str(bits) for name, bits in amounts.items() if bits}
 
@@ -155,4 +157,5 @@ def _interface(index: int, number: int, share: str) -> api.NetworkData:
     name = f"net{index}-{number}" if number else f"net{index}"
     digest = hashlib.sha256(f"{index}/{share}".encode()).digest()
     address = ipaddress.IPv6Address(b"\xfd\0\0\0\0\0" + index.to_bytes(2) + digest[:8])
-    return api.NetworkData(name, (f"{address}/64",), (b"\x02" + digest[:5]).hex(":"))
+    mac = b"\x02" + digest[:5]  # locally administered
+    return api.NetworkData(name, (f"{address}/64",), mac.hex(":"))

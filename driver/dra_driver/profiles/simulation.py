@@ -17,11 +17,15 @@ Variables = Literal["default", "example-driver"]
 
 
 def values(declared: Sequence[api.Option], options: Mapping[str, str]) -> dict[str, Any]:
-    """Returns what the check of each option makes of its text, by the name of a Python field."""
-    return {one.name.replace("-", "_"): one.check(options[one.name]) for one in declared}
+    """Returns the parsed value of each option, by its name with underscores for hyphens."""
+    return {
+        option.name.replace("-", "_"): option.check(options[option.name]) for option in declared
+    }
 
 
 def number(maximum: int) -> Callable[[str], int]:
+    """Returns a function that parses a whole number from 0 to ``maximum``."""
+
     def read(text: str) -> int:
         if not (text.isascii() and text.isdigit() and len(text) < 10 and int(text) <= maximum):
             raise ValueError(f"expected a whole number from 0 to {maximum}")
@@ -31,6 +35,7 @@ def number(maximum: int) -> Callable[[str], int]:
 
 
 def yes(text: str) -> bool:
+    """Parses a boolean option."""
     # A YAML file turns yes and no into booleans.
     if text.lower() not in ("yes", "no", "true", "false"):
         raise ValueError("expected yes or no")
@@ -61,11 +66,15 @@ VARIABLES: Final = api.Option(
 
 
 def pcie_root(node: int) -> str:
+    """Returns the name of the simulated PCIe root of a NUMA node."""
     return f"pci{node // 16:04x}:{node % 16 * 16:02x}"
 
 
 def place(index: int, count: int, numa: int) -> dict[str, api.AttributeValue]:
-    """Returns the standard attributes of one of ``count`` devices, spread over ``numa`` nodes."""
+    """Returns the NUMA node and PCIe root of a device, as standard attributes.
+
+    The ``count`` devices are spread evenly over ``numa`` NUMA nodes.
+    """
     if not numa:
         return {}
     node = index * numa // count
@@ -82,10 +91,11 @@ def claim_variables(
     if style != "example-driver":
         return {"DRA_ADMIN_ACCESS": "true"} if result.admin_access else {}
     device = result.device.upper().replace("-", "_")
+    has_admin_access = any(other.admin_access for other in claim.results or ())
     return {
         "KUBERNETES_NODE_NAME": context.node_name,
         "DRA_RESOURCE_DRIVER_NAME": context.driver_name,
-        "DRA_ADMIN_ACCESS": str(any(r.admin_access for r in claim.results or ())).lower(),
+        "DRA_ADMIN_ACCESS": str(has_admin_access).lower(),
         f"{prefix}_DEVICE_{device}_RESOURCE_CLAIM": claim.reference.uid,
     }
 
@@ -96,26 +106,29 @@ def share_variables(
     style: str,
     describe: Callable[[api.AllocationResult], Mapping[str, str]],
 ) -> dict[str, str]:
-    """Returns the variables that ``describe`` makes of a share, also if the claim has several.
+    """Returns the environment variables of one share of a device, which ``describe`` computes.
 
-    A container with all shares would see only the last. So each variable then has the claim's sum,
-    and comes again as ``NAME_FOR_REQUEST`` with the value of the request.
+    If a claim has several shares of the device, their variables would overwrite each other. Each
+    variable then holds the claim's total, and ``NAME_FOR_REQUEST`` holds the value of one request.
     """
     shares = [other for other in results if other.device_id == result.device_id]
     if len(shares) == 1 or style == "example-driver":
         return dict(describe(result))
-    taking = [share for share in shares if not share.admin_access] or shares[:1]
-    amounts = {
-        name: functools.reduce(api.Quantity.add, (s.consumed_capacity[name] for s in taking))
-        for name in taking[0].consumed_capacity
+    consumers = [share for share in shares if not share.admin_access]
+    if not consumers:
+        consumers = shares[:1]
+    totals = {
+        name: functools.reduce(api.Quantity.add, (s.consumed_capacity[name] for s in consumers))
+        for name in consumers[0].consumed_capacity
     }
     request = result.main_request.upper().replace("-", "_")
-    own = {f"{name}_FOR_{request}": value for name, value in describe(result).items()}
-    return {**describe(replace(taking[0], consumed_capacity=amounts)), **own}
+    per_request = {f"{name}_FOR_{request}": value for name, value in describe(result).items()}
+    combined_share = replace(consumers[0], consumed_capacity=totals)
+    return {**describe(combined_share), **per_request}
 
 
 def consumed(result: api.AllocationResult, capacity: str) -> api.Quantity | None:
-    """Returns what a share has of a capacity, whose name may have the driver's domain."""
+    """Returns how much of a capacity a share consumes. The name may include the driver's domain."""
     name = capacity.removeprefix(f"{result.driver}/")
-    found = result.consumed_capacity
-    return found.get(name, found.get(f"{result.driver}/{name}"))
+    amounts = result.consumed_capacity
+    return amounts.get(name, amounts.get(f"{result.driver}/{name}"))

@@ -42,7 +42,8 @@ class CpusDriver:
         cpus = sorted(self.numa_node)
         if not cpus:
             raise api.InvalidValue(f"{options['sysfs']} lists no CPUs; mount sysfs there")
-        self.offered = {f"cpu-{cpu}": cpu for cpu in cpus[int(options["reserved"]) :]}
+        reserved_count = int(options["reserved"])
+        self.offered = {f"cpu-{cpu}": cpu for cpu in cpus[reserved_count:]}
 
         plugin = pinning.Pinning(cpus, context.is_prepared)
         socket = Path(options["nri-socket"])

@@ -101,7 +101,9 @@ class Client:
                     response = self._respond(pb.Request.FromString(body))
                     _send(link, PLUGIN_CHANNEL, stream, RESPONSE, response)
                     set_connected(self._synchronized)
-                elif (status := pb.Response.FromString(body).status).code:
+                    continue
+                status = pb.Response.FromString(body).status  # the response to the registration
+                if status.code:
                     raise ConnectionError(f"the runtime refuses the plugin: {status.message}")
 
     def _respond(self, request: pb.Request) -> pb.Response:
@@ -119,7 +121,8 @@ class Client:
         """Passes a call to the plugin's method, and returns the result."""
         match request.method:
             case "Configure":
-                return pb.ConfigureResponse(events=sum(1 << (event - 1) for event in _EVENTS))
+                event_mask = sum(1 << (event - 1) for event in _EVENTS)
+                return pb.ConfigureResponse(events=event_mask)
             case "Synchronize":
                 return self._synchronize(pb.SynchronizeRequest.FromString(request.payload))
             case "CreateContainer":

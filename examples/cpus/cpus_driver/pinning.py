@@ -75,7 +75,8 @@ class Pinning:
         if new.claimed:
             self._check_neighbours(max(self._taken[key] for key in new.claimed))
         response = pb.CreateContainerResponse(update=self._updates())
-        response.adjust.linux.resources.cpu.cpus = new.cpuset = self._cpuset(new)
+        new.cpuset = self._cpuset(new)
+        response.adjust.linux.resources.cpu.cpus = new.cpuset
         if new.claimed:
             response.adjust.annotations[PINNED] = "true"
         self._containers[container.id] = new
@@ -91,7 +92,8 @@ class Pinning:
     def stop_container(self, container: pb.Container) -> Sequence[pb.ContainerUpdate]:
         """Release a container's CPUs, unless another container of the claim still uses them."""
         if stopped := self._containers.pop(container.id, None):
-            for key in stopped.claimed.difference(*(c.claimed for c in self._containers.values())):
+            still_claimed = {key for other in self._containers.values() for key in other.claimed}
+            for key in stopped.claimed - still_claimed:
                 self._taken.pop(key, None)
         return self._updates()
 
@@ -102,7 +104,9 @@ class Pinning:
             env = dict(variable.split("=", 1) for variable in oci_hook.env if "=" in variable)
             if env.keys() >= {"CLAIM_UID", "CLAIMED_CPU"} and self._is_prepared(env["CLAIM_UID"]):
                 claimed.add((int(env["CLAIMED_CPU"]), env["CLAIM_UID"]))
-        self._taken = dict.fromkeys(claimed, time.monotonic()) | self._taken
+        now = time.monotonic()
+        for key in claimed:
+            self._taken.setdefault(key, now)
         return claimed
 
     def _check_neighbours(self, taken_at: float) -> None:
@@ -113,8 +117,9 @@ class Pinning:
         """
         overdue = time.monotonic() - _START_SECONDS
         for other in self._containers.values():
-            since = other.starting_since
-            if since is not None and overdue < since < taken_at and not other.claimed:
+            if other.claimed or other.starting_since is None:
+                continue
+            if overdue < other.starting_since < taken_at:
                 raise nri.Rejected("waiting for a container that is starting on the claimed CPUs")
 
     def _cpuset(self, container: _Container) -> str:
@@ -130,10 +135,12 @@ class Pinning:
                 del self._taken[cpu, claim]
         updates = []
         for container_id, container in self._containers.items():
-            if container.cpuset != (cpuset := self._cpuset(container)):
+            cpuset = self._cpuset(container)
+            if container.cpuset != cpuset:
                 # The container may have ended meanwhile, so the update may fail.
                 update = pb.ContainerUpdate(container_id=container_id, ignore_failure=True)
-                update.linux.resources.cpu.cpus = container.cpuset = cpuset
+                update.linux.resources.cpu.cpus = cpuset
+                container.cpuset = cpuset
                 container.was_updated = True
                 updates.append(update)
         return updates

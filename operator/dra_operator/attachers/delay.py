@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from dra_operator.api import (
     Attachment,
@@ -15,6 +15,11 @@ from dra_operator.api import (
     DeviceId,
     InvalidValue,
 )
+
+
+class _Attempt(NamedTuple):
+    node: str
+    started_at: float
 
 
 class DelayAttacher:
@@ -33,21 +38,28 @@ class DelayAttacher:
                 f"attacher delay: options {dict(context.options)} are not valid; use seconds=NUMBER"
             )
         self._seconds = int(seconds)
-        self._began: dict[tuple[DeviceId, AttachmentOwner], tuple[str, float]] = {}
+        self._attempts: dict[tuple[DeviceId, AttachmentOwner], _Attempt] = {}
 
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:  # noqa: ARG002
-        key, now = (request.device, request.owner), time.monotonic()
-        if self._began.get(key, ("", 0.0))[0] != request.node:
-            self._began[key] = request.node, now
-        done = now >= self._began[key][1] + self._seconds
-        return AttachProgress(done, "" if done else f"attaching takes {self._seconds} s")
+        key = (request.device, request.owner)
+        now = time.monotonic()
+        attempt = self._attempts.get(key)
+        if attempt is None or attempt.node != request.node:
+            attempt = _Attempt(request.node, started_at=now)
+            self._attempts[key] = attempt
+        if now < attempt.started_at + self._seconds:
+            return AttachProgress(False, f"attaching takes {self._seconds} s")
+        return AttachProgress(True)
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
         """Does nothing, because a simulated device always works."""
 
     def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:  # noqa: ARG002
-        self._began.pop((device, owner), None)
+        self._attempts.pop((device, owner), None)
         return AttachProgress(True)
 
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:  # noqa: ARG002
-        return [Attachment(d, node, owner) for (d, owner), (node, _) in self._began.copy().items()]
+        attempts = self._attempts.copy()  # other threads may attach or detach meanwhile
+        return [
+            Attachment(device, attempt.node, owner) for (device, owner), attempt in attempts.items()
+        ]

@@ -38,7 +38,8 @@ class FabricAttacher:
 
     def __init__(self, context: Context) -> None:
         options = dict(context.options)
-        url, pool = options.pop("url", "http://127.0.0.1:8600"), options.pop("pool", "fabric")
+        url = options.pop("url", "http://127.0.0.1:8600")
+        pool = options.pop("pool", "fabric")
         if options:
             raise InvalidValue(
                 f"attacher fabric: unknown option {next(iter(options))!r}; use url or pool"
@@ -47,14 +48,16 @@ class FabricAttacher:
             self._client = Client(url)
         except ValueError as error:
             raise InvalidValue(f"attacher fabric: invalid option url: {error}") from error
-        self._driver, self._pool = DriverName(context.driver), PoolName(pool)
+        self._driver = DriverName(context.driver)
+        self._pool = PoolName(pool)
 
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
         """Start or continue to attach a device. The operator repeats the call until it is done.
 
         The owner's other attachments of this device, such as one on another node, are removed.
         """
-        device, node = request.device, request.node
+        device = request.device
+        node = request.node
         if device.pool != self._pool:
             raise AttachFailed("UnknownPool", f"the fabric has only the pool {self._pool!r}")
         if not node:
