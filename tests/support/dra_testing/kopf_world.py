@@ -133,7 +133,7 @@ class World:
         )
         status = self.watches.status
         self.resync = Resync(api, self.store, Metrics(), lambda: status.reflectors, lambda _: False)
-        self.thread = threading.Thread(target=self.watches.run)
+        self.thread = threading.Thread(target=self.watches.run, daemon=True)
 
     def _handle(self, change):
         time.sleep(0.001)  # so that a check of the watches is due

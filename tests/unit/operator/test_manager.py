@@ -47,7 +47,7 @@ def manager(monkeypatch, election, control):
 
 @contextlib.contextmanager
 def running(manager, control):
-    thread = threading.Thread(target=manager.run)
+    thread = threading.Thread(target=manager.run, daemon=True)
     thread.start()
     try:
         yield

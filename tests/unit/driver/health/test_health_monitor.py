@@ -36,7 +36,7 @@ def running(driver, folder, report=None, metrics=None):
         report=report or Mock(),
         metrics=metrics or Metrics(),
     )
-    thread = threading.Thread(target=health.run)
+    thread = threading.Thread(target=health.run, daemon=True)
     thread.start()
     try:
         yield health

@@ -31,7 +31,7 @@ class RunningDiscovery:
     def __init__(self, pools: Callable[[], Sequence[Pool]]) -> None:
         self.found: list[DiscoveryResult] = []
         self.discovery = Discovery(pools, self.found.append, rescan=0.1)
-        self.thread = threading.Thread(target=self.discovery.run)
+        self.thread = threading.Thread(target=self.discovery.run, daemon=True)
         self.thread.start()
 
     def stop(self) -> None:

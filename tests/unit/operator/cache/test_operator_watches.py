@@ -219,7 +219,7 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
     monkeypatch.setattr(module, "_DISCOVERY_INTERVAL", 0.01)
     server = Server()
     watches = watches_of(server)
-    thread = threading.Thread(target=watches.run)
+    thread = threading.Thread(target=watches.run, daemon=True)
     thread.start()
     try:
         assert server.asked.wait(30.0)
@@ -273,7 +273,7 @@ def test_a_missing_watch_is_a_fault_only_while_the_api_server_answers(
     server = Server()
     server.released.set()
     watches = watches_of(server)
-    thread = threading.Thread(target=watches.run)
+    thread = threading.Thread(target=watches.run, daemon=True)
     thread.start()
     try:
         wait_for("it is a fault", lambda: "not watched" in watches.find_fault())
@@ -293,7 +293,7 @@ def test_only_a_discovery_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch)
     watches = watches_of(server)
     assert watches.find_fault() == "", "it may take long"
     server.error = ApiUnavailable("connection refused")
-    thread = threading.Thread(target=watches.run)
+    thread = threading.Thread(target=watches.run, daemon=True)
     thread.start()
     wait_for("the failure is reported", watches.find_fault)
     watches.stop()
