@@ -146,8 +146,12 @@ def repair(
     actions |= {ClaimUID(uid): "delete all files" for uid in forgotten}
     for uid, action in actions.items():
         terminal.line(f"{_title(known[uid])}: {action}")
-        if yes:
-            (inspection.forget if uid in forgotten else inspection.repair)(uid)
+        if not yes:
+            continue
+        if uid not in forgotten:
+            inspection.repair(uid)
+        elif warning := inspection.forget(uid):
+            terminal.notice(f"warning: {warning}")
     if actions:
         terminal.line("done" if yes else "nothing was changed; add --yes to apply these repairs")
     else:

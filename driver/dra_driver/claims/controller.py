@@ -14,7 +14,7 @@ from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.device_reservations import DeviceReservations
 from dra_driver.claims.device_statuses import DeviceStatuses
-from dra_driver.claims.metadata_directory import MetadataDirectory
+from dra_driver.claims.metadata_directory import METADATA_DIR, MetadataDirectory
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import ClaimOperations
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
@@ -66,7 +66,7 @@ class ClaimController:
         self._cdi_directory = CdiDirectory(cdi_directory, name)
         self._checkpoints = CheckpointDirectory(directory / "claims")
         self._locks = ClaimLocks(directory / "claims" / "locks")
-        self._metadata = MetadataDirectory(directory / "dra-device-metadata")
+        self._metadata = MetadataDirectory(directory / METADATA_DIR)
         self.prepared = PreparedClaims(
             name,
             self._checkpoints,

@@ -20,6 +20,7 @@ from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
 from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.metadata_directory import METADATA_DIR, MetadataDirectory
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.linux import files
 
@@ -71,6 +72,7 @@ class Inspection:
         self._driver = driver
         self._checkpoints = CheckpointDirectory(directory / "claims")
         self._cdi_directory = CdiDirectory(cdi_directory, driver)
+        self._metadata = MetadataDirectory(directory / METADATA_DIR)
         self._locks = ClaimLocks(directory / "claims" / "locks")
         self._hardware = NodeHardware(directory)
         self._hardware.read_published()
@@ -127,13 +129,21 @@ class Inspection:
             if checkpoint is not None:
                 self._cdi_directory.write(uid, checkpoint.cdi)
 
-    def forget(self, uid: ClaimUID) -> None:
-        """Deletes all files of a claim, so that other claims can have its devices."""
+    def forget(self, uid: ClaimUID) -> str:
+        """Delete all files of a claim, so that other claims can have its devices.
+
+        Returns a warning if its device metadata cannot be deleted, which reserves no device.
+        """
         self._checkpoints.open()
         self._locks.open()
         with self._locks.hold(uid, lambda: _raise_busy(uid)):
             self._cdi_directory.remove(uid)
             self._checkpoints.remove(uid)
+            try:
+                self._metadata.remove(uid)
+            except StorageError as error:
+                return f"the devices are released, but their metadata remains: {error}"
+        return ""
 
 
 def _raise_busy(uid: ClaimUID) -> None:

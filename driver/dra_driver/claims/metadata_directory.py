@@ -6,11 +6,15 @@ import contextlib
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import Final
 
 from dra_core.errors import StorageError
 from dra_core.names import ClaimUID
 from dra_driver.linux import files, selinux
 from dra_service.process.folders import describe, remove_tree
+
+#: The name of the directory within the driver's plugin directory.
+METADATA_DIR: Final = "dra-device-metadata"
 
 
 class MetadataDirectory:

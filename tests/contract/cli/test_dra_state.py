@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_cli import app
+from dra_testing.command_line import dra, write
 from dra_testing.driver_process import DriverProcess
 from dra_testing.prepared_claims import Claim, Node
 from testcluster.polling import wait_for
@@ -105,6 +106,26 @@ def test_the_devices_of_a_forgotten_claim_become_free_beside_a_running_driver(
 
     wait_for("the device is free", lambda: node.prepare(waiting) == "")
     assert not [name for name in node.files() if forgotten[2] in name]
+
+
+@pytest.mark.parametrize("is_deletable", [True, False])
+def test_the_metadata_of_a_forgotten_claim_is_deleted_if_possible(
+    tmp_path, monkeypatch, is_deletable
+):
+    uid = "00000000-0000-4000-8000-000000000001"
+    plugin = tmp_path / "gpu.example.com"
+    checkpoint = write(plugin / "claims" / f"{uid}.json", "damaged")
+    metadata = write(plugin / "dra-device-metadata" / uid / "gpu" / "metadata.json", "{}")
+    bystander = write(plugin / "dra-device-metadata" / "other" / "gpu" / "metadata.json", "{}")
+    if not is_deletable:  # file modes would not stop root
+        errors = [PermissionError(13, "Permission denied", str(metadata))]
+        monkeypatch.setattr("dra_driver.claims.metadata_directory.remove_tree", lambda _: errors)
+
+    done = dra("state", "repair", plugin, f"--cdi-dir={tmp_path}", f"--forget={uid}", "--yes")
+
+    assert (done.status, checkpoint.exists(), bystander.exists()) == (0, False, True)
+    assert metadata.parent.parent.exists() is not is_deletable
+    assert (str(metadata) in done.err) is not is_deletable
 
 
 def test_no_cdi_file_is_written_with_device_numbers_from_before_a_reboot(
