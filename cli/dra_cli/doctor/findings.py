@@ -273,8 +273,8 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.ALLOCATED_TWICE: (
         _ERROR,
         (
-            "check whether two schedulers allocate, and move the pods of one claim, preferably those "
-            f"that have not started: {HOW_TO_MOVE_PODS}"
+            "check whether two schedulers allocate; deleting pods is not enough, so follow "
+            f"{_TROUBLESHOOTING}#two-claims-have-the-same-device"
         ),
     ),
     Code.CLAIM_DELETED: (
