@@ -1,4 +1,4 @@
-"""``dra state``: inspects and repairs the records of prepared claims on a node.
+"""``dra state``: inspects and repairs the checkpoints of prepared claims on a node.
 
 The driver's modules are imported late: they need Linux, and ``dra --help`` imports this one.
 """

@@ -162,7 +162,7 @@ class Code(enum.StrEnum):
     CDI_INVALID = "cdi-invalid"
     #: Two CDI files have the same device, so no container gets it.
     CDI_CONFLICT = "cdi-conflict"
-    #: dragoman's record of a prepared claim is damaged.
+    #: dragoman's checkpoint of a prepared claim is damaged.
     RECORD_DAMAGED = "record-damaged"
     #: dragoman's driver keeps devices of a claim that the kubelet does not know any more.
     CLAIM_FORGOTTEN = "claim-forgotten"

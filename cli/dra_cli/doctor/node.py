@@ -1,4 +1,4 @@
-"""Checks a node's plugin sockets, CDI files and claim records."""
+"""Checks a node's plugin sockets, CDI files and claim checkpoints."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def _devices(content: Any) -> list[str]:
 
 
 def _records(node: NodeFolders) -> Iterator[Finding]:
-    """Reports records of prepared claims that are damaged, or that the kubelet has forgotten."""
+    """Reports claim checkpoints that are damaged, or that the kubelet has forgotten."""
     for path, content in node.records.items():
         if path.suffix == ".damaged":
             yield _renamed_record(node, path)
@@ -139,7 +139,7 @@ def _records(node: NodeFolders) -> Iterator[Finding]:
         try:
             claim = checkpoints.decode(content).claim
         except DraError as error:
-            text = f"the record of a prepared claim is damaged: {error}"
+            text = f"the checkpoint of a prepared claim is damaged: {error}"
             advice = f"check the disk, and run: {_repair_command(node, path)}"
             yield Finding(Code.RECORD_DAMAGED, str(path), text, advice)
             continue
@@ -150,10 +150,10 @@ def _records(node: NodeFolders) -> Iterator[Finding]:
 def _renamed_record(node: NodeFolders, path: PurePath) -> Finding:
     """Describes the copy that a repair leaves behind, which can point to a failing disk."""
     if path.with_suffix(".json") in node.records:
-        text = "the record of a prepared claim was damaged, and the driver has written a new one"
+        text = "a claim's checkpoint was damaged, and the driver has written a new one"
         advice = "check the disk, then delete this file"
     else:
-        text = "the record of a prepared claim was damaged, and the driver has not replaced it"
+        text = "a claim's checkpoint was damaged, and the driver has not replaced it"
         advice = "keep this file; start the driver, or see its log and the Node's Events"
     return Finding(Code.RECORD_DAMAGED, str(path), text, advice)
 
@@ -176,7 +176,7 @@ def _forgotten_claim(node: NodeFolders, path: PurePath, claim: Claim) -> Finding
 
 
 def _repair_command(node: NodeFolders, record: PurePath, *flags: str) -> str:
-    """Returns ``dra state repair`` with the directories that the record's driver uses."""
+    """Returns ``dra state repair`` with the directories that the checkpoint's driver uses."""
     plugin = record.parent.parent
     command = ["dra", "state", "repair", *flags, "--yes", str(plugin)]
     for path in node.cdi_files:

@@ -137,15 +137,15 @@ def decode(content: bytes) -> Checkpoint:
         version, checksum = header["version"], header["sha256"]
     except (ValueError, KeyError, TypeError, RecursionError) as error:
         raise InvalidObject(
-            "the first line of the claim record is not JSON with version and sha256"
+            "the first line of the checkpoint is not JSON with version and sha256"
         ) from error
     if version != VERSION:
         raise InvalidObject(
-            f"the claim record has version {version!r}, but this release reads only {VERSION}"
+            f"the checkpoint has version {version!r}, but this release reads only {VERSION}"
         )
     body = rest.removesuffix(b"\n")
     if hashlib.sha256(body).hexdigest() != checksum:
-        raise InvalidObject("the checksum does not match the content of the claim record")
+        raise InvalidObject("the checksum does not match the content of the checkpoint")
     try:
         data = json.loads(body)
         listed = [(item, hardware_from_json(item)) for item in data.pop("hardware", None) or ()]
@@ -161,7 +161,7 @@ def decode(content: bytes) -> Checkpoint:
             unknown=data,
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise InvalidObject(f"the content of the claim record is not valid: {error!r}") from error
+        raise InvalidObject(f"the content of the checkpoint is not valid: {error!r}") from error
 
 
 def _preparation(boot_id: str, cdi: Mapping[str, Any] | None) -> str:

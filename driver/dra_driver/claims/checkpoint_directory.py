@@ -102,12 +102,12 @@ class CheckpointDirectory:
                 continue
             except OSError as error:
                 if error.errno in _DAMAGE_ERRNOS:
-                    raise InvalidObject(f"record {path}: {error.strerror}") from error
+                    raise InvalidObject(f"checkpoint {path}: {error.strerror}") from error
                 raise self._error("read", path, error) from error
             except InvalidObject as error:
-                raise InvalidObject(f"record {path} cannot be used: {error}") from error
+                raise InvalidObject(f"checkpoint {path} cannot be used: {error}") from error
             if (owner := checkpoint.claim.reference).uid != claim:
-                raise InvalidObject(f"record {path} is that of another claim, {owner}")
+                raise InvalidObject(f"checkpoint {path} is that of another claim, {owner}")
             return checkpoint if suffix == _CHECKPOINT else replace(checkpoint, cdi={})
         return None
 

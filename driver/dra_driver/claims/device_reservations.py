@@ -172,7 +172,7 @@ class DeviceReservations:
         """Raise DeviceInUse while the devices of another claim are unknown."""
         for unknown in self._with_unknown_devices - {uid}:
             raise DeviceInUse(
-                f"the record of claim {self._reservations[unknown].claim} is damaged; "
+                f"the checkpoint of claim {self._reservations[unknown].claim} is damaged; "
                 "no new claim can be prepared until the driver learns that claim's devices from "
                 f"the API server; {_RETRY}"
             )

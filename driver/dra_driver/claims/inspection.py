@@ -31,7 +31,7 @@ class State(Enum):
     PREPARED = "prepared"
     NO_CDI_FILE = "no CDI file"
     DAMAGED = "damaged"
-    NO_CHECKPOINT = "no record"
+    NO_CHECKPOINT = "no checkpoint"
     UNFINISHED = "unfinished"
     REBOOTED = "before reboot"
     IN_CONFLICT = "in conflict"
@@ -39,12 +39,12 @@ class State(Enum):
 
 #: What :meth:`Inspection.repair` does. Other states need the driver.
 REPAIRS: Final = {
-    State.NO_CDI_FILE: "write the CDI file from the record",
-    State.DAMAGED: "rename the record, so that the driver reads the claim from the API server",
+    State.NO_CDI_FILE: "write the CDI file from the checkpoint",
+    State.DAMAGED: "rename the checkpoint, so that the driver reads the claim from the API server",
 }
 
 _NO_CDI_FILE: Final = "its CDI file is missing or damaged; run dra state repair to restore it"
-_NO_CHECKPOINT: Final = "its record is lost; the driver reads the claim from the API server"
+_NO_CHECKPOINT: Final = "its checkpoint is lost; the driver reads the claim from the API server"
 _REBOOTED: Final = "the claim was prepared before a reboot; the driver will prepare it again"
 _UNFINISHED: Final = "prepare or unprepare did not finish; the driver will unprepare the claim"
 

@@ -81,7 +81,7 @@ def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, ru
 
     assert node.harness.cdi_file(without_cdi_file[2]).exists()
     (problem, _) = run("verify")[1]
-    assert problem.startswith(f"claim with UID {damaged[2]}: its record is lost; the driver reads")
+    assert problem.startswith(f"claim with UID {damaged[2]}: its checkpoint is lost; the driver")
     node.start()
     wait_for("the driver repairs the rest", lambda: run("verify")[0] == 0)
     assert [node.device_ids(claim) for claim in claims] == names
