@@ -8,8 +8,6 @@ import pytest
 
 from dra_testing.command_line import dra
 
-pytestmark = pytest.mark.variation
-
 DRIVER = """
 import threading, time
 from dra_driver import api
@@ -108,6 +106,7 @@ def run(variant, *flags):
     return done.status, results
 
 
+@pytest.mark.variation
 def test_a_driver_whose_unprepare_raises_fails_under_pytest(tmp_path):
     (tmp_path / "test_project.py").write_text(PROJECT)
     command = [sys.executable, "-m", "pytest", "-k", "slices_are_valid or leaves_nothing"]
@@ -117,7 +116,16 @@ def test_a_driver_whose_unprepare_raises_fails_under_pytest(tmp_path):
     assert "run your attacher with --controller (CONTROLLER in pytest)" in done.stdout
 
 
+def test_the_checks_set_the_conditions_and_then_find_a_bug(monkeypatch):
+    monkeypatch.setattr("dra_sandbox.checks.binding._TIMEOUT", 0.2)
+    status, results = run("UnprepareRaises")
+    assert "unprepare fails" in str(results)
+    assert "run your attacher with --controller" in str(results)
+    assert status == 1
+
+
 @pytest.mark.parametrize("variant", ["Good", "Confirms"])
+@pytest.mark.variation
 def test_the_checks_set_only_what_the_driver_does_not_and_say_so_once(variant):
     status, (first, *others) = run(variant)
     assert first.startswith(WARNING)
@@ -125,16 +133,19 @@ def test_the_checks_set_only_what_the_driver_does_not_and_say_so_once(variant):
     assert status == 0
 
 
+@pytest.mark.variation
 def test_a_driver_that_attaches_by_itself_gets_no_help():
     assert run("Attaches") == (0, ["passed"] * 3)
 
 
+@pytest.mark.variation
 def test_a_failure_condition_is_not_overridden():
     status, results = run("Breaks")
     assert results[0].startswith("failed dev-0 has the binding failure condition Broken")
     assert status == 1
 
 
+@pytest.mark.variation
 def test_the_operator_can_be_the_controller():
     assert run("Good", f"{OPERATOR} --attacher my.example.com=delay") == (0, ["passed"] * 3)
 
@@ -150,6 +161,7 @@ def test_the_operator_can_be_the_controller():
         ),
     ],
 )
+@pytest.mark.variation
 def test_conditions_that_a_controller_leaves_unmet_fail_the_run(flags, cause):
     status, (first, *others) = run("Good", "--timeout=20s", f"{OPERATOR} {flags}")
     assert first.startswith(
@@ -160,6 +172,7 @@ def test_conditions_that_a_controller_leaves_unmet_fail_the_run(flags, cause):
     assert status == 1
 
 
+@pytest.mark.variation
 def test_a_request_that_no_device_fits_fails():
     _, results = run("Good", "--request={selectors: [{cel: {expression: 'false'}}]}")
     assert results[0].startswith("failed no device of the driver can be allocated")

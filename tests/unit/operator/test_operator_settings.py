@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from dra_core.cluster.installed_programs import operator_lease
 from dra_core.errors import InvalidValue
 from dra_operator.process import config
 from dra_operator.process.config import Settings
@@ -45,6 +46,34 @@ def test_flags_override_the_environment_which_overrides_the_file(
     settings = parsed("--config", str(file), "--pool-share", "0.3")
     assert (settings.mode, settings.pods_per_second, settings.pool_share) == (Mode.EVICT, 2.0, 0.3)
     assert (settings.namespaces, settings.leader_election) == (("a", "b"), False)
+
+
+@pytest.mark.parametrize(
+    ("variables", "flags", "lease"),
+    [
+        ({"LEASE_NAME": "variable"}, [], ("ns", "variable")),
+        ({"LEASE_NAME": "variable"}, ["--lease-name=flag"], ("ns", "flag")),
+        ({}, ["--lease-name=first", "--lease-name", "last"], ("ns", "last")),
+        ({}, ["--lease-namespace=flag"], ("flag", "dragoman-operator")),
+        ({"LEADER_ELECTION": "false"}, ["--leader-election"], ("ns", "dragoman-operator")),
+        ({"LEADER_ELECTION": "true"}, ["--no-leader-election"], None),
+    ],
+)
+def test_doctor_looks_for_the_lease_that_the_operator_uses(monkeypatch, variables, flags, lease):
+    env = []
+    for name, value in ({"LEASE_NAMESPACE": "ns"} | variables).items():
+        monkeypatch.setenv(f"DRA_OPERATOR_{name}", value)
+        env.append({"name": f"DRA_OPERATOR_{name}", "value": value})
+    container = {"command": ["dra-operator"], "args": flags, "env": env}
+    spec = {"template": {"spec": {"containers": [container]}}}
+    deployment = {"kind": "Deployment", "metadata": {"namespace": "ns"}, "spec": spec}
+
+    settings = parsed(*flags)
+
+    assert operator_lease(deployment) == lease
+    assert settings.leader_election is (lease is not None)
+    if lease:
+        assert (settings.lease_namespace, settings.lease_name) == lease
 
 
 def test_attachers_and_their_options_by_driver(tmp_path: Path) -> None:

@@ -83,6 +83,17 @@ def broken(cluster, device):
         cluster.api("DELETE", f"{rules}/broken")
 
 
+@contextlib.contextmanager
+def broken_in_slice(cluster, device):
+    """Taints a device as its driver would."""
+    path = f"{GROUP}/resourceslices/pool-{DRIVER}"
+    stored = cluster.api("GET", path)
+    (entry,) = (item for item in stored["spec"]["devices"] if item["name"] == device)
+    entry["taints"] = [{"key": "example.com/broken", "effect": "NoExecute"}]
+    cluster.api("PUT", path, stored)
+    yield
+
+
 def allow_admin_access(harness):
     change = {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}}
     harness.cluster.api("PATCH", f"/api/v1/namespaces/{harness.name}", change)
@@ -169,14 +180,17 @@ def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
 
 
 @pytest.mark.sandbox
-@pytest.mark.variation
-@pytest.mark.parametrize("reason", ["Attaching", "Attached"])
-def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(operator, fabric, harness, reason):
+@pytest.mark.variation(keep=1)
+@pytest.mark.parametrize("tainted", [broken_in_slice, broken])
+@pytest.mark.parametrize("reason", ["Attached", "Attaching"])
+def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(
+    operator, fabric, harness, reason, tainted
+):
     harness.slice(2, DRIVER, "fabric.example.com/NodeReady")
     fabric.client.update_settings(stuck=["fab-0"] if reason == "Attaching" else [])
     harness.pod("a")
     wait_for(reason, lambda: reason in harness.conditions("a").get(READY, ()), timeout=30)
-    with broken(harness.cluster, "fab-0"):
+    with tainted(harness.cluster, "fab-0"):
         wait_for("it has the other", lambda: fabric.attached() == {"fab-1": "a"}, timeout=60)
     assert harness.devices("a") == ["fab-1"]
     assert {r["reason"] for r in operator.events("failed to attach device")} == {"NoExecuteTaint"}

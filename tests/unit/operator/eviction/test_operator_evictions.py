@@ -389,6 +389,23 @@ def test_the_youngest_pods_with_the_lowest_priority_are_evicted_first() -> None:
     assert harness.evicted == ["poor", "young", "old", "vip"]
 
 
+@pytest.mark.parametrize("separated_by", ["pool", "namespace"])
+def test_the_order_also_holds_across_pools_and_namespaces(separated_by):
+    harness = Harness(pods_per_second=1.0)
+    for uid, priority, days in (("vip", 1000, 0), ("old", 0, 2), ("poor", -5, 9), ("young", 0, 1)):
+        place = {"pool": POOL, "namespace": "ns", separated_by: uid}
+        result = AllocationResult("r", DRIVER, place["pool"], uid)
+        own = {"namespace": place["namespace"]}
+        created = T0 - timedelta(days=days)
+        harness.update(
+            a_claim(uid, name=uid, uid=uid, results=(result,), **own),
+            a_pod(uid, claims=(PodClaim(uid),), priority=priority, created=created, **own),
+        )
+    harness.update(a_rule())
+    harness.run(10)
+    assert harness.evicted == ["poor", "young", "old", "vip"]
+
+
 def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
     harness = tainted("u1", "u2")
     harness.mode = Mode.OBSERVE
