@@ -168,12 +168,12 @@ def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
         if conflict.problem == exclusivity.IN_USE:
             problem = (
                 f"claim {conflict.holders[0]} also uses device {conflict.device}; "
-                "delete the pods of one of the two claims"
+                "stop the workload of one of the two claims"
             )
         elif fitting.isdisjoint(conflict.holders):
             problem = (
                 f"device {conflict.device} {conflict.problem} by claim {listed(conflict.holders)}; "
-                "delete the pods of one of these claims"
+                "stop the workload of one of these claims"
             )
         else:
             return claim

@@ -84,7 +84,7 @@ class CdiSpecs:
         specs = self._specs()
         repeated = {
             f"CDI spec {path}": f"has the same devices as {other}, so container runtimes "
-            "refuse them; remove one of the two files"
+            "refuse them; remove them from the outdated file, or that file if it has no others"
             for other, path in _repeated(specs).values()
         }
         return repeated | {
