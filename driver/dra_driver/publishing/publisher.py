@@ -416,6 +416,7 @@ class Publisher:
             writes_before = self._writer.writes_made
             try:
                 task()
+                self._failed_tasks.discard(name)
             except NotPublishing:
                 raise
             except WriteDelayed as delayed:
@@ -425,8 +426,6 @@ class Publisher:
                 continue
             except Exception as error:  # noqa: BLE001 - other pools must be published
                 errors[name] = error
-            else:
-                self._failed_tasks.discard(name)
             if name not in errors or self._writer.writes_made > writes_before:
                 self._retries.reset(name)  # a half-written pool must not wait for long
         self._retention.remember(self._pool_writer.published())
