@@ -7,7 +7,7 @@ dra-driver:
   ClaimRecordDamaged:
     type: Warning
     object: Node
-    meaning: The record of a [prepared claim](claim-rules.md#files) was damaged and is being replaced.
+    meaning: The checkpoint of a [prepared claim](claim-rules.md#files) was damaged and is being replaced.
   ClaimRecoveryFailed:
     type: Warning
     object: Node

@@ -32,7 +32,7 @@ _LIMITS: Final = {
 def pages() -> dict[str, str]:
     """Returns the text of each page, by its file name."""
     found = {
-        "commands.md": ("Commands", _commands()),
+        "commands.md": ("Commands and flags", _commands()),
         "driver-settings.md": ("Settings of the driver", _settings("dra-driver", _profiles())),
         "operator-settings.md": ("Settings of the operator", _settings("dra-operator")),
         "chart-values.md": ("Helm values", _chart_values()),
