@@ -156,9 +156,18 @@ class Site:
     def alert_names(self):
         return {alert["labels"]["alertname"] for alert in self.prometheus.alerts()}
 
+    def dra(self, *arguments):
+        return command_line.dra(*arguments, "--kubeconfig", self.sandbox.kubeconfig)
+
     def doctor(self):
-        kubeconfig = self.sandbox.kubeconfig
-        return command_line.dra("doctor", "--min-age=0s", "--kubeconfig", kubeconfig).out
+        return self.dra("doctor", "--min-age=0s").out
+
+    def driver_log(self):
+        return self.sandbox.log(f"library_driver-driver-{NODE}")
+
+    def is_running(self, name):
+        pod = self.sandbox.get("Pod", name)
+        return pod["status"]["phase"] == "Running" and "deletionTimestamp" not in pod["metadata"]
 
     def wait_quiet(self):
         self.wait_query("absent(ALERTS) and sum(min_over_time(up[3s])) == 4")
@@ -320,3 +329,54 @@ def test_invalid_parameters_alert_only_if_they_are_in_a_device_class(tmp_path):
         site.sandbox.apply(broken_class)
         site.create_pod("victim", "broken")
         site.wait_firing("DeviceClaimsFailing", operation="prepare", driver=DRIVER, node=NODE)
+
+
+def test_an_idle_unhealthy_card_alerts_until_it_is_repaired(tmp_path):
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        idle = min({"card-0", "card-1"} - {site.run_pod("bystander")})
+        (tmp_path / f"unhealthy-{idle}").touch()
+        site.wait_firing("DevicesFaulty", driver=DRIVER, node=NODE)
+        assert site.prometheus.query("dra_driver_device_faults_total") == [1]
+        assert f"{idle} (heat) [devices-faulty]" in site.doctor()
+        assert "device unhealthy" in site.driver_log()
+
+        assert site.dra("drain", f"{NODE}/{idle}").status == 0
+        assert "devices-faulty" not in site.doctor()
+        (tmp_path / f"unhealthy-{idle}").unlink()
+        assert site.dra("undrain", f"{NODE}/{idle}").status == 0
+        site.wait_quiet()
+        assert site.is_running("bystander")
+
+
+def test_a_driver_that_cannot_check_or_publish_alerts_until_the_cause_is_gone(tmp_path):
+    def writes_slice(call):
+        return "/resourceslices" in call.path and call.method != "GET"
+
+    where = {"driver": DRIVER, "node": NODE}
+    selection = ("--node", NODE, "--driver", DRIVER)
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        site.sandbox.stop_driver(NODE)
+        site.start_driver(f"--kubeconfig={site.proxy.kubeconfig}", "--health-recovery=1")
+        idle = min({"card-0", "card-1"} - {site.run_pod("bystander")})
+        for method, message in (("health", "health check failed"), ("pools", "discovery failed")):
+            (tmp_path / f"fail-{method}").touch()
+            site.wait_firing("DeviceDriverFailing", operation=method, **where)
+            assert site.alert_names() == {"DeviceDriverFailing"}
+            assert message in site.driver_log()
+        assert site.dra("cordon", *selection).status == 0
+        for method in ("health", "pools"):
+            (tmp_path / f"fail-{method}").unlink()
+        assert site.dra("uncordon", *selection).status == 0
+        site.wait_quiet()
+
+        site.proxy.add(writes_slice, status=500)  # as for a webhook that is down
+        (tmp_path / f"unhealthy-{idle}").touch()
+        site.wait_firing("DeviceDriverFailing", operation="publish", **where)
+        site.wait_firing("DevicesFaulty", **where)  # although no taint could be written
+        assert "failed to publish" in site.driver_log()
+        site.proxy.clear()
+        site.wait("the alert clears", lambda: "DeviceDriverFailing" not in site.alert_names())
+        assert "devices-faulty" in site.doctor()
+        assert site.is_running("bystander")
