@@ -27,7 +27,7 @@ sys.path.append(str(ROOT / "benchmarks"))
 
 import prepare_pods  # noqa: E402
 
-from dra_driver.claims import recovery  # noqa: E402
+from dra_driver.claims import recovery_loop  # noqa: E402
 from dra_testing import earlier_release, process_figures  # noqa: E402
 from dra_testing.driver_harness import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
 from dra_testing.driver_process import DriverProcess  # noqa: E402
@@ -47,7 +47,7 @@ FIGURES = {"p50": "p50, ms", "rate": "calls/s", "processor": "processor ms"}
 SETTLE, IDLE = 15, 60
 #: Seconds within which our driver reads back the files of new claims. That is a part of their
 #: cost, and without the pause it would count for whichever calls come next.
-AFTERWARDS = recovery.INTERVAL + 1
+AFTERWARDS = recovery_loop.INTERVAL + 1
 #: The commands of dragoman's drivers; the last is that of this checkout.
 Programs = Sequence[Sequence[str]]
 

@@ -12,6 +12,7 @@ from dra_driver.claims.cdi_directory import CdiDirectory
 from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.claim_recovery import Recoverer
 from dra_driver.claims.device_reservations import DeviceReservations
 from dra_driver.claims.device_statuses import DeviceStatuses
 from dra_driver.claims.metadata_directory import METADATA_DIR, MetadataDirectory
@@ -20,9 +21,8 @@ from dra_driver.claims.operations import ClaimOperations
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
-from dra_driver.claims.recoverer import Recoverer
-from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.recovery_failures import RecoveryFailures
+from dra_driver.claims.recovery_loop import Recovery
 from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.claims.turns import Turns
 from dra_driver.claims.vendor_calls import VendorCalls

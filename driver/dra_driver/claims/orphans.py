@@ -18,9 +18,9 @@ import structlog
 from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
+from dra_driver.claims.claim_recovery import Recoverer
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.recoverer import Recoverer
-from dra_driver.claims.recovery import INTERVAL
+from dra_driver.claims.recovery_loop import INTERVAL
 from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)

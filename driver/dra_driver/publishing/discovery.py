@@ -24,7 +24,7 @@ from dra_core.schema.servers import GATES, Server
 from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.running_calls import RunningCalls
 from dra_driver.publishing.rate_limits import BACKOFF
-from dra_driver.publishing.rules import copies
+from dra_driver.publishing.rules import deep_copy
 from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
 
 _log = structlog.get_logger(__name__)
@@ -173,7 +173,7 @@ class Discovery:
                     )
                 name = str(pool.name)
                 try:
-                    pools.append(copies.copy_pool(pool, self._previous_pools.get(name)))
+                    pools.append(deep_copy.copy_pool(pool, self._previous_pools.get(name)))
                 except Exception as error:  # noqa: BLE001 - other pools must be published
                     errors[name] = _invalid_pool_message(pool, error)
         except DraError as error:

@@ -22,8 +22,8 @@ PROGRAM = (sys.executable, "-m", "dra_testing.troubled_driver")
 #: Seconds in place of those that have no setting.
 _TIMERS = {
     "dra_driver.claims.preparer._READ_TIMEOUT": 0.0,
-    "dra_driver.claims.recovery.INTERVAL": 0.3,
-    "dra_driver.claims.recovery._LONGEST_PAUSE": 0.6,
+    "dra_driver.claims.recovery_loop.INTERVAL": 0.3,
+    "dra_driver.claims.recovery_loop._LONGEST_PAUSE": 0.6,
     "dra_driver.process.lifetime._REPAIR_INTERVAL": 0.05,
     "dra_driver.publishing.discovery._TAINTS_WAIT": 0.1,
     "dra_driver.publishing.usage.CHECK_INTERVAL": 0.3,

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered, parsed
-from dra_driver.profiles.host import fields, generic, sets
+from dra_driver.profiles.host import fields, generic_device_plugin, sets
 
 #: The default before version 0.2.0.
 _OLD_DOMAIN: Final = "squat.ai"
@@ -101,12 +101,12 @@ def _known(value: object, keys: Sequence[str], name: str, result: Result) -> dic
 
 
 def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any]]:
-    groups = _list(_known(device, generic.DEVICE_KEYS, name, result).get("groups"))
+    groups = _list(_known(device, generic_device_plugin.DEVICE_KEYS, name, result).get("groups"))
     if not (name and groups):
         result.leave_out(name or f"{device!r:.60}", "a device needs 'name' and 'groups'")
         return
     for item in groups:
-        group = _known(item, generic.GROUP_KEYS, name, result)
+        group = _known(item, generic_device_plugin.GROUP_KEYS, name, result)
         for key, read in (("paths", _paths), ("usb", _usb)):
             if items := list(read(name, _list(group.pop(key, None)), result)):
                 group[key] = items
@@ -118,7 +118,7 @@ def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any
 
 def _paths(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
     for item in items:
-        path = _known(item, generic.PATH_KEYS, name, result)
+        path = _known(item, generic_device_plugin.PATH_KEYS, name, result)
         path = {
             key: value.strip() if isinstance(value, str) else value for key, value in path.items()
         }
@@ -141,7 +141,9 @@ def _usb(name: str, items: Sequence[object], result: Result) -> Iterator[dict[st
             name, "each USB device is a device of its own; the plugin gives a pod all at once"
         )
     for item in items:
-        usb = {k: str(v) for k, v in _known(item, generic.USB_KEYS, name, result).items()}
+        usb = {
+            k: str(v) for k, v in _known(item, generic_device_plugin.USB_KEYS, name, result).items()
+        }
         if usb.keys() >= {"vendor", "product"}:
             yield usb | {key: hexadecimal(usb[key]) for key in ("vendor", "product")}
         else:
@@ -167,12 +169,12 @@ def _as_set(groups: Sequence[dict[str, Any]]) -> dict[str, Any] | None:
     """Returns a set that means the same as the groups, if there is one."""
     count, *others = {fields.shares(group.get("count") or 1) for group in groups}
     paths = [path for group in groups for path in group.get("paths", ())]
-    usb = [generic.usb(item) for group in groups for item in group.get("usb", ())]
+    usb = [generic_device_plugin.usb(item) for group in groups for item in group.get("usb", ())]
     if others or any(len(group.get("paths", ())) > 1 for group in groups):
         return None
     if any(path.keys() != {"path"} for path in paths):
         return None
-    values = {"nodes": [generic.pattern(path["path"]) for path in paths], "usb": usb}
+    values = {"nodes": [generic_device_plugin.pattern(path["path"]) for path in paths], "usb": usb}
     return {
         k: v for k, v in (values | {"give": ["usb"] if usb else [], "shares": count}).items() if v
     }

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from glob import escape, has_magic
 from typing import Final
 
-from dra_driver.profiles.host import boards, names, owners, udev
+from dra_driver.profiles.host import hardware_identity, names, platform_devices, udev
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.fields import GroupPath
 from dra_driver.profiles.host.machine import (
@@ -151,7 +151,10 @@ class _Search:
                 links = self._machine.links(path)
                 yield HostDevice("", origin, wish, hardware, nodes, links, needs=(path,), path=path)
                 continue
-            hardware, mark = self._machine.hardware(first), owners.mark(self._machine, first)
+            hardware, mark = (
+                self._machine.hardware(first),
+                hardware_identity.mark(self._machine, first),
+            )
             if hardware.port or (hardware.pci and subsystem(first) not in _SEPARATE):
                 wish = self._wish(origin, hardware, role(first), first.path)
             else:
@@ -162,7 +165,7 @@ class _Search:
             if functions := self._machine.vfio_functions(first.path):
                 hardware = functions[0]
                 wish = replace(wish, label=hardware.pci or hardware.serial)
-            wish = _marked(wish, mark, owners.platform(self._machine, first, hardware))
+            wish = _marked(wish, mark, hardware_identity.platform(self._machine, first, hardware))
             links = dict.fromkeys((p for p in paths if p != first.path), first)
             yield HostDevice("", origin, wish, hardware, nodes, links, needs=nodes, path=path)
 
@@ -380,7 +383,9 @@ class _Pairs:
         for old in filter(None, known.values()):
             self._before.pop((old.set, old.part), None)
             self._before[old.set, old.part] = old.partners
-        self._platforms = {boards.normal_form(old.platform) for old in known.values() if old}
+        self._platforms = {
+            platform_devices.normal_form(old.platform) for old in known.values() if old
+        }
 
     def of(
         self, leads: Sequence[HostDevice]
@@ -419,7 +424,7 @@ class _Pairs:
         return found
 
     def _were_joined_on_board(self, lead: HostDevice, partner: HostDevice) -> bool:
-        parts = [boards.normal_form(part) for part in _platforms([lead, partner])]
+        parts = [platform_devices.normal_form(part) for part in _platforms([lead, partner])]
         return bool(parts) and any(set(parts) <= set(old.split()) for old in self._platforms)
 
 

@@ -19,20 +19,20 @@ from dra_driver.profiles.host import (
     containers,
     devices,
     former_names,
-    hazards,
     history,
+    number_hazards,
     offers,
     sets,
     udev,
     uevents,
 )
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
+from dra_driver.profiles.host.claim_numbers import GivenNumbers, Holding
+from dra_driver.profiles.host.device_plugins import DevicePlugins
 from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.fields import UNTIL_EVICTION
-from dra_driver.profiles.host.given import GivenNumbers, Holding
 from dra_driver.profiles.host.machine import Machine
 from dra_driver.profiles.host.other_drivers import OtherDrivers
-from dra_driver.profiles.host.plugins import DevicePlugins
 from dra_driver.profiles.host.scans import Alarm, Scan, Scans
 
 _log = structlog.get_logger(__name__)
@@ -108,7 +108,7 @@ class HostProfile:
         #: The scan that the history has, and since when each unplugged device is known as such.
         self._scan = Scan(-math.inf, {}, {}, frozenset())
         self._gone: Mapping[str, float] = {}
-        self._hazards = hazards.Hazards()
+        self._hazards = number_hazards.Hazards()
         self._instead: Mapping[str, str] = {}
         self._notes: Mapping[str, str] = {}
         #: The paths that devices of a prepared claim compete for, by the UID of the claim.
@@ -227,7 +227,9 @@ class HostProfile:
         self._gone = {name: self._gone.get(name, scan.began) for name in unplugged}
         self._scan = scan
         current = cache(partial(self._device_of, scan))
-        self._hazards = hazards.find(self._given.review(scan, current), scan, current, self._grace)
+        self._hazards = number_hazards.find(
+            self._given.review(scan, current), scan, current, self._grace
+        )
         deadlines = (time for time in self._hazards.deadlines.values() if time > scan.began)
         waits = [deadline - self._clock() for deadline in deadlines]
         self._alarm.set(min([*waits, *(_SETTLING for _ in scan.settling)], default=None))

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles.host import boards, former_names, owners, state_files
+from dra_driver.profiles.host import former_names, hardware_identity, platform_devices, state_files
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.devices import HostDevice, Known
 from dra_driver.profiles.host.machine import Hardware, Machine, Node
@@ -193,7 +193,7 @@ class History:
         known = [(path, text, self._identity) for path, text in place.nodes if text != _ANY]
         known += [(path, text, self._owner) for path, text in (place.owners or {}).items()]
         for path, text in place.platforms.items():
-            known.append((path, boards.normal_form(text), self._normal_platform))
+            known.append((path, platform_devices.normal_form(text), self._normal_platform))
         return any(read(node) != text for path, text, read in known for node in self._nodes(path))
 
     def _place(self, device: HostDevice) -> _Place:
@@ -209,13 +209,13 @@ class History:
         return _Place(device.cdi, nodes, device.wish.identity, found, platforms)
 
     def _platform(self, node: Node) -> str:
-        return owners.platform(self._machine, node, self._machine.hardware(node))
+        return hardware_identity.platform(self._machine, node, self._machine.hardware(node))
 
     def _normal_platform(self, node: Node) -> str:
-        return boards.normal_form(self._platform(node))
+        return platform_devices.normal_form(self._platform(node))
 
     def _owner(self, node: Node) -> str:
-        owner = owners.of(self._machine, node)
+        owner = hardware_identity.of(self._machine, node)
         return "/".join(owner.stored) if owner else ""
 
     def _identity(self, node: Node) -> str:
@@ -233,7 +233,7 @@ class History:
 
 def _lacks(functions: Sequence[Hardware], wanted: Identity) -> bool:
     """Returns whether there are PCI functions, but not the wanted one."""
-    present = {(owner.ids, owner.place) for owner in map(owners.whole, functions)}
+    present = {(owner.ids, owner.place) for owner in map(hardware_identity.whole, functions)}
     return bool(present) and (wanted.ids, wanted.place) not in present
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
-from dra_driver.profiles.host import boards
+from dra_driver.profiles.host import platform_devices
 from dra_driver.profiles.host.machine import Hardware
 
 #: Leaves room for the suffix of a copy (see driver) in the 63 characters of a device name.
@@ -131,7 +131,7 @@ def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list
 
 
 def _normal_form(identity: Identity) -> Identity:
-    return replace(identity, platform=boards.normal_form(identity.platform))
+    return replace(identity, platform=platform_devices.normal_form(identity.platform))
 
 
 def _with_normal_forms(known: Mapping[str, Identity | None]) -> Mapping[str, Identity | None]:

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from glob import escape
 from typing import Final
 
+from dra_driver.profiles.host import hardware_identity
 from dra_driver.profiles.host import machine as sysfs
-from dra_driver.profiles.host import owners
 from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.hardware_identity import Owner
 from dra_driver.profiles.host.machine import Machine, Node, Number
-from dra_driver.profiles.host.owners import Owner
 
 #: The nodes of a new USB device come one by one. Seconds for which they must stay the same; and
 #: after plugging, the seconds to wait at most for a driver of each interface, and for a disk.
@@ -79,7 +79,7 @@ class Scans:
             now = [n.number for _, more in self._machine.matches(escape(node.path)) for n in more]
             if now != [node.number]:
                 return False
-            if owners.of_number(self._machine, node.number) != scan.owners[node.number]:
+            if hardware_identity.of_number(self._machine, node.number) != scan.owners[node.number]:
                 return False
         return True
 
@@ -92,7 +92,7 @@ class Scans:
         self._last = Scan(
             began,
             {device.name: device for device in found},
-            {number: owners.of(self._machine, node) for number, node in nodes.items()},
+            {number: hardware_identity.of(self._machine, node) for number, node in nodes.items()},
             frozenset(name for name, _ in usb.keys() - self._settled),
         )
         return self._last

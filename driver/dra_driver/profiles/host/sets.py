@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles.host import fields, generic, yaml_text
+from dra_driver.profiles.host import fields, generic_device_plugin, yaml_text
 from dra_driver.profiles.host.fields import UNTIL_EVICTION, GroupPath, PciPattern, UsbPattern
 
 #: Offered without a configuration: none of them gives access to data of the host.
@@ -182,7 +182,7 @@ def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
     found = list(_switched(sets))
     for key in ("devices", "device"):
         if content.get(key) is not None:
-            found += generic.sets(content[key])
+            found += generic_device_plugin.sets(content[key])
     return found
 
 
@@ -212,7 +212,7 @@ def _device_set(name: str, value: object) -> DeviceSet:
             f"name {name!r} is not valid; use at most {NAME_MAX} lower-case letters, digits and "
             "hyphens, with a letter or digit at both ends"
         )
-    if isinstance(value, generic.Group):
+    if isinstance(value, generic_device_plugin.Group):
         return DeviceSet(name, **value)
     values = fields.device_set_fields(value)
     if not any(values.get(key) for key in _SELECTORS):

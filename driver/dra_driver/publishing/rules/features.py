@@ -15,7 +15,7 @@ from typing import Final
 from dra_core.model.devices import Device, is_list
 from dra_core.model.slices import Fallback, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import Effect
-from dra_driver.publishing.rules import copies
+from dra_driver.publishing.rules import deep_copy
 
 TAINTS: Final = "DRADeviceTaints"
 PARTITIONS: Final = "DRAPartitionableDevices"
@@ -245,9 +245,9 @@ def _adapted(
 
 def _replacements(device: Device, feature: Feature, fallback: object) -> Sequence[Device]:
     if callable(fallback):
-        returned = fallback(copies.copy_device(device))
+        returned = fallback(deep_copy.copy_device(device))
         substitutes = (returned,) if isinstance(returned, Device) else returned or ()
-        return [copies.copy_device(substitute) for substitute in substitutes]
+        return [deep_copy.copy_device(substitute) for substitute in substitutes]
     if fallback is None:
         return () if feature.changes_meaning(device) else (device,)
     return () if fallback is Fallback.WITHHOLD else (device,)

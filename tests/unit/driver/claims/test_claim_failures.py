@@ -9,7 +9,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from dra_core.errors import StorageError
-from dra_driver.claims import device_statuses, orphans, preparer, recovery
+from dra_driver.claims import device_statuses, orphans, preparer, recovery_loop
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_service.process.backoff import Backoff
 from dra_testing.claims_harness import DRIVER, ClaimsHarness
@@ -22,7 +22,7 @@ until = partial(wait_for, "the driver's background work", interval=TICK)
 @pytest.fixture
 def node(tmp_path, monkeypatch):
     """The claims "a" and "healthy" are prepared, and background work has hardly a pause."""
-    monkeypatch.setattr(recovery, "INTERVAL", TICK)
+    monkeypatch.setattr(recovery_loop, "INTERVAL", TICK)
     monkeypatch.setattr(orphans, "INTERVAL", TICK)
     monkeypatch.setattr(preparer, "_READ_TIMEOUT", 0)
     monkeypatch.setattr(device_statuses, "_BACKOFF", Backoff(TICK, TICK))
@@ -306,7 +306,7 @@ def test_a_stopped_driver_begins_nothing(node):
 
 def test_a_stop_during_a_check_is_no_change_of_the_edits():
     repairs, prepared = Mock(), Mock(claims=frozenset)
-    checks = recovery.Recovery(repairs, prepared, Mock(), Mock(), threading.Event())
+    checks = recovery_loop.Recovery(repairs, prepared, Mock(), Mock(), threading.Event())
     prepared.load = checks.stop
     checks.run()
     assert repairs.mock_calls == []

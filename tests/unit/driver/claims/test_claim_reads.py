@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from dra_core.model.claims import ClaimReference
-from dra_driver.claims import recovery
+from dra_driver.claims import recovery_loop
 from dra_driver.claims.claim_client import ClaimClient
 from dra_testing.claims_harness import ClaimServer, ClaimsHarness
 from testcluster.polling import wait_for
@@ -38,7 +38,7 @@ def test_claims_are_found_on_every_page():
 @pytest.fixture
 def node(tmp_path, monkeypatch):
     """A stopped driver with the claim "a"."""
-    monkeypatch.setattr(recovery, "INTERVAL", TICK)
+    monkeypatch.setattr(recovery_loop, "INTERVAL", TICK)
     harness = ClaimsHarness(tmp_path)
     harness.start()
     assert harness.prepare("a", "gpu-0") == ""

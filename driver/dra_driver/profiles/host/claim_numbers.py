@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from dra_driver import api
-from dra_driver.profiles.host import names, owners, state_files
+from dra_driver.profiles.host import hardware_identity, names, state_files
 from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.hardware_identity import Owner
 from dra_driver.profiles.host.machine import Machine, Number
-from dra_driver.profiles.host.owners import Owner
 from dra_driver.profiles.host.scans import Scan
 
 #: In the driver's folder, with a file for each claim.
@@ -124,9 +124,9 @@ class GivenNumbers:
         for item in reversed(holding.given):
             if item.number == _CDI:
                 cards = (d.hardware for d in scan.devices.values() if d.cdi == item.path)
-                now = next((owners.whole(card) for card in cards if card.pci), None)
+                now = next((hardware_identity.whole(card) for card in cards if card.pci), None)
             else:
-                now = owners.of_number(self._machine, item.number)
+                now = hardware_identity.of_number(self._machine, item.number)
             if now is None or now == item.owner:
                 continue
             # What has changed since the scan is left to the next one, which knows its name.
@@ -173,7 +173,7 @@ def _given(name: str, device: HostDevice, scan: Scan) -> Iterator[Given]:
             own = node.number in device.own and not device.cdi
             yield Given(name, node.path, node.number, owner, own)
     if device.cdi and device.hardware.pci and not device.hardware.serial:
-        yield Given(name, device.cdi, _CDI, owners.whole(device.hardware), own=False)
+        yield Given(name, device.cdi, _CDI, hardware_identity.whole(device.hardware), own=False)
 
 
 def _is_same(item: Given, now: Owner, device: HostDevice | None) -> bool:

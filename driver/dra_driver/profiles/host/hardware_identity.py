@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dra_driver.profiles.host import boards
 from dra_driver.profiles.host import machine as sysfs
+from dra_driver.profiles.host import platform_devices
 from dra_driver.profiles.host.machine import Hardware, Machine, Node, Number
 
 _SCSI_ADDRESS: Final = re.compile(r"\d+:(\d+:\d+:\d+)")
@@ -37,7 +37,7 @@ class Owner(NamedTuple):
 
     def __str__(self) -> str:
         if self.platform:
-            return boards.device_of(self.platform)
+            return platform_devices.device_of(self.platform)
         where = self.place and f"at {self.place}"
         return " ".join(filter(None, (self.ids, self.serial, where))) or self.part
 
@@ -72,7 +72,7 @@ def platform(machine: Machine, node: Node, hardware: Hardware) -> str:
     """Returns where a node is on a board, unless something better identifies it."""
     if hardware.port or hardware.pci or "/devices/virtual/" in str(node.sysfs):
         return ""
-    return "" if mark(machine, node) else boards.position(node)
+    return "" if mark(machine, node) else platform_devices.position(node)
 
 
 def mark(machine: Machine, node: Node) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from dra_driver.profiles.host.claim_numbers import Holding
 from dra_driver.profiles.host.devices import HostDevice
-from dra_driver.profiles.host.given import Holding
 from dra_driver.profiles.host.scans import Scan
 
 

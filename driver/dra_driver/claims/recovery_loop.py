@@ -18,9 +18,9 @@ from dra_core.errors import ApiError, StorageError
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
 from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.claim_recovery import Recoverer
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.recoverer import Recoverer
 
 _log = structlog.get_logger(__name__)
 
