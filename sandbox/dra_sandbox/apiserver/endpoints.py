@@ -15,7 +15,7 @@ from dra_sandbox.apiserver.openapi import Types
 from dra_sandbox.apiserver.registry import Registry, Target, UpdateFunction, WriteOptions
 from dra_sandbox.apiserver.requests import Request, parse_body
 from dra_sandbox.apiserver.schema import JSON, encode
-from dra_sandbox.limits import WITHOUT_CONTROLLER, no_pods_warning
+from dra_sandbox.unsupported_workloads import WITHOUT_CONTROLLER, no_pods_warning
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ from typing import Final
 
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key
 from dra_sandbox.events import record_event
-from dra_sandbox.limits import WITHOUT_CONTROLLER, no_pods_warning
 from dra_sandbox.reconciling import Reconciler
+from dra_sandbox.unsupported_workloads import WITHOUT_CONTROLLER, no_pods_warning
 
 _RESOURCES: Final = [f"/apis/{group}/v1/{plural}" for group, plural in WITHOUT_CONTROLLER]
 
