@@ -19,7 +19,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.job_retries import failure_after_eviction
 from dra_core.errors import DraError, listed
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.wire import JSON, reduced
 from dra_service.kube.snapshots import CORE, list_objects
 

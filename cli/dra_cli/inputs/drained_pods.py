@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from dra_core.control import eviction
 from dra_core.errors import ApiForbidden
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.wire import reduced
 from dra_service.kube.snapshots import CORE, RESOURCES, list_objects
 

@@ -10,9 +10,9 @@ from dra_core.allocation.allocator.devices import Devices
 from dra_core.cluster import inventory
 from dra_core.model.devices import Device
 from dra_core.model.objects import Metadata
+from dra_core.model.reduced import ClaimInUse, SliceTaints
 from dra_core.model.slices import ResourcePool, ResourceSlice, SliceSpec
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, SliceTaints
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,8 +20,8 @@ from dra_core.cluster import terminating
 from dra_core.cluster.kueue_index import KueueIndex
 from dra_core.control import eviction
 from dra_core.errors import counted, listed
+from dra_core.model.reduced import Controller
 from dra_core.model.requests import DeviceClass
-from dra_core.model.usage import Controller
 from dra_core.wire import JSON, reduced
 from dra_core.wire.codec import TIME
 from dra_core.wire.pods import has_ended, is_deleting, node_of, pod_group_of, status_of

@@ -23,7 +23,7 @@ from dra_core.errors import InvalidValue, printable
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_core.names import DriverName
 
 #: Syntax and limits of ``reason`` and ``message`` (metav1.Condition).

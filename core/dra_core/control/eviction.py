@@ -16,7 +16,7 @@ from typing import Final
 from dra_core import times
 from dra_core.model.claims import Consumer
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.pools.taints import (
     API_SEMANTICS,
     EffectiveTaint,

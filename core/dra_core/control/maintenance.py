@@ -22,8 +22,8 @@ from dra_core.control.eviction import (
 )
 from dra_core.errors import InvalidField, counted
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
-from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.names import original_name
 from dra_core.pools import cards
 from dra_core.pools.taints import tolerates

@@ -10,8 +10,8 @@ from itertools import product
 from typing import Final
 
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect, RuleSpec
-from dra_core.model.usage import SliceTaints
 from dra_core.names import DeviceName, DriverName, PoolName
 from dra_core.pools import generations
 

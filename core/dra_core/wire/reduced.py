@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from dra_core.errors import InvalidObject
-from dra_core.model import usage
+from dra_core.model import reduced
 from dra_core.model.claims import Allocation
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.health import UNHEALTHY, UnhealthyResource
@@ -52,7 +52,7 @@ _STRINGS: Final = ListOf(STRING)
 _KUBE_SCHEDULERS: Final = ("default-scheduler", "gke.io/optimize-utilization-scheduler")
 
 
-def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
+def claim(data: Mapping[str, Any]) -> reduced.ClaimInUse:
     v1 = to_v1(data)
     metadata = _metadata(v1)
     status = _object(v1.get("status"), "status")
@@ -68,7 +68,7 @@ def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
         reduced["devices"] = [_only(device, _DEVICE) for device in devices]
     read = tables.CLAIM_STATUS.read(reduced, "status")
     allocated = read.allocation or Allocation()
-    return usage.ClaimInUse(
+    return reduced.ClaimInUse(
         namespace=metadata.namespace,
         name=metadata.name,
         uid=ClaimUID(metadata.uid),
@@ -108,7 +108,7 @@ def single_node(selector: NodeSelector | None) -> str:
     return named[0] if named else ""
 
 
-def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
+def resource_slice(data: Mapping[str, Any]) -> reduced.SliceTaints:
     v1 = to_v1(data)
     metadata = _metadata(v1)
     spec = _object(v1.get("spec"), "spec")
@@ -124,7 +124,7 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
         sharing = _sharing(spec)
     except InvalidObject as error:  # e.g. counters of a later Kubernetes
         sharing = {"unreadable": str(error)}
-    return usage.SliceTaints(
+    return reduced.SliceTaints(
         name=metadata.name,
         uid=metadata.uid,
         driver=DriverName(STRING.read(spec.get("driver"), "spec.driver")),
@@ -177,7 +177,7 @@ def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
     return found
 
 
-def pod(data: Mapping[str, Any]) -> usage.Pod:
+def pod(data: Mapping[str, Any]) -> reduced.Pod:
     """Reads the fields of a pod that are needed to decide whether to evict it."""
     metadata = _metadata(data)
     spec = _object(data.get("spec"), "spec")
@@ -188,7 +188,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
     deleting = whole.get("deletionTimestamp") is not None
     grace = whole.get("deletionGracePeriodSeconds") or 0
     controller, awaited = controller_of(data), awaited_resources(data)
-    return usage.Pod(
+    return reduced.Pod(
         namespace=metadata.namespace,
         name=metadata.name,
         uid=PodUID(metadata.uid),
@@ -280,27 +280,27 @@ def needs_devices(data: Mapping[str, Any]) -> bool:
     return has_claims(data) or bool(awaited_resources(data))
 
 
-def _pod_claims(spec: JSON, status: JSON) -> tuple[usage.PodClaim, ...]:
+def _pod_claims(spec: JSON, status: JSON) -> tuple[reduced.PodClaim, ...]:
     statuses = _list(status.get("resourceClaimStatuses"), "status.resourceClaimStatuses")
     generated = {_text(item, "name"): _text(item, "resourceClaimName") for item in statuses}
     found = []
     for item in _list(spec.get("resourceClaims"), "spec.resourceClaims"):
         if name := _text(item, "resourceClaimName"):
-            found.append(usage.PodClaim(name))
+            found.append(reduced.PodClaim(name))
         elif name := generated.get(_text(item, "name"), ""):
-            found.append(usage.PodClaim(name, generated=True))
+            found.append(reduced.PodClaim(name, generated=True))
     extended = _object(status.get("extendedResourceClaimStatus"), "extendedResourceClaimStatus")
     if name := _text(extended, "resourceClaimName"):
-        found.append(usage.PodClaim(name, generated=True))
+        found.append(reduced.PodClaim(name, generated=True))
     return tuple(found)
 
 
-def controller_of(data: Mapping[str, Any]) -> usage.Controller | None:
+def controller_of(data: Mapping[str, Any]) -> reduced.Controller | None:
     metadata = _object(data.get("metadata"), "metadata")
     for owner in _list(metadata.get("ownerReferences"), "metadata.ownerReferences"):
         if owner.get("controller"):
             group, slash, _ = str(owner.get("apiVersion", "")).partition("/")
-            return usage.Controller(
+            return reduced.Controller(
                 api_group=group if slash else "",
                 kind=str(owner.get("kind", "")),
                 name=str(owner.get("name", "")),

@@ -17,7 +17,7 @@ from dra_core.control.binding import AttachTarget, ExternalConditions, StatusRep
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_operator.attaching.interfaces import ClaimApi
 from dra_operator.process.metrics import Metrics
 

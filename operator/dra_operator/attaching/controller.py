@@ -27,8 +27,8 @@ import structlog
 
 from dra_core.control import binding
 from dra_core.control.binding import AttachTarget, ConditionState, ExternalConditions
+from dra_core.model.reduced import ClaimInUse
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse
 from dra_core.names import DriverName
 from dra_operator.api import Attacher, Attachment
 from dra_operator.attaching import return_values

@@ -13,7 +13,7 @@ from dra_core.control.temporary_taints import TemporaryTaint
 from dra_core.errors import ApiError
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_core.names import DriverName
 from dra_operator.process.interfaces import Clock, EventRecorder, Submit
 from dra_operator.process.metrics import Metrics

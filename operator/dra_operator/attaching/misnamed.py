@@ -11,7 +11,7 @@ from __future__ import annotations
 import structlog
 
 from dra_core.control import binding
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_operator.attaching.records import AttachmentRecord, AttachmentRecords, may_be_in_use
 
 _log = structlog.get_logger(__name__)

@@ -24,7 +24,7 @@ from dra_core.control.binding import (
 )
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, DraError, printable
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_core.names import DriverName
 from dra_operator.api import (
     Attacher,

@@ -16,7 +16,7 @@ from dra_core.control import binding
 from dra_core.control.binding import AttachTarget, ConditionState, StatusReport
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_core.names import ClaimUID
 from dra_operator.api import Attachment, AttachmentOwner
 from dra_operator.cache.cluster import discard

@@ -18,8 +18,8 @@ from dra_core.control import eviction
 from dra_core.control.eviction import EvictionDecision
 from dra_core.control.maintenance import TAINT_KEY, Use
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import ClaimInUse, Pod, SliceTaints
 from dra_core.model.taints import DeviceTaintRule, Effect
-from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.names import DeviceName, DriverName, PodUID, PoolName
 from dra_core.pools import taints
 from dra_core.pools.taints import EffectiveTaint, Selection, TolerationSemantics

@@ -13,8 +13,8 @@ from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.control.maintenance import Use
 from dra_core.errors import InvalidObject
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import ClaimInUse, Pod, SliceTaints
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.names import DriverName, PoolName
 from dra_core.pools import generations
 from dra_core.pools.cards import Card, Traits, cards, spelling

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import structlog
 
+from dra_core.model.reduced import ClaimInUse, Pod, SliceTaints
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.wire import reduced
 from dra_core.wire.versions import to_v1
 from dra_operator.cache.cluster import NO_PODS, CachedObject, ClusterCache, PodUIDs

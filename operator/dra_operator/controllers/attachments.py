@@ -6,8 +6,8 @@ from typing import Final
 
 import structlog
 
+from dra_core.model.reduced import ClaimInUse
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse
 from dra_operator.attaching import attacher_loader, claim_client
 from dra_operator.attaching.controller import STEPS, AttachmentController
 from dra_operator.attaching.interfaces import Dependencies, Limits

@@ -20,9 +20,9 @@ from dra_core.cluster.counts import Counts, count_devices
 from dra_core.cluster.inventory import State
 from dra_core.control import binding
 from dra_core.errors import DraError
+from dra_core.model.reduced import ClaimInUse, SliceTaints
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, SliceTaints
 from dra_core.names import DriverName
 from dra_core.pools import taints
 from dra_operator.cache.pools import PoolId

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_core.control import binding
-from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.names import DriverName
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Change

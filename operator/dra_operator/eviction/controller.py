@@ -21,8 +21,8 @@ from typing import Final
 import structlog
 
 from dra_core.control.eviction import EvictionDecision
+from dra_core.model.reduced import Pod
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import Pod
 from dra_operator.cache.cluster import RulePreview
 from dra_operator.cache.store import Change, Store
 from dra_operator.eviction import attempts

@@ -12,7 +12,7 @@ from typing import Final
 
 from dra_core.control.eviction import Cause
 from dra_core.errors import DraError
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.pools.taints import TaintSource
 from dra_operator.cache.cluster import EvictionGroup, discard
 from dra_service.process.retries import Retry

@@ -7,7 +7,7 @@ from typing import Final
 from urllib.parse import quote
 
 from dra_core.errors import ApiBusy, ApiConflict, ApiForbidden, ApiUnavailable
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_operator.process.interfaces import EvictionRefused
 from dra_service.kube.api_errors import is_namespace_terminating
 from dra_service.kube.client import JSON, STRATEGIC, ApiClient

@@ -13,7 +13,7 @@ from dra_core import times
 from dra_core.control import eviction
 from dra_core.control.eviction import Cause
 from dra_core.model.devices import DeviceId
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.pools.taints import EffectiveTaint
 from dra_operator.cache.cluster import ClusterCache, PodUIDs
 from dra_operator.process.interfaces import Clock

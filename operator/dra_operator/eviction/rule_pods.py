@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dra_core.control.eviction import EvictionDecision
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_operator.cache.cluster import ClusterCache, discard
 
 

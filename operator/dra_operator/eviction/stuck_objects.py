@@ -17,7 +17,7 @@ from typing import Final
 import structlog
 
 from dra_core.control.eviction import termination_seconds, uses
-from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.pools import PoolId
 from dra_operator.process.interfaces import Dependencies

@@ -16,8 +16,8 @@ from urllib.parse import quote
 from dra_core.control.eviction import Cause
 from dra_core.errors import ApiNotFound
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import SliceTaints
 from dra_core.pools import generations, taints
 from dra_core.wire import reduced
 from dra_operator.process.resources import RULES, SLICES, PathResolver, collection

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_condition
 from dra_operator.maintenance.client import MaintenanceClient

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from dra_core.control.maintenance import PATH, Maintenance
 from dra_core.errors import ApiConflict, ApiNotFound
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.repair import repair_policy
 from dra_core.wire.pods import is_deleting
 from dra_operator.process.resources import (

@@ -7,8 +7,8 @@ from functools import partial
 from typing import Final
 
 from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Selector
+from dra_core.model.reduced import ClaimInUse, Pod, SliceTaints
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.wire.metadata import label_of
 from dra_core.wire.pods import is_deleting
 from dra_operator.cache.cluster import ClusterCache, discard

@@ -17,8 +17,8 @@ from dra_core.control.maintenance import (
 )
 from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import Pod
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import Pod
 from dra_core.pools.taints import single_device
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.custom_objects import CustomObject

@@ -16,7 +16,7 @@ import structlog
 
 from dra_core.control.maintenance import Group, Maintenance
 from dra_core.errors import ApiError
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_operator.maintenance.budgets import exceeded_budget
 from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.process.interfaces import EvictionRefused

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from dra_core.control.maintenance import Maintenance, Phase
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
 from dra_service.kube.events import truncate

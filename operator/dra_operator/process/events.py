@@ -12,7 +12,7 @@ import structlog
 from dra_core.control import maintenance
 from dra_core.errors import ApiError, ApiNotFound
 from dra_core.model.claims import ClaimReference
-from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.wire.versions import GROUP
 from dra_operator.process.interfaces import OwnObject, Subject
 from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version

@@ -15,7 +15,7 @@ from dra_core.control.eviction import Cause
 from dra_core.errors import ApiUnavailable
 from dra_core.model.claims import ClaimReference
 from dra_core.model.objects import Condition
-from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.pools.taints import TaintSource
 from dra_operator.process.metrics import Metrics
 

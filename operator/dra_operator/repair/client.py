@@ -10,8 +10,8 @@ from urllib.parse import quote
 from dra_core import wire
 from dra_core.control import maintenance
 from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.model.reduced import ClaimInUse
 from dra_core.model.requests import DeviceClass
-from dra_core.model.usage import ClaimInUse
 from dra_core.repair import device_repair
 from dra_core.repair.device_repair import DeviceRepair
 from dra_core.repair.repair_policy import LABEL, PATH, Policy

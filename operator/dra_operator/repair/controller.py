@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.repair import device_repair
 from dra_operator.cache.custom_objects import CustomObject
 from dra_operator.cache.store import Change

@@ -10,8 +10,8 @@ from typing import Generic, TypeVar
 from dra_core import times
 from dra_core.errors import ApiError
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import ClaimInUse
 from dra_core.model.requests import DeviceClass
-from dra_core.model.usage import ClaimInUse
 from dra_core.pools.taints import EffectiveTaint
 from dra_core.repair import repair_pods
 from dra_core.repair.device_repair import DeviceRepair

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from dra_core import times
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import DeviceTaint
-from dra_core.model.usage import SliceTaints
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.pools import StoredPool
 from dra_operator.cache.store import Change

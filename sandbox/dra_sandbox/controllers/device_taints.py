@@ -14,8 +14,8 @@ from typing import Final
 from dra_core.control import eviction
 from dra_core.errors import ApiNotFound
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import SliceTaints
 from dra_core.pools import taints
 from dra_core.wire import reduced
 from dra_sandbox.client import (

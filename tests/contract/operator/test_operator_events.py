@@ -3,7 +3,7 @@
 import pytest
 from structlog.testing import capture_logs
 
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.names import PodUID
 from dra_operator.process.events import KubeEventRecorder
 from dra_service.kube.client import ApiClient

@@ -19,7 +19,7 @@ from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiNotFound, 
 from dra_core.model.claims import AllocationResult, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
-from dra_core.model.usage import ClaimInUse
+from dra_core.model.reduced import ClaimInUse
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
 from dra_operator.api import (
     Attacher,

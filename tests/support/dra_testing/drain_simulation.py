@@ -13,8 +13,8 @@ from unittest.mock import Mock
 from dra_core import wire
 from dra_core.control.maintenance import Maintenance
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
+from dra_core.model.reduced import ClaimInUse, Pod, PodClaim
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, Pod, PodClaim
 from dra_core.names import PodUID
 from dra_core.wire import JSON, reduced
 from dra_operator.cache.cluster import ClusterCache

@@ -13,8 +13,8 @@ from dra_core.control.temporary_taints import TemporaryTaint, taint_rule, tempor
 from dra_core.model.claims import AllocationResult, Consumer, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
+from dra_core.model.reduced import ClaimInUse, Pod, PodClaim, SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceToleration
-from dra_core.model.usage import ClaimInUse, Pod, PodClaim, SliceTaints
 from dra_core.pools import taints
 from dra_core.repair.repair_progress import maintenance_name
 

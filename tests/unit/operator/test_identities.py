@@ -11,8 +11,8 @@ from dra_core.errors import ApiNotFound
 from dra_core.model.claims import AllocationResult, ClaimReference, Consumer
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Metadata
+from dra_core.model.reduced import ClaimInUse, Pod, PodClaim, SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
-from dra_core.model.usage import ClaimInUse, Pod, PodClaim, SliceTaints
 from dra_core.pools import taints
 from dra_core.wire import reduced
 from dra_operator.attaching.claim_client import ClaimStatusClient

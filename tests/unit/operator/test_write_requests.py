@@ -10,8 +10,8 @@ from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound, Ap
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
+from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.model.taints import Effect
-from dra_core.model.usage import ClaimInUse, Pod
 from dra_operator.attaching.claim_client import ClaimStatusClient, TaintRuleClient
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
 from dra_operator.eviction.pod_client import PodClient

@@ -5,9 +5,11 @@ import os
 import pickle
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
 
+from dra_core.model import reduced
 from dra_core.wire.pods import condition_of
 from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.fleet_world import CLIENTS, HOUR, FleetWorld
@@ -21,6 +23,7 @@ import itertools, pickle, sys
 from pathlib import Path
 import dra_operator
 from dra_testing.fleet_world import FleetWorld
+sys.modules["dra_core.model.reduced"] = sys.modules["dra_core.model.usage"]  # renamed since
 file = Path(sys.argv[1])
 assert Path(dra_operator.__file__).is_relative_to(file.parent)
 state, number = pickle.loads(file.read_bytes())
@@ -59,7 +62,8 @@ def runner_of(release, root):
         file.write_bytes(pickle.dumps((state, next(world._numbers))))
         command = [sys.executable, "-c", RELEASED, file, statements]
         subprocess.run(command, env=environment, check=True)
-        state, number = pickle.loads(file.read_bytes())  # noqa: S301 - our own file
+        with mock.patch.dict(sys.modules, {"dra_core.model.usage": reduced}):  # its former name
+            state, number = pickle.loads(file.read_bytes())  # noqa: S301 - our own file
         vars(world).update(state, _numbers=itertools.count(number))
         world.restart()
 

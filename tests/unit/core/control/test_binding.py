@@ -29,8 +29,8 @@ from dra_core.model.claims import (
 )
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition, Metadata
+from dra_core.model.reduced import ClaimInUse
 from dra_core.model.requests import ClaimSpec
-from dra_core.model.usage import ClaimInUse
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

@@ -11,8 +11,8 @@ import pytest
 from dra_core.control.eviction import combine, decide, outlasts
 from dra_core.model.claims import AllocationResult, Consumer
 from dra_core.model.devices import DeviceId
+from dra_core.model.reduced import ClaimInUse, Controller, Pod, PodClaim
 from dra_core.model.taints import DeviceTaint, DeviceToleration
-from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 from dra_core.pools.taints import EffectiveTaint, TaintSource, TolerationSemantics
 

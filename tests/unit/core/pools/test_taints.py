@@ -10,6 +10,7 @@ import pytest
 
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Metadata
+from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import (
     DeviceTaint,
     DeviceTaintRule,
@@ -17,7 +18,6 @@ from dra_core.model.taints import (
     DeviceToleration,
     RuleSpec,
 )
-from dra_core.model.usage import SliceTaints
 from dra_core.names import DeviceName, DriverName, PoolName
 from dra_core.pools.taints import (
     API_SEMANTICS,

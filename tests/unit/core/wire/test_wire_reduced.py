@@ -11,8 +11,8 @@ from dra_core import wire
 from dra_core.errors import InvalidObject
 from dra_core.model.claims import Consumer
 from dra_core.model.objects import Condition
+from dra_core.model.reduced import Controller, Pod, PodClaim
 from dra_core.model.taints import DeviceTaint, DeviceToleration
-from dra_core.model.usage import Controller, Pod, PodClaim
 from dra_core.names import DeviceName, PodUID
 from dra_core.wire import reduced
 

@@ -11,8 +11,8 @@ import pytest
 
 from dra_core.model.claims import AllocationResult, Consumer
 from dra_core.model.objects import Metadata
+from dra_core.model.reduced import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
-from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 from dra_core.pools import taints
 from dra_core.pools.taints import Rules

@@ -16,8 +16,8 @@ import pytest
 import yarl
 
 from dra_core.errors import ApiUnavailable
+from dra_core.model.reduced import ClaimInUse, Pod, SliceTaints
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_operator.cache import kopf_settings, watch_requests
 from dra_operator.cache import watches as module
 from dra_operator.cache.cluster import ClusterCache

@@ -16,7 +16,7 @@ from dra_core.errors import (
     ApiNotFound,
     ApiUnavailable,
 )
-from dra_core.model.usage import Pod
+from dra_core.model.reduced import Pod
 from dra_core.names import PodUID
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.eviction.taint_client import ResponseCache

@@ -25,6 +25,7 @@ from dra_core.errors import (
 )
 from dra_core.model.claims import AllocationResult, Consumer
 from dra_core.model.objects import Condition, Metadata
+from dra_core.model.reduced import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.model.taints import (
     DeviceTaint,
     DeviceTaintRule,
@@ -33,7 +34,6 @@ from dra_core.model.taints import (
     RuleSpec,
     RuleStatus,
 )
-from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 from dra_core.wire import reduced
 from dra_core.wire.reduced import CONFIRMED
