@@ -19,7 +19,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import DraError, InvalidValue, listed
 from dra_core.model.claims import Claim
 from dra_core.schema.servers import Server
-from dra_core.wire import API_VERSION, JSON, claim_from_json, tables, to_v1
+from dra_core.wire import API_VERSION, JSON, claim_from_json, model_codecs, to_v1
 
 #: Maximum bytes of a line.
 MAX_LINE: Final = 64 * 2**20
@@ -102,7 +102,7 @@ def allocations(request: JSON, server: Server) -> list[JSON]:
         key: claim.allocation or allocation_of(claim, answer.choices, name, uuid.uuid4)
         for key, claim in claims.items()
     }
-    return [{"devices": {}} | tables.ALLOCATION.write(made[id(item)]) for item in wanted]
+    return [{"devices": {}} | model_codecs.ALLOCATION.write(made[id(item)]) for item in wanted]
 
 
 def _claims(names: Sequence[str], objects: Sequence[JSON]) -> Iterator[JSON]:

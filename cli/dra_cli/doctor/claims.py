@@ -21,6 +21,7 @@ from dra_core.model.taints import HELD_RULE_PREFIX, UNREGISTERED_KEY, DeviceTain
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
+from dra_core.wire.model_codecs import ALLOCATION
 from dra_core.wire.pods import (
     condition_of,
     container_failure,
@@ -30,7 +31,6 @@ from dra_core.wire.pods import (
     node_of,
     phase_of,
 )
-from dra_core.wire.tables import ALLOCATION
 
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
 _NETWORK = re.compile(r"^dra\.net$|^sriovnetwork\.")

@@ -13,7 +13,7 @@ from dra_core.cel import DeviceInput, device_input
 from dra_core.errors import DraError, InvalidObject, InvalidValue
 from dra_core.model.devices import AttributeValue, Device
 from dra_core.model.slices import ResourceSlice
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 
 #: Fields that input devices have in addition to those in ``spec.devices`` of a ResourceSlice.
 _IDENTITY: Final = ("driver", "pool")
@@ -113,4 +113,4 @@ def _subject(driver: str, pool: str, device: Device) -> InputDevice:
 
 def attribute_to_json(value: AttributeValue) -> dict[str, Any]:
     """Converts an attribute value to its JSON form in a ResourceSlice, e.g. ``{"int": 1}``."""
-    return {"strings": []} if value == () else tables.ATTRIBUTE.write(value)
+    return {"strings": []} if value == () else model_codecs.ATTRIBUTE.write(value)

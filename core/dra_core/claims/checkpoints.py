@@ -23,7 +23,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.objects import EMPTY, empty_map
 from dra_core.model.slices import Nodes
 from dra_core.names import DriverName
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 
 #: New fields do not change the version. A release that writes the next version must come after a
 #: release that can read it.
@@ -180,8 +180,10 @@ def hardware_to_json(hardware: Hardware) -> JSON:
     nodes = hardware.nodes
     return {
         "device": wire.device_to_json(hardware.device),
-        "sharedCounters": [tables.COUNTER_SET.write(item) for item in hardware.counter_sets],
-        "nodes": nodes.value if isinstance(nodes, Nodes) else tables.NODE_SELECTOR.write(nodes),
+        "sharedCounters": [model_codecs.COUNTER_SET.write(item) for item in hardware.counter_sets],
+        "nodes": nodes.value
+        if isinstance(nodes, Nodes)
+        else model_codecs.NODE_SELECTOR.write(nodes),
     }
 
 
@@ -189,6 +191,8 @@ def hardware_from_json(data: Mapping[str, Any]) -> Hardware:
     nodes = data["nodes"]
     return Hardware(
         wire.device_from_json(data["device"]),
-        tuple(tables.COUNTER_SET.read(item, "sharedCounters") for item in data["sharedCounters"]),
-        Nodes(nodes) if isinstance(nodes, str) else tables.NODE_SELECTOR.read(nodes, "nodes"),
+        tuple(
+            model_codecs.COUNTER_SET.read(item, "sharedCounters") for item in data["sharedCounters"]
+        ),
+        Nodes(nodes) if isinstance(nodes, str) else model_codecs.NODE_SELECTOR.read(nodes, "nodes"),
     )

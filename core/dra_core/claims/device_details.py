@@ -14,7 +14,7 @@ from typing import Any, Final
 from dra_core.claims.container_edits import ContainerEdits
 from dra_core.model.claims import AllocationResult, Claim, NetworkData
 from dra_core.model.devices import AttributeValue
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 
 _FOLDER: Final = "/var/run/kubernetes.io/dra-device-attributes"
 #: A file has the same object in each version; readers take the first one that they know.
@@ -74,7 +74,9 @@ def to_json(device: PreparedDevice) -> JSON:
         }
         found["networkData"] = {name: value for name, value in fields.items() if value}
     if device.metadata is not None:
-        found["attributes"] = {k: tables.ATTRIBUTE.write(v) for k, v in device.metadata.items()}
+        found["attributes"] = {
+            k: model_codecs.ATTRIBUTE.write(v) for k, v in device.metadata.items()
+        }
     plain: JSON = json.loads(json.dumps(found, allow_nan=False)) if found else found
     return plain
 

@@ -9,7 +9,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON, reduced
-from dra_core.wire.tables import ALLOCATION
+from dra_core.wire.model_codecs import ALLOCATION
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from typing import Final, Protocol
 from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.codec import TIME
+from dra_core.wire.model_codecs import ALLOCATION
 from dra_core.wire.pods import (
     claim_names,
     condition_of,
@@ -17,7 +18,6 @@ from dra_core.wire.pods import (
     node_of,
     status_of,
 )
-from dra_core.wire.tables import ALLOCATION
 
 _UNITS: Final = {"d": 86400, "h": 3600, "min": 60}
 

@@ -18,7 +18,7 @@ from dra_core.pools.taints import tolerates
 from dra_core.simulation import compute_domains
 from dra_core.simulation.applying import Application
 from dra_core.simulation.outcomes import Outcome, Wanted, combined
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import has_ended, is_deleting, node_of
 from dra_core.workloads import admission, evictions, quotas, revisions, rivals, workloads
 from dra_core.workloads.chances import LIKELY, OTHERS, Chances
@@ -153,7 +153,7 @@ class Simulation:
             for key in self.cluster.devices.claims(device):
                 namespace, _, name = key.partition("/")
                 status = self.cluster.objects["ResourceClaim"][namespace, name]["status"]
-                results = tables.ALLOCATION.read(status["allocation"], key).devices.results
+                results = model_codecs.ALLOCATION.read(status["allocation"], key).devices.results
                 own = (t for item in results if item.device_id == device for t in item.tolerations)
                 if taint and any(tolerates(toleration, taint) for toleration in own):
                     continue

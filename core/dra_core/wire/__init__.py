@@ -19,7 +19,7 @@ from dra_core.model.requests import DeviceClass
 from dra_core.model.slices import Nodes, PublishedSlice, ResourcePool, ResourceSlice, SliceSpec
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.names import DriverName, NodeName
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_core.wire.codec import JSON, Record, dropped_fields
 from dra_core.wire.versions import GROUP, V1, from_v1, to_v1
 
@@ -50,19 +50,19 @@ AnyObject = ResourceSlice | Claim | ClaimTemplate | DeviceClass | DeviceTaintRul
 def read(data: Mapping[str, Any]) -> AnyObject:
     """Reads an object of any known API version. Errors contain the object's kind and name."""
     v1 = to_v1(data)
-    found: AnyObject = _read(tables.OBJECTS[v1["kind"]], v1)
+    found: AnyObject = _read(model_codecs.OBJECTS[v1["kind"]], v1)
     return found
 
 
 def read_shared_slice(data: Mapping[str, Any]) -> ResourceSlice:
     """Like :func:`read`, but equal parts of devices are one object, which nobody may change."""
-    resource_slice: ResourceSlice = _read(tables.shared_slice(), to_v1(data))
+    resource_slice: ResourceSlice = _read(model_codecs.shared_slice(), to_v1(data))
     return resource_slice
 
 
 def write(value: AnyObject) -> JSON:
-    kind = next(k for k, record in tables.OBJECTS.items() if record.model is type(value))
-    return {"apiVersion": V1, "kind": kind} | tables.OBJECTS[kind].write(value)
+    kind = next(k for k, record in model_codecs.OBJECTS.items() if record.model is type(value))
+    return {"apiVersion": V1, "kind": kind} | model_codecs.OBJECTS[kind].write(value)
 
 
 def _read(record: Record[Any], data: Mapping[str, Any]) -> Any:
@@ -79,16 +79,16 @@ def _name_of(data: Mapping[str, Any]) -> str:
 
 
 def device_to_json(device: Device) -> JSON:
-    return tables.DEVICE.write(device)
+    return model_codecs.DEVICE.write(device)
 
 
 def device_from_json(data: Mapping[str, Any]) -> Device:
-    return tables.DEVICE.read(data, "device")
+    return model_codecs.DEVICE.read(data, "device")
 
 
 def claim_from_json(data: Mapping[str, Any]) -> Claim:
     """Converts a ResourceClaim from JSON. ``kind`` and ``apiVersion`` are optional."""
-    found: Claim = _read(tables.OBJECTS["ResourceClaim"], {"kind": "ResourceClaim", **data})
+    found: Claim = _read(model_codecs.OBJECTS["ResourceClaim"], {"kind": "ResourceClaim", **data})
     return found
 
 
@@ -108,13 +108,13 @@ def device_conditions_patch(
             "uid": claim.uid,
             "resourceVersion": resource_version,
         },
-        "status": {"devices": [tables.DEVICE_STATUS.write(entry) for entry in entries]},
+        "status": {"devices": [model_codecs.DEVICE_STATUS.write(entry) for entry in entries]},
     }
 
 
 def published_slice(data: Mapping[str, Any]) -> PublishedSlice:
     """Converts a ResourceSlice from JSON. ``kind`` and ``apiVersion`` are optional."""
-    found = _read(tables.OBJECTS["ResourceSlice"], {"kind": "ResourceSlice", **data})
+    found = _read(model_codecs.OBJECTS["ResourceSlice"], {"kind": "ResourceSlice", **data})
     spec: SliceSpec = found.spec
     nodes: Nodes | NodeSelector = Nodes.THIS
     if spec.node_selector is not None:

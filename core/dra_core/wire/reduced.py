@@ -21,10 +21,10 @@ from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_core.wire.codec import INT, JSON, STRING, TIME, ListOf, wrong_type
+from dra_core.wire.decode_cache import Shared
 from dra_core.wire.pods import containers_of, extended_claim_status, has_ended, node_of
-from dra_core.wire.sharing import Shared
 from dra_core.wire.versions import to_v1
 
 _METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp")
@@ -44,9 +44,9 @@ _RESULT: Final = (
 _DEVICE: Final = ("driver", "pool", "device", "shareID", "conditions")
 _SHAREABLE: Final = "allowMultipleAllocations"
 _DETAILS: Final = ("name", "consumesCounters", _SHAREABLE)
-_COUNTER_SETS: Final = Shared(ListOf(tables.COUNTER_SET))
-_PARTITION: Final = Shared(tables.DEVICE)
-_TAINTS: Final = ListOf(tables.TAINT)
+_COUNTER_SETS: Final = Shared(ListOf(model_codecs.COUNTER_SET))
+_PARTITION: Final = Shared(model_codecs.DEVICE)
+_TAINTS: Final = ListOf(model_codecs.TAINT)
 _STRINGS: Final = ListOf(STRING)
 #: The names of the cluster's own scheduler. GKE sets the second for an autoscaling profile.
 _KUBE_SCHEDULERS: Final = ("default-scheduler", "gke.io/optimize-utilization-scheduler")
@@ -66,7 +66,7 @@ def claim(data: Mapping[str, Any]) -> reduced.ClaimInUse:
         reduced["allocation"] |= _only(allocation, ("allocationTimestamp", "nodeSelector"))
         devices = _list(status.get("devices"), "status.devices")
         reduced["devices"] = [_only(device, _DEVICE) for device in devices]
-    read = tables.CLAIM_STATUS.read(reduced, "status")
+    read = model_codecs.CLAIM_STATUS.read(reduced, "status")
     allocated = read.allocation or Allocation()
     return reduced.ClaimInUse(
         namespace=metadata.namespace,
@@ -112,7 +112,7 @@ def resource_slice(data: Mapping[str, Any]) -> reduced.SliceTaints:
     v1 = to_v1(data)
     metadata = _metadata(v1)
     spec = _object(v1.get("spec"), "spec")
-    pool = tables.POOL.read(spec.get("pool"), "spec.pool")
+    pool = model_codecs.POOL.read(spec.get("pool"), "spec.pool")
     devices, taints = set(), {}
     for index, device in enumerate(_list(spec.get("devices"), "spec.devices")):
         where = f"spec.devices[{index}]"
@@ -171,7 +171,7 @@ def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
         if accepts_true or item.get("reason") == HELD
     ]
     status = {"status": {"conditions": kept}} if kept else {}
-    found: DeviceTaintRule = tables.OBJECTS["DeviceTaintRule"].read(
+    found: DeviceTaintRule = model_codecs.OBJECTS["DeviceTaintRule"].read(
         {"metadata": metadata, "spec": v1.get("spec"), **status}, ""
     )
     return found
@@ -311,7 +311,7 @@ def controller_of(data: Mapping[str, Any]) -> reduced.Controller | None:
 
 def _metadata(data: Mapping[str, Any]) -> Metadata:
     wanted = _only(_object(data.get("metadata"), "metadata"), _METADATA)
-    return tables.METADATA.read(wanted, "metadata")
+    return model_codecs.METADATA.read(wanted, "metadata")
 
 
 def _only(data: Mapping[str, Any], names: tuple[str, ...]) -> JSON:

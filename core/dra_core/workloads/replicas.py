@@ -19,7 +19,7 @@ from dra_core.allocation.placement.scores import Scores, node_preference
 from dra_core.allocation.reasons import Aborted, AllocatorFailed, SearchStopped
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import Claim
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import claim_names, extended_claim_status, generated_claims
 from dra_core.workloads import quotas
 from dra_core.workloads.chances import LIKELY, Chances
@@ -53,7 +53,9 @@ def placed_already(pod: JSON, cluster: ClusterSnapshot) -> Placed:
     for name in filter(None, names):
         claim = cluster.find("ResourceClaim", namespace_of(pod), name) or {}
         if allocation := (claim.get("status") or {}).get("allocation"):
-            claims[name] = tables.ALLOCATION.write(tables.ALLOCATION.read(allocation, name))
+            claims[name] = model_codecs.ALLOCATION.write(
+                model_codecs.ALLOCATION.read(allocation, name)
+            )
     return Placed(pod, claims)
 
 
@@ -235,7 +237,7 @@ class Replicas:
             allocation = claim.allocation or allocation_of(
                 claim, attempt.answer.choices, attempt.node, cluster.new_uid
             )
-            claims[claim.metadata.name] = tables.ALLOCATION.write(allocation)
+            claims[claim.metadata.name] = model_codecs.ALLOCATION.write(allocation)
             stored = cluster.find("ResourceClaim", namespace, claim.metadata.name)
             if stored is None:
                 stored = self._new_claim(claim, f"{uid}-{len(claims)}")

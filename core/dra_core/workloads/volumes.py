@@ -10,7 +10,7 @@ from dra_core.allocation.placement.neighbours import labels_of
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.nodes import NodeSelector
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import is_deleting, node_of, status_of, volume_claims
 from dra_core.workloads.workloads import only
 
@@ -87,13 +87,13 @@ def _volume_of(claim: JSON, cluster: ClusterSnapshot) -> JSON | None:
 
 def _selectors(volume: JSON) -> Iterator[NodeSelector]:
     if required := (volume["spec"].get("nodeAffinity") or {}).get("required"):
-        yield tables.NODE_SELECTOR.read(required, "spec.nodeAffinity.required")
+        yield model_codecs.NODE_SELECTOR.read(required, "spec.nodeAffinity.required")
     for key in _TOPOLOGY_LABELS:
         if value := labels_of(volume).get(key):
             inside = [{"key": key, "operator": "In", "values": value.split("__")}]
             unlabelled = [{"key": label, "operator": "DoesNotExist"} for label in _TOPOLOGY_LABELS]
             terms = [{"matchExpressions": inside}, {"matchExpressions": unlabelled}]
-            yield tables.NODE_SELECTOR.read({"nodeSelectorTerms": terms}, "metadata.labels")
+            yield model_codecs.NODE_SELECTOR.read({"nodeSelectorTerms": terms}, "metadata.labels")
 
 
 def attached_twice(pods: Sequence[JSON], cluster: ClusterSnapshot) -> list[str]:

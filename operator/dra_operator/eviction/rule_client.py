@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from dra_core.model.objects import Condition
 from dra_core.model.taints import PROBE_RULE_PREFIX
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_operator.eviction.rule_conditions import TYPE
 from dra_operator.process import installation
 from dra_operator.process.interfaces import RuleCondition
@@ -75,7 +75,7 @@ class RuleStatusClient(_RuleClient):
         return RuleCondition(
             uid=str(metadata["uid"]),
             generation=int(metadata.get("generation") or 0),
-            condition=None if condition is None else tables.CONDITION.read(condition, TYPE),
+            condition=None if condition is None else model_codecs.CONDITION.read(condition, TYPE),
             manager="" if condition is None else _field_manager(metadata),
         )
 
@@ -83,7 +83,7 @@ class RuleStatusClient(_RuleClient):
         body = {
             **self._kind(),
             "metadata": {"name": name, "uid": uid},
-            "status": {"conditions": [tables.CONDITION.write(condition)]},
+            "status": {"conditions": [model_codecs.CONDITION.write(condition)]},
         }
         query = {"fieldManager": self.FIELD_MANAGER, "force": "true" if force else "false"}
         self._api.request("PATCH", f"{self._path(name)}/status", query, body, content=APPLY)

@@ -21,7 +21,7 @@ from dra_core.errors import ApiError, ApiNotFound, InvalidValue
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import DeviceId
 from dra_core.schema.servers import Server
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_sandbox.checks import slices
 from dra_sandbox.checks.binding import BindingConditions
 from dra_sandbox.checks.outcomes import NotApplicable
@@ -123,7 +123,7 @@ class Claims:
         allocation = replace(
             allocation, devices=replace(allocation.devices, results=tuple(results))
         )
-        self._bind(name, tables.ALLOCATION.write(allocation))
+        self._bind(name, model_codecs.ALLOCATION.write(allocation))
         made = Claim(claim.reference, [result for result in results if result.driver == driver])
         self._allocated[name] = made
         self._wait_until_usable(made)

@@ -15,7 +15,7 @@ from dra_core.allocation.placement.extended_resources import ExtendedClaim
 from dra_core.allocation.placement.places import COMPARED, Attempt, Places, places_for
 from dra_core.allocation.reasons import Aborted, Unschedulable
 from dra_core.model.claims import Claim
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_sandbox.client import JSON
 from dra_sandbox.scheduler.cluster import Cluster
 
@@ -71,7 +71,7 @@ def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
         raise Unschedulable(_message(reasons))
     best, now = min(found, key=lambda item: item.rank), datetime.now(UTC)
     allocations: dict[str, JSON] = {
-        claim.metadata.uid: tables.ALLOCATION.write(
+        claim.metadata.uid: model_codecs.ALLOCATION.write(
             allocation_of(claim, best.answer.choices, best.node, uuid.uuid4, now)
         )
         for claim in best.claims

@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from dra_core.schema import types
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_core.wire.codec import Record
 from dra_testing import supported_fields
 
@@ -70,7 +70,7 @@ def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> Non
 def without_attribute(shape: Any, codec: Any, path: str) -> Iterator[str]:
     while hasattr(shape, "item"):
         shape, codec = shape.item, codec.item
-    if isinstance(codec, Record) and codec is not tables.METADATA:
+    if isinstance(codec, Record) and codec is not model_codecs.METADATA:
         codecs = {field.json_name: field.codec for field in codec.fields}
         for name, field in shape.fields.items():
             at = f"{path}.{name}"
@@ -79,7 +79,9 @@ def without_attribute(shape: Any, codec: Any, path: str) -> Iterator[str]:
 
 def test_the_dataclasses_have_all_fields_but_removed_and_alpha_ones() -> None:
     """1.35 has removed two. The alpha fields of 1.38 are kept as unknown ones."""
-    found = [f for k, s in types.KINDS.items() for f in without_attribute(s, tables.OBJECTS[k], k)]
+    found = [
+        f for k, s in types.KINDS.items() for f in without_attribute(s, model_codecs.OBJECTS[k], k)
+    ]
     selector = "DeviceTaintRule.spec.deviceSelector"
     assert set(found) == {
         "ResourceSlice.spec.sharedCounters.counters.consumptionPolicy",

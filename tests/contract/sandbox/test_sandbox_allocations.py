@@ -17,7 +17,7 @@ from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.allocator.search import search
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.wire import claim_from_json, read, tables
+from dra_core.wire import claim_from_json, model_codecs, read
 from dra_testing.random_claims import Case
 from dra_testing.scheduling_harness import RESOURCES, Harness
 from dra_testing.soak import FACTOR
@@ -43,7 +43,7 @@ def sandbox_allocation(case: Case, node: Any, claim: Any) -> Any:
     except Unschedulable:
         return None
     made = allocation_of(found, chosen, case.node, uuid.uuid4)
-    return tables.ALLOCATION.write(made)
+    return model_codecs.ALLOCATION.write(made)
 
 
 def _kind(kind: str, item: dict[str, Any]) -> dict[str, Any]:

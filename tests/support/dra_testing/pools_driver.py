@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from dra_core import wire
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_driver import api
 from dra_driver.app import main
 
@@ -53,7 +53,7 @@ class PoolsDriver:
             "pool": {"name": "p", "generation": 1, "resourceSliceCount": 1},
             "sharedCounters": data.get("sharedCounters", []),
         }
-        sets = tables.OBJECTS["ResourceSlice"].read({"metadata": {}, "spec": spec}, "").spec
+        sets = model_codecs.OBJECTS["ResourceSlice"].read({"metadata": {}, "spec": spec}, "").spec
         return api.Pool(
             api.PoolName(data.get("name") or self._context.node_name),
             (
@@ -61,7 +61,9 @@ class PoolsDriver:
                 *(_INVALID if data.get("invalid") else ()),
             ),
             sets.shared_counters,
-            _NODES[nodes] if isinstance(nodes, str) else tables.NODE_SELECTOR.read(nodes, "nodes"),
+            _NODES[nodes]
+            if isinstance(nodes, str)
+            else model_codecs.NODE_SELECTOR.read(nodes, "nodes"),
             data.get("partitionTypeAttribute"),
             tuple(data.get("skipNodeOperations", ())),
             fallbacks,

@@ -13,7 +13,7 @@ from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.allocator.search import search
 from dra_core.allocation.placement.nodes import check_node
 from dra_core.allocation.reasons import SelectorFailed, Unschedulable
-from dra_core.wire import claim_from_json, read, tables
+from dra_core.wire import claim_from_json, model_codecs, read
 from dra_sandbox.scheduler.nodes import Usage
 from dra_sandbox.scheduler.placement import place
 
@@ -194,7 +194,7 @@ def test_a_constraint_that_excludes_one_of_all_devices_is_an_error() -> None:
 )
 def test_node_selectors(requirement: dict[str, Any], matches: bool) -> None:
     selector = {"nodeSelectorTerms": [{"matchExpressions": [requirement]}]}
-    assert matches_node(tables.NODE_SELECTOR.read(selector, ""), NODE) is matches
+    assert matches_node(model_codecs.NODE_SELECTOR.read(selector, ""), NODE) is matches
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from dra_core.model.devices import CounterConsumption, Device
 from dra_core.model.slices import CounterSet
-from dra_core.wire.sharing import once_for_each
+from dra_core.wire.decode_cache import once_for_each
 
 #: A counter set, and the name of one of its counters.
 CounterId = tuple[str, str]

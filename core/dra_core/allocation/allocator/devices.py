@@ -30,7 +30,7 @@ from dra_core.quantity import Quantity
 from dra_core.schema import behaviours
 from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
-from dra_core.wire.sharing import once_for_each
+from dra_core.wire.decode_cache import once_for_each
 
 __all__ = ["Devices", "PoolId", "PublishedDevice", "PublishedPool"]
 

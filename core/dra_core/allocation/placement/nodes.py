@@ -12,7 +12,7 @@ from dra_core.errors import listed
 from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools.taints import tolerates
 from dra_core.quantity import Quantity, stored_quantity
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import status_of
 
 _CORDONED: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
@@ -47,7 +47,9 @@ def check_node(
 def has_affinity(pod: JSON, node: JSON) -> bool:
     affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution")
-    return not required or matches_node(tables.NODE_SELECTOR.read(required, "nodeAffinity"), node)
+    return not required or matches_node(
+        model_codecs.NODE_SELECTOR.read(required, "nodeAffinity"), node
+    )
 
 
 def pinned_nodes(pod: JSON) -> frozenset[str]:

@@ -22,7 +22,7 @@ from dra_core.allocation.placement.nodes import (
 )
 from dra_core.allocation.placement.places import Attempt, Fleet
 from dra_core.schema import behaviours
-from dra_core.wire import JSON, tables
+from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import node_of
 
 #: The most that a plugin gives, and so the lead that a node with the pod's images can make up.
@@ -139,7 +139,7 @@ def node_preference(pod: JSON, node: JSON) -> int:
     total = 0
     for term in _preferred(pod, "nodeAffinity"):
         terms = {"nodeSelectorTerms": [term["preference"]]}
-        if matches_node(tables.NODE_SELECTOR.read(terms, "nodeAffinity"), node):
+        if matches_node(model_codecs.NODE_SELECTOR.read(terms, "nodeAffinity"), node):
             total += term["weight"]
     return total
 

@@ -14,7 +14,7 @@ from dra_core.model.devices import Device
 from dra_core.model.objects import Metadata
 from dra_core.model.requests import CapacityRequirements, DeviceClass, ExactRequest
 from dra_core.quantity import Quantity
-from dra_core.wire import claim_from_json, read, tables
+from dra_core.wire import claim_from_json, model_codecs, read
 
 DRIVER = "gpu.example.com"
 RANGE = {"default": "2Gi", "validRange": {"min": "2Gi", "step": "2Gi", "max": "8Gi"}}
@@ -45,7 +45,7 @@ CONSUMED: dict[str, tuple[str, Any, str | None, str | None]] = {
 def test_what_a_request_consumes(case: str) -> None:
     total, policy, amount, consumed = CONSUMED[case]
     described = {"value": total} | ({"requestPolicy": policy} if policy else {})
-    device: Device = tables.DEVICE.read({"name": "a", "capacity": {"memory": described}}, "")
+    device: Device = model_codecs.DEVICE.read({"name": "a", "capacity": {"memory": described}}, "")
     requests = {} if amount is None else {"memory": Quantity.parse(amount)}
     request = ExactRequest("gpu", capacity=CapacityRequirements(requests))
     found = capacity.consumption(request, device)["memory"]

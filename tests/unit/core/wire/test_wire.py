@@ -16,7 +16,7 @@ from dra_core.model.requests import AllocationMode, ExactRequest
 from dra_core.model.slices import PublishedSlice
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.wire import tables
+from dra_core.wire import model_codecs
 from dra_core.wire.codec import Field, ListOf, MapOf
 from dra_testing.wire_parts import unknown_parts
 
@@ -153,7 +153,7 @@ def test_the_objects_have_every_field() -> None:
     missing: dict[int, str] = {}
     for path in OBJECTS.glob("*.json"):
         data = json.loads(path.read_text())
-        for field, there in fields_below(tables.OBJECTS[data["kind"]], data):
+        for field, there in fields_below(model_codecs.OBJECTS[data["kind"]], data):
             (found if there else missing)[id(field)] = field.json_name
     assert {name for key, name in missing.items() if key not in found} == set()
     assert len(found) > 100

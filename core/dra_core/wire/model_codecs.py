@@ -36,7 +36,7 @@ from dra_core.wire.codec import (
     Record,
     wrong_type,
 )
-from dra_core.wire.sharing import Shared
+from dra_core.wire.decode_cache import Shared
 
 _JSON_NAMES: Final = {
     "maximum": "max",
