@@ -59,14 +59,14 @@ def claim(data: Mapping[str, Any]) -> reduced.ClaimInUse:
     allocation = _object(status.get("allocation"), "status.allocation")
     listed = _object(allocation.get("devices"), "status.allocation.devices").get("results")
     results = [_only(result, _RESULT) for result in _list(listed, "results")]
-    reduced: JSON = {"reservedFor": status.get("reservedFor")}
+    kept_status: JSON = {"reservedFor": status.get("reservedFor")}
     if allocation:
-        reduced["allocation"] = {"devices": {"results": results}}
+        kept_status["allocation"] = {"devices": {"results": results}}
     if any(result.get("bindingConditions") for result in results):
-        reduced["allocation"] |= _only(allocation, ("allocationTimestamp", "nodeSelector"))
+        kept_status["allocation"] |= _only(allocation, ("allocationTimestamp", "nodeSelector"))
         devices = _list(status.get("devices"), "status.devices")
-        reduced["devices"] = [_only(device, _DEVICE) for device in devices]
-    read = model_codecs.CLAIM_STATUS.read(reduced, "status")
+        kept_status["devices"] = [_only(device, _DEVICE) for device in devices]
+    read = model_codecs.CLAIM_STATUS.read(kept_status, "status")
     allocated = read.allocation or Allocation()
     return reduced.ClaimInUse(
         namespace=metadata.namespace,
