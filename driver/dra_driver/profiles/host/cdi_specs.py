@@ -1,4 +1,4 @@
-"""Devices in CDI specs of the node, such as those that ``nvidia-ctk cdi generate`` writes.
+"""Reads devices from the host's CDI specs, such as those that ``nvidia-ctk cdi generate`` writes.
 
 A spec can list one device several times: a GPU by its index, by its UUID, and as part of ``all``.
 """
@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import yaml
 
-#: Kubelet plugins, among them this driver, write specs of such kinds for the devices that they
+#: Kubelet plugins, among them this driver, start a spec's kind with this for the devices that they
 #: allocate themselves.
 OF_PLUGINS: Final = "k8s."
 #: By convention, this name in a spec stands for all its devices together.
@@ -130,6 +130,7 @@ def _repeated(specs: Mapping[Path, _Spec]) -> dict[tuple[str, str], tuple[Path, 
 
 
 def _read(path: Path, state: tuple[int, int, int]) -> _Spec:
+    """Parse a spec file. Errors become its ``problem``, except for FileNotFoundError."""
     try:
         content = _PARSERS[path.suffix](path.read_bytes())
         devices = {_text(device["name"]): _paths(device) for device in content["devices"]}
@@ -162,7 +163,7 @@ def _devices(kind: str, named: Mapping[str, tuple[str, ...]]) -> Iterator[CdiDev
         names_of[frozenset(paths or (name,))].append(name)
     for nodes, names in names_of.items():
         if sum(other < nodes for other in names_of) > 1:
-            continue  # several devices together
-        names.sort(key=len, reverse=True)  # a UUID rather than an index
+            continue  # this entry combines several other devices
+        names.sort(key=len, reverse=True)  # prefer a UUID to an index
         inside = (name for other in names_of if other < nodes for name in names_of[other])
         yield CdiDevice(kind, tuple(names), named[names[0]], tuple(inside))

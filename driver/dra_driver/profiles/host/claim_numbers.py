@@ -1,8 +1,8 @@
 """Remembers the device numbers that each claim was given in this boot.
 
-A running container keeps the numbers that it started with. If the kernel gives one of them to other
-hardware, the container reaches that hardware, and only its end stops that. The driver cannot see
-which container started when, so every number counts until the claim is unprepared.
+A running container keeps the major and minor numbers that it started with. If the kernel reuses one
+for other hardware, the container can reach that hardware until it ends. The driver cannot see which
+container started when, so every number counts until the claim is unprepared.
 """
 
 from __future__ import annotations
@@ -22,15 +22,19 @@ from dra_driver.profiles.host.hardware_identity import Owner
 from dra_driver.profiles.host.machine import Machine, Number
 from dra_driver.profiles.host.scans import Scan
 
-#: In the driver's folder, with a file for each claim.
+#: A folder in the plugin directory, with a file for each claim.
 _FOLDER: Final = "host-claims"
 _VERSION: Final = 1
-#: In place of a device number: the path is a CDI name, which can be an index.
+#: The number of an entry whose path is a CDI name. A name that is an index can be reused, too.
 _CDI: Final = ("cdi", 0, 0)
 
 
 class Given(NamedTuple):
-    """A node of a claim's device. It is not ``own`` if other devices get it, too."""
+    """A device node that a claim was given. The field names are keys in the claim's file.
+
+    ``owner`` is the hardware behind the node at that time. ``own`` is false if other devices may
+    have the node, too.
+    """
 
     device: str
     path: str
@@ -40,7 +44,10 @@ class Given(NamedTuple):
 
 
 class Reuse(NamedTuple):
-    """``since`` is on the monotonic clock, which all processes of one boot share."""
+    """A claim's device number that leads to other hardware, ``now``. Field names are stored.
+
+    ``since`` is on the monotonic clock, which all processes of one boot share.
+    """
 
     device: str
     path: str
@@ -54,22 +61,27 @@ class Reuse(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Holding:
+    """The content of a claim's file. ``claim`` is its ``namespace/name``."""
+
     claim: str
     given: tuple[Given, ...] = ()
     reused: tuple[Reuse, ...] = ()
 
 
 class GivenNumbers:
-    """The files are the truth, because two instances run during a rolling update. Thread-safe."""
+    """Stores each claim's device numbers in a file, and detects their reuse. Thread-safe.
+
+    Each call reads the files again, because two instances run during a rolling update.
+    """
 
     def __init__(self, context: api.Context, machine: Machine) -> None:
         self._context = context
         self._folder = context.plugin_dir / _FOLDER
         self._machine = machine
         self._lock = threading.Lock()
-        #: What the last review has found, in case it could not be stored.
+        #: The reused numbers of the last review, in case they could not be stored.
         self._reused: dict[str, tuple[Reuse, ...]] = {}
-        #: The files of later releases that the last review has found.
+        #: A message for each file of a later release that the last review has found.
         self.problems: dict[str, str] = {}
 
     def add(
@@ -93,7 +105,10 @@ class GivenNumbers:
     def review(
         self, scan: Scan, current: Callable[[str], HostDevice | None]
     ) -> Mapping[str, Holding]:
-        """Finds reused numbers. ``current`` returns the present device that a name stands for."""
+        """Record reused numbers, delete stale files, and return each claim's record by UID.
+
+        ``current`` returns the present device that a name stands for.
+        """
         found = {}
         self.problems = {}
         for uid in sorted(path.stem for path in self._folder.glob("*.json")):
@@ -121,6 +136,7 @@ class GivenNumbers:
     def _reuses(
         self, holding: Holding, scan: Scan, current: Callable[[str], HostDevice | None]
     ) -> Iterator[Reuse]:
+        """Yields the claim's device numbers that lead to other hardware now."""
         for item in reversed(holding.given):
             if item.number == _CDI:
                 cards = (d.hardware for d in scan.devices.values() if d.cdi == item.path)
@@ -136,7 +152,7 @@ class GivenNumbers:
                 yield Reuse(item.device, item.path, scan.began, now)
 
     def read(self, uid: str) -> Holding | None:
-        """Returns None if the claim has no numbers of this boot, or its file is damaged."""
+        """Returns a claim's record, or None if it has no readable file from this boot."""
         try:
             content = state_files.read(self._path(uid), _VERSION)
             if content["bootID"] == self._context.boot_id:
@@ -177,7 +193,10 @@ def _given(name: str, device: HostDevice, scan: Scan) -> Iterator[Given]:
 
 
 def _is_same(item: Given, now: Owner, device: HostDevice | None) -> bool:
-    """A stick with a serial number may be in another port, and new firmware may have other IDs."""
+    """Returns whether a node still leads to the same hardware, although its identity differs.
+
+    A stick with a serial number may be in another port, and new firmware may have other IDs.
+    """
     then = item.owner
     if then.platform or now.platform:  # releases up to f5fa9a2 stored none
         return then.stored == now.stored and then.platform in ("", now.platform)

@@ -1,4 +1,4 @@
-"""What a container gets for its devices: a path for each node, and variables."""
+"""Builds the container edits for host devices: device nodes, mounts and environment variables."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ _PLACEHOLDER: Final = re.compile(r"\$\{(path|address)\}")
 
 
 def paths(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
-    """Returns the nodes by their paths in a container.
+    """Returns a device's nodes, keyed by their paths in a container.
 
-    A node that has a path of its own loses its host name if a set gives that name to a device.
-    This depends on the sets alone, since a container can have devices of several claims.
+    A node normally keeps its host path. It loses that if it also has another path, and any set uses
+    the host path as an alias or mountPath. This rule depends on the sets alone, because a container
+    can have devices of several claims.
     """
     chosen = _chosen_paths(sets)
     named = set(device.names.values())
@@ -31,13 +32,14 @@ def paths(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
 
 
 def _chosen_paths(sets: Sequence[DeviceSet]) -> set[str]:
+    """Returns the container paths that the sets configure as an alias or mountPath."""
     aliases = {origin.alias for origin in sets}
     mount_paths = {path.mount_path for origin in sets for path in origin.group}
     return (aliases | mount_paths) - {""}
 
 
 def _with_links(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
-    """Adds udev's names to :func:`paths`, except where they are in the way of a set's own."""
+    """Returns :func:`paths` plus udev's links, unless they overlap an alias or mountPath."""
     found = paths(device, sets)
     chosen = _chosen_paths(sets)
     for link, node in device.links.items():
@@ -67,9 +69,10 @@ def shared_paths(found: Sequence[HostDevice], sets: Sequence[DeviceSet]) -> dict
 def edits(
     devices: Sequence[tuple[str, HostDevice]], sets: Sequence[DeviceSet]
 ) -> tuple[list[api.ContainerEdits], list[str]]:
-    """Returns the edits of the devices of a claim, each given with its request; and what clashed.
+    """Returns the container edits for a claim's devices, and a message for each path conflict.
 
-    Of two nodes that want one path, that with an alias or mountPath gets it, or else the first.
+    ``devices`` contains pairs of a request name and a device. If two nodes need the same path, the
+    one with an alias or mountPath gets it, or else the first.
     """
     wanted = [{} if device.cdi else _with_links(device, sets) for _, device in devices]
     containers = [_container(request) for request, _ in devices]
@@ -115,17 +118,25 @@ def edits(
 
 
 def _container(request: str) -> str:
-    """Devices with the same value are in the same containers."""
+    """Returns a key that is equal for devices that go to the same containers.
+
+    For an extended resource the container is known, and the key is ``/container-N``. Otherwise the
+    key is the request's name.
+    """
     match = _OF_CONTAINER.fullmatch(request)
     return f"/{match[1]}" if match else request
 
 
 def _apart(first: str, second: str) -> bool:
+    """Returns whether two container keys certainly refer to different containers."""
     return first != second and first.startswith("/") and second.startswith("/")
 
 
 def _variables(device: HostDevice, together: Sequence[HostDevice]) -> Mapping[str, str]:
-    """A placeholder lists its values for all devices of the set in the container."""
+    """Returns the set's environment variables, with ``${path}`` and ``${address}`` expanded.
+
+    A placeholder lists the values of all devices that the container has from this set.
+    """
     alike = [other for other in together if other.origin.name == device.origin.name]
 
     def values(match: re.Match[str]) -> str:
@@ -137,7 +148,7 @@ def _variables(device: HostDevice, together: Sequence[HostDevice]) -> Mapping[st
 
 
 def _addresses(device: HostDevice) -> Sequence[str]:
-    """PCI addresses, or ``bus:device`` of a USB device."""
+    """Returns the values for ``${address}``: PCI addresses, or ``bus:device`` for USB."""
     raw = (node.path.split("/")[-2:] for node in device.nodes if subsystem(node) == "usb")
     usb = [":".join(number.lstrip("0") for number in numbers) for numbers in raw]
     hardware = device.hardware

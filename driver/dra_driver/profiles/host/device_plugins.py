@@ -1,8 +1,9 @@
-"""Keeps a device from DRA while a device plugin offers it, or a pod still has it from one.
+"""Withholds a device while a device plugin offers it, or a pod still has it from a plugin.
 
-The kubelet remembers a removed plugin's resource until it next looks for pods that have ended, and
-until then (before Kubernetes 1.38) starts no container that requests that resource. Asking it for
-the users of plugins makes it look, so the driver asks at each discovery and before each claim.
+The driver asks the kubelet for such pods at each discovery and before each claim, also for a side
+effect. The kubelet remembers a removed plugin's resource until it next cleans up after ended pods.
+Until then, before Kubernetes 1.38, it starts no container that requests this resource. The driver's
+question triggers that cleanup.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ _NAMES_MAX: Final = 5
 
 
 class DevicePlugins:
+    """Detects device plugins from the Node's capacity and the kubelet's PodResources API."""
+
     def __init__(self, context: api.Context) -> None:
         self._context = context
         self._users: Mapping[str, Sequence[str]] | None = None
@@ -37,7 +40,10 @@ class DevicePlugins:
         self._scanned_at = -math.inf
 
     def _ask(self) -> str:
-        """Returns an error if the kubelet has never answered. Otherwise its last answer holds."""
+        """Ask the kubelet which pods use device plugins. After a failure, keep the last answer.
+
+        Returns the error message if there is no earlier answer, and otherwise "".
+        """
         try:
             self._users = self._context.device_plugin_users()
         except api.DraError as error:
@@ -83,7 +89,11 @@ class DevicePlugins:
         return {d.name for d in found if d.origin.exclusive and d.origin.name in withheld}, problems
 
     def _capacity(self, users: Collection[str], resources: Sequence[str]) -> Mapping[str, str]:
-        """While nothing hints at a plugin, most of the periodic scans spare the API server."""
+        """Returns the Node's capacity.
+
+        While nothing hints at a plugin, most periodic scans use a cached value, to spare the API
+        server.
+        """
         now, (read_at, capacity) = time.monotonic(), self._node
         periodic, self._scanned_at = now >= self._scanned_at + _PERIODIC, now
         hinted = any(name in users or capacity.get(name, "0") != "0" for name in resources)
@@ -92,7 +102,10 @@ class DevicePlugins:
         return self._node[1]
 
     def refuse_if_held(self, sets: Sets, devices: Sequence[HostDevice]) -> None:
-        """For a claim that was allocated before the plugin came. Raises PreparationFailed."""
+        """Raise PreparationFailed if a pod may have one of the exclusive devices from a plugin.
+
+        This happens if the claim was allocated before the plugin was installed.
+        """
         self._ask()
         users = self._users or {}
         for device in devices:

@@ -1,4 +1,11 @@
-"""Finds the host devices that match the device sets."""
+"""Finds the host devices that match the device sets.
+
+Each key of a set (``nodes``, ``usb``, ``pci``, ``together``, ``cdi``) has a search method that
+yields unnamed devices. :func:`find` adds companion nodes, drops duplicates, and assigns names.
+
+A device of a group has several parts, one for each path. It is named after one part, the "lead".
+The other parts are its "partners".
+"""
 
 from __future__ import annotations
 
@@ -28,7 +35,7 @@ from dra_driver.profiles.host.sets import DeviceSet
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
 _DIGITS: Final = re.compile(r"\d+")
 _VFIO: Final = "/dev/vfio/vfio"
-#: ALSA needs it for each card.
+#: ALSA needs this node in addition to those of a sound card.
 _TIMER: Final = "/dev/snd/timer"
 #: Drivers that leave an IOMMU group usable for VFIO, besides those of VFIO.
 _HARMLESS: Final = ("", "pci-stub", "pcieport")
@@ -39,6 +46,7 @@ _SEPARATE: Final = ("tty", "block")
 #: The kinds of node that an alias stands for, if a device has several.
 _MAIN_KINDS: Final = ("tty", "video4linux", "block")
 
+#: The hardware behind each name in the history. None marks a name that must not be used again.
 Known = Mapping[str, Identity | None]
 
 
@@ -75,7 +83,7 @@ class HostDevice:
 
     @property
     def hardware_names(self) -> set[str]:
-        """The texts that may be a UUID or a PCI address of its hardware."""
+        """The possible UUIDs and PCI addresses under which another driver may publish it."""
         return {self.hardware.pci, *self.addresses, *self.aliases}
 
     @property
@@ -106,7 +114,7 @@ def find(
 
 
 class _Search:
-    """One look at the machine."""
+    """Searches the machine for the devices of each set, during one scan."""
 
     def __init__(self, machine: Machine, sets: Sequence[DeviceSet], known: Known) -> None:
         self._machine = machine
@@ -121,6 +129,7 @@ class _Search:
             self._ids[item.name] |= {f"{p.vendor}:{p.product}".lower() for p in item.usb}
 
     def _wish(self, origin: DeviceSet, hardware: Hardware, part: str, path: str) -> Wish:
+        """Describes a device for naming: by a unique serial number, or else by port or address."""
         identity = Identity.of(origin.name, hardware, part, path)
         alone = self._serials[hardware.vendor, hardware.product, hardware.serial] < 2
         moves = alone and bool(identity.serial)
@@ -128,7 +137,10 @@ class _Search:
         return Wish(identity, label, moves, frozenset(self._ids[origin.name]))
 
     def _label(self, origin: DeviceSet, path: str, *, literal: bool) -> str:
-        """A set that can only ever find one device gives it its own name."""
+        """Returns the suffix of a device's name, which is the last component of ``path``.
+
+        It is empty if the set can only ever find one device, which then has the set's name.
+        """
         return "" if literal and self._sources[origin.name] == 1 else path.rpartition("/")[2]
 
     def by_path(self, origin: DeviceSet, patterns: Iterable[str]) -> Iterator[HostDevice]:
@@ -170,6 +182,7 @@ class _Search:
             yield HostDevice("", origin, wish, hardware, nodes, links, needs=nodes, path=path)
 
     def _common_hardware(self, nodes: Iterable[Node]) -> Hardware:
+        """Returns the hardware that all nodes belong to, or an empty Hardware if they differ."""
         first, *others = map(self._machine.hardware, nodes)
         same = all((h.port, h.pci) == (first.port, first.pci) for h in others)
         return first if same else Hardware()
@@ -203,6 +216,10 @@ class _Search:
     def _all_optional(
         self, origin: DeviceSet, matches: Mapping[GroupPath, Sequence[HostDevice]]
     ) -> Iterator[HostDevice]:
+        """Yields the devices of a group in which every path is optional.
+
+        With wildcards, each match is a device. Otherwise all matches form one device.
+        """
         if any(has_magic(path.path) for path in matches):
             yield from (device for found in matches.values() for device in found)
             return
@@ -216,6 +233,7 @@ class _Search:
         yield _joined(lead, dict(others))
 
     def together(self, origin: DeviceSet) -> Iterator[HostDevice]:
+        """Yields one device with all nodes of the key ``together``, if each pattern matches."""
         parts = [list(self.by_path(origin, [pattern])) for pattern in origin.together]
         if parts and all(parts):
             every = [device for found in parts for device in found]
@@ -244,10 +262,14 @@ class _Search:
             yield HostDevice("", origin, wish, hardware, self._with_timer(given), needs=given)
 
     def _with_timer(self, nodes: Sequence[Node]) -> tuple[Node, ...]:
+        """Returns ``nodes``, plus ALSA's timer if any of them belongs to a sound card."""
         return (*nodes, *self._nodes([_TIMER] if "sound" in map(subsystem, nodes) else []))
 
     def by_pci(self, origin: DeviceSet) -> Iterator[HostDevice]:
-        """Functions of one VFIO group cannot be isolated from each other: they are one device."""
+        """Yields a device for each matching PCI function.
+
+        The functions of one VFIO group cannot be isolated from each other, so they are one device.
+        """
         groups: defaultdict[Node, list[tuple[Hardware, tuple[Node, ...]]]] = defaultdict(list)
         for hardware, nodes in self._machine.pci_devices() if origin.pci else ():
             patterns = [pattern for pattern in origin.pci if pattern.selects(hardware)]
@@ -284,7 +306,10 @@ class _Search:
         return tuple(n for p in patterns for _, nodes in self._machine.matches(p) for n in nodes)
 
     def completed(self, device: HostDevice) -> HostDevice | None:
-        """Adds what each device of the set gets. Returns None if a part of that is missing."""
+        """Returns the device with its set's companion nodes and alias, and with udev's links.
+
+        Returns None if a required companion is missing.
+        """
         origin = device.origin
         if not all(map(self._machine.matches, origin.companions)):
             return None
@@ -306,6 +331,7 @@ class _Search:
         )
 
     def _obstacle(self, node: Node) -> str:
+        """Returns why the kernel would refuse to use a VFIO group, or "" if it would not."""
         for function in self._machine.vfio_functions(node.path):
             if function.driver not in _HARMLESS and "vfio" not in function.driver:
                 return (
@@ -317,7 +343,11 @@ class _Search:
 
 
 def _of_function(nodes: Sequence[Node], *, exact: bool) -> tuple[Node, ...]:
-    """Returns the nodes that a PCI function gives. The framebuffer of a GPU is the console."""
+    """Returns the nodes of a PCI function that a container gets.
+
+    A GPU's framebuffer is the host's console. It is included only if an exact pattern selects a
+    function without other nodes.
+    """
     if exact:
         return tuple(n for n in nodes if subsystem(n) != "graphics") or tuple(nodes)
     return tuple(n for n in nodes if subsystem(n) not in {*_PRIVATE, "graphics"})
@@ -328,10 +358,12 @@ def _marked(wish: Wish, mark: str, platform: str) -> Wish:
 
 
 def _made_of(wish: Wish, parts: Sequence[HostDevice]) -> Wish:
+    """Returns a copy that identifies the device by the hardware of its ``parts``."""
     return _marked(wish, _parts(parts), " ".join(sorted(_platforms(parts))))
 
 
 def _is_identified(device: HostDevice) -> bool:
+    """Returns whether more than its path identifies the device's hardware."""
     return bool(_part(device) or device.wish.identity.platform)
 
 
@@ -355,9 +387,9 @@ def _parts(parts: Iterable[HostDevice]) -> str:
 
 
 def main_node(device: HostDevice) -> Node:
-    """The node that an alias and ``${path}`` stand for: of a camera the video node.
+    """Returns the node that an alias and ``${path}`` refer to, such as a camera's video node.
 
-    An alias that is named like one kind of node, such as /dev/dri/renderD128, stands for that kind.
+    An alias that is named like one kind of node, such as /dev/dri/renderD128, selects that kind.
     """
     wanted = _DIGITS.sub("", device.origin.alias)
     for node in device.nodes:
@@ -370,9 +402,9 @@ def main_node(device: HostDevice) -> Node:
 
 
 class _Pairs:
-    """Chooses partners for the devices of a group, one for each further path.
+    """Chooses the partners of each lead in a group, one for each further path.
 
-    A partner is of the same hardware, or else the one of last time, or else the next that is left.
+    It prefers a partner on the same hardware, then the previous partner, then any that is free.
     """
 
     def __init__(self, matches: Mapping[GroupPath, Sequence[HostDevice]], known: Known) -> None:
@@ -390,6 +422,7 @@ class _Pairs:
     def of(
         self, leads: Sequence[HostDevice]
     ) -> Iterator[tuple[HostDevice, dict[GroupPath, HostDevice]]]:
+        """Returns each lead for which all required partners exist, together with its partners."""
         chosen: dict[int, dict[GroupPath, HostDevice]] = {}
         recency = {key: rank for rank, key in enumerate(self._before, 1)}
         keys = [(lead.origin.name, lead.wish.identity.part) for lead in leads]
@@ -407,6 +440,10 @@ class _Pairs:
     def _partners(
         self, lead: HostDevice, before: Sequence[str], *, strict: bool
     ) -> dict[GroupPath, HostDevice] | None:
+        """Returns a lead's partners, or None if they cannot be chosen in this round.
+
+        A ``strict`` round accepts an unrelated partner only for an optional path without wildcards.
+        """
         found = {}
         for path, matches in self._matches.items():
             free = [d for d in matches if self._uses[path, d.path] < path.limit]
@@ -424,6 +461,7 @@ class _Pairs:
         return found
 
     def _were_joined_on_board(self, lead: HostDevice, partner: HostDevice) -> bool:
+        """Returns whether the history has a platform device that consisted of both parts."""
         parts = [platform_devices.normal_form(part) for part in _platforms([lead, partner])]
         return bool(parts) and any(set(parts) <= set(old.split()) for old in self._platforms)
 
@@ -434,6 +472,7 @@ def _same_hardware(first: HostDevice, second: HostDevice) -> bool:
 
 
 def _joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostDevice:
+    """Merges a group's lead and its partners into one device."""
     parts = [lead, *partners.values()]
     needed = [device for path, device in partners.items() if not path.optional]
     others = tuple(d.wish.identity.part for d in needed if not _same_hardware(d, lead))
@@ -471,6 +510,7 @@ def _swapped(parts: Mapping[GroupPath, HostDevice]) -> tuple[Identity, ...]:
 
 
 def _mounted(found: HostDevice, path: GroupPath) -> HostDevice:
+    """Returns the device with the permissions and the mountPath of a group's path applied."""
     nodes = tuple(replace(node, permissions=path.permissions) for node in found.nodes)
     paths = {name: replace(n, permissions=path.permissions) for name, n in found.names.items()}
     place = path.mount_path
@@ -484,7 +524,7 @@ def _mounted(found: HostDevice, path: GroupPath) -> HostDevice:
 
 
 def _distinct(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Leaves out each device that is a part of another one of the set, or the same once more."""
+    """Drops each device whose nodes all belong to another one, which inherits its extra paths."""
     kept = dict(enumerate(found))
     own = [device.own for device in found]
     for index in reversed(range(len(found))):

@@ -96,6 +96,7 @@ class HostProfile:
         self._specs = CdiSpecs([Path(options["cdi"]), *filter(None, [context.cdi_folder])])
         self._sets = sets.Sets(())
         self._was_read = False
+        #: What decided the container edits at the last discovery.
         self._edits: object = None
         self._history = history.History(
             context.plugin_dir / history.FILE, self._machine, self._specs
@@ -105,10 +106,12 @@ class HostProfile:
         self._scans = Scans(self._machine, self._find, clock)
         self._given = GivenNumbers(context, self._machine)
         self._alarm = Alarm(context.pools_changed)
-        #: The scan that the history has, and since when each unplugged device is known as such.
+        #: The scan of the last discovery.
         self._scan = Scan(-math.inf, {}, {}, frozenset())
+        #: When each unplugged device was first missed.
         self._gone: Mapping[str, float] = {}
         self._hazards = number_hazards.Hazards()
+        #: For each device that overlaps another one, the device that is offered instead.
         self._instead: Mapping[str, str] = {}
         self._notes: Mapping[str, str] = {}
         #: The paths that devices of a prepared claim compete for, by the UID of the claim.
@@ -119,6 +122,7 @@ class HostProfile:
         self._read_sets()  # the kubelet may call before the first discovery
 
     def pools(self) -> Sequence[api.Pool]:
+        """Scan the machine, and return one pool with the devices that are safe to offer."""
         if not self._watching:
             self._watching = True
             self._watch(self._context.pools_changed, self._files)
@@ -154,7 +158,10 @@ class HostProfile:
         ]
 
     def health(self) -> Mapping[str, api.Health]:
-        """Devices are tainted by ``pools`` and the framework, so this only tells their pods."""
+        """Reports a device as unhealthy if it is unplugged or its device number was reused.
+
+        This only informs its pods. The taints come from ``pools`` and the framework.
+        """
         states = {}
         shared = {origin.name for origin in self._sets.sets if not origin.exclusive}
         for name, identity in self._history.known().items():
@@ -197,6 +204,7 @@ class HostProfile:
         return {**read.notes, **read.problems, **(self._specs.problems() if read.use_cdi else {})}
 
     def _adopt_names(self, read: sets.Sets) -> None:
+        """Add to the history what an earlier release has published but not stored there."""
         names, known = former_names.published(self._context.plugin_dir), self._history.known()
         drivers = former_names.drivers(self._context.plugin_dir)
         if not all(map(known.get, names)):
@@ -211,7 +219,7 @@ class HostProfile:
         return devices.find(self._machine, self._sets.sets, self._specs, self._history.known())
 
     def _log_notes(self, found: Sequence[HostDevice]) -> None:
-        """No Event: on most nodes it is normal that a set finds nothing."""
+        """Log each set that newly finds nothing. That is normal, so there is no Event."""
         notes = offers.without_devices(self._machine, self._sets.sets, found)
         for name, text in notes.items() - self._notes.items():
             _log.info("device set finds nothing", set=name, reason=text)
@@ -252,6 +260,7 @@ class HostProfile:
         return scan.devices.get(name)
 
     def _grace(self, name: str) -> float:
+        """Returns the seconds until eviction that the device's set configures."""
         identity = self._history.known().get(self._original(name))
         graces = (s.evict_after for s in self._sets.sets if identity and s.name == identity.set)
         return next(graces, UNTIL_EVICTION)
@@ -261,11 +270,13 @@ class HostProfile:
         return name if self._history.knows(name) else former_names.COPY.sub("", name)
 
     def _current_name(self, name: str) -> str | None:
+        """Returns the name under which a removed device's hardware is offered now, if any."""
         name = self._original(name)
         current = name if name in self._instead else self._history.current_name(name)
         return self._instead.get(current or "", current)
 
     def _evict_after(self, device: api.Device) -> float | None:
+        """Returns the seconds after which a removed device's pods are evicted; None keeps them."""
         name, scanned = self._original(device.name), self._scan.began
         if self._hazards.deadlines.get(device.name, math.inf) <= scanned:
             return 0.0
@@ -279,7 +290,10 @@ class HostProfile:
         return grace
 
     def _taints(self, name: str) -> tuple[api.DeviceTaint, ...]:
-        """The pods of a withheld device follow the taints of the one that is offered instead."""
+        """Returns a taint if the device's pods can reach other hardware by a reused number.
+
+        The pods of a withheld device follow the taints of the one that is offered instead.
+        """
         deadlines = self._hazards.deadlines.items()
         times = [time for other, time in deadlines if name in (other, self._instead.get(other))]
         if not times:
@@ -300,7 +314,7 @@ class HostProfile:
         }
         attributes: dict[str, api.AttributeValue] = {k: v[:_TEXT_MAX] for k, v in texts.items()}
         if hardware.pci:
-            # It may just have been removed, or have an address that is no valid pciBusID.
+            # The function may just have been removed, or its address may be no valid pciBusID.
             with contextlib.suppress(api.DraError):
                 attributes |= api.Sysfs(self._sysfs).pci_attributes(
                     hardware.pci, require_root=False
@@ -320,7 +334,7 @@ class HostProfile:
         try:
             return self._prepare(claim, results, holding)
         except api.PreparationFailed as error:
-            # The nodes that the claim has stay in its CDI file only while they are its own.
+            # DeviceAbsent removes the nodes from the CDI file, as they may lead to other hardware.
             gone = (self._original(result.device) for result in results)
             absent = (name for name in gone if self._device_of(self._scans.last(), name) is None)
             if (holding and holding.reused) or any(map(self._history.is_unplugged, absent)):
@@ -330,6 +344,7 @@ class HostProfile:
     def _devices(
         self, results: Sequence[api.AllocationResult], *, is_new: bool
     ) -> tuple[Scan, list[HostDevice]]:
+        """Returns a current scan and the allocated devices in it. Raises if one is unusable."""
         scan = self._scans.last()
         found = [self._device_of(scan, result.device) for result in results]
         # A prepared claim whose device returns is prepared again after the next discovery.

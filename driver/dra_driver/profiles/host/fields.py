@@ -31,7 +31,7 @@ _USB_ID: Final = re.compile(r"[0-9a-f?]{4}|(?=.*\*)[0-9a-f?*]{1,4}", re.IGNORECA
 _LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _DOMAIN: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*")
 _RESOURCE: Final = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)
-#: Leaves room for the name of a set in that of a DeviceClass.
+#: The longest domain. It leaves room for the set's name in the name of a DeviceClass.
 _DOMAIN_MAX: Final = 200
 
 
@@ -127,6 +127,7 @@ def _resource_name(value: object) -> str:
 
 
 def _pattern(keys: Mapping[str, tuple[str, Callable[[Any], Any]]], value: object) -> dict[str, Any]:
+    """Parse a USB or PCI pattern, which must not be empty."""
     if not (found := _mapping(value, keys)):
         raise ValueError(f"{{}} would select every device; add one of {', '.join(keys)}")
     return found
@@ -154,6 +155,8 @@ def _mapping(value: object, keys: Mapping[str, tuple[str, Callable[[Any], Any]]]
 
 
 def _list(read_item: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
+    """Returns a parser for a list whose items ``read_item`` parses."""
+
     def read_list(value: object) -> tuple[Any, ...]:
         if not isinstance(value, list):
             raise ValueError(f"{value!r} must be a list; write [{value}]")  # noqa: TRY004
@@ -225,7 +228,7 @@ def _text(value: object) -> str:
 def _environment(value: object) -> dict[str, str]:
     if not isinstance(value, dict):
         raise ValueError(f"{value!r} must be a mapping, such as {{PORT: /dev/zigbee}}")  # noqa: TRY004
-    for name in value:  # KubeVirt's have the hyphens of the resource name
+    for name in value:  # KubeVirt's variables keep the hyphens of the resource name
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*|(PCI|USB)_RESOURCE_[A-Z0-9_-]+", str(name)):
             raise ValueError(f"{name!r} is not a valid variable name; use letters, digits and _")
         if value[name] is None or value[name] == "":
@@ -234,6 +237,7 @@ def _environment(value: object) -> dict[str, str]:
 
 
 def shares(value: object) -> int | None:
+    """Parse how many claims can share a device. Returns None for ``unlimited``."""
     if value == "unlimited":
         return None
     if type(value) is not int or not 1 <= value <= SHARES_MAX:
@@ -248,6 +252,7 @@ def _permissions(value: object) -> str:
 
 
 def _unplugged(value: object) -> float:
+    """Parse the key ``unplugged``, and return the seconds until eviction."""
     seconds: float = _mapping(value, {"evictAfter": ("seconds", _duration)}).get(
         "seconds", UNTIL_EVICTION
     )

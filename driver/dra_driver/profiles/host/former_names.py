@@ -1,7 +1,8 @@
-"""Finds out which hardware the names stand for that a release without a history has published.
+"""Keeps device names stable after an upgrade from a release that stored no history.
 
-That release computed names anew each time, from the devices that were present. Its names are in
-``published.json``, and the CDI files of its claims say which nodes it has given out.
+Such a release computed the names at each scan, from the devices that were present. This module
+works out which hardware each name stood for. It has two sources: ``published.json`` lists the
+names, and the CDI files of prepared claims list their device nodes.
 """
 
 from __future__ import annotations
@@ -17,12 +18,13 @@ from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.machine import Hardware, Machine
 from dra_driver.profiles.host.names import Identity, is_real_serial, name_of
 
+#: The suffix of the copies that replace a shared device in a cluster without device sharing.
 COPY: Final = re.compile(r"-share-\d+$")
 _UNREADABLE: Final = (OSError, ValueError, LookupError, TypeError, AttributeError)
 
 
 def published(folder: Path) -> dict[str, Identity]:
-    """Returns the devices that were published last, with what their attributes tell."""
+    """Returns the last published devices by name, each identified by its attributes."""
     return {name: _identity(texts) for name, texts in _attributes(folder).items()}
 
 
@@ -32,6 +34,7 @@ def drivers(folder: Path) -> dict[str, str]:
 
 
 def _attributes(folder: Path) -> Mapping[str, Mapping[str, str]]:
+    """Returns the string attributes of each published device. A missing one reads as ""."""
     found = {}
     try:
         for item in json.loads((folder / "published.json").read_bytes())["slices"]:
@@ -70,10 +73,10 @@ def match(
     names: Mapping[str, Identity],
     paths: Mapping[str, str],
 ) -> dict[str, HostDevice]:
-    """Returns the device of each of ``names``, unless it is gone or in doubt.
+    """Maps former names to present devices. Omits a name whose device is gone or ambiguous.
 
-    ``paths`` has a node of some of them. It is the best evidence, because a device may have been
-    unplugged since the names were computed.
+    ``paths`` gives the path of a device node for some of the names. That is the best evidence,
+    because a device may have been unplugged since the names were computed.
     """
     result = {}
     sources = {device.name: _source(machine, device) for device in found}
@@ -94,7 +97,7 @@ def match(
 
 
 class _Source(NamedTuple):
-    """What a device was named after. ``literal``: the set has its path, without wildcards."""
+    """The node that a device was named after. ``literal`` means that no wildcard selected it."""
 
     hardware: Hardware
     kernel_name: str = ""
@@ -102,7 +105,10 @@ class _Source(NamedTuple):
 
 
 def _source(machine: Machine, device: HostDevice) -> _Source:
-    """The first node; in a group, that of the first path with the most matches."""
+    """Describes the node from which the former release derived a device's name.
+
+    That is the first node. In a group, it is the node of the first path with the most matches.
+    """
     if device.cdi:
         return _Source(device.hardware)
     origin, node, path = device.origin, device.nodes[0], device.path
@@ -119,11 +125,15 @@ def _is_folder(device: HostDevice) -> bool:
 
 
 def _is_one(device: HostDevice, names: Sequence[str]) -> bool:
-    """Several names are of one device only if a set has found the same hardware twice."""
+    """Returns whether all of ``names``, which have the same identity, can refer to ``device``.
+
+    One device has several names only if a set found the same hardware twice.
+    """
     return len(names) == 1 or not device.wish.identity.role or bool(device.origin.usb)
 
 
 def _may_be(device: HostDevice, hardware: Hardware, old: Identity) -> bool:
+    """Returns whether the device is compatible with the published identity ``old``."""
     if _is_folder(device):
         return True  # its first node may be another one by now
     new = Identity.of(old.set, hardware)
@@ -138,7 +148,10 @@ def _may_be(device: HostDevice, hardware: Hardware, old: Identity) -> bool:
 def _computed(
     found: Sequence[HostDevice], sources: Mapping[str, _Source], expected: int
 ) -> Iterator[tuple[str, HostDevice]]:
-    """Yields the names that the devices of one set may have had."""
+    """Repeats the former naming rules, and yields the names that a set's devices may have had.
+
+    ``expected`` is the number of such devices that were published.
+    """
     plain = []
     for device in found:
         hardware, kernel_name, literal = sources[device.name]

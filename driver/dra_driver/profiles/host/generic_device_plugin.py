@@ -53,7 +53,10 @@ def sets(devices: object) -> list[tuple[str, object]]:
 
 
 def _known(value: object, keys: Sequence[str], where: str = "") -> dict[str, Any]:
-    """The plugin ignores unknown keys. Here a typing mistake must not widen what is offered."""
+    """Returns ``value`` if it is a mapping with no unknown keys. Raises ValueError otherwise.
+
+    The plugin ignores unknown keys. Here, a typing mistake must not widen what is offered.
+    """
     if not isinstance(value, dict):
         raise ValueError(f"{where}{value!r} must be a mapping with the keys {', '.join(keys)}")  # noqa: TRY004
     for key in value:
@@ -100,12 +103,12 @@ def _path(item: dict[str, Any]) -> fields.GroupPath:
 
 
 def pattern(path: str) -> str:
-    """Returns a pattern of Go as one of Python."""
+    """Converts a glob pattern from Go's syntax to Python's."""
     return re.sub(r"\\(.)", lambda match: escape(match[1]), path.strip().replace("[^", "[!"))
 
 
 def usb(item: dict[str, Any]) -> dict[str, str]:
-    """Returns an item of the plugin's ``usb`` as one of a set. The plugin has no wildcards."""
+    """Converts an item of the plugin's ``usb`` list to a set's pattern, without wildcards."""
     _known(item, USB_KEYS, "usb: ")
     texts = {key: escape(str(value)) for key, value in item.items() if value not in (None, "")}
     for key in ("vendor", "product"):

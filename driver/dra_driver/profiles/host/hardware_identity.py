@@ -1,4 +1,4 @@
-"""Says which hardware a device node leads to, in terms that the kernel does not reuse.
+"""Identifies the hardware behind a device node, its "owner", by values that are never reused.
 
 The kernel gives a new device the lowest free number. So ttyUSB0, sdb, 188:0 and IOMMU group 12 can
 each stand for other hardware after a replug or a reboot.
@@ -22,7 +22,10 @@ _DISK_IDS: Final = ("dm/uuid", "serial", "device/cid")
 
 
 class Owner(NamedTuple):
-    """The hardware behind a node, and which ``part`` of it the node is."""
+    """The hardware behind a node, and which ``part`` of it the node is.
+
+    ``ids`` is ``vendor:product``, and ``place`` is the USB port or PCI address.
+    """
 
     ids: str
     serial: str
@@ -43,7 +46,7 @@ class Owner(NamedTuple):
 
 
 def of(machine: Machine, node: Node) -> Owner | None:
-    """Returns None if sysfs does not have the node, or the node goes while it is read."""
+    """Returns a node's hardware, or None if sysfs lacks the node or loses it meanwhile."""
     if node.sysfs is None:
         return None
     functions = machine.vfio_functions(node.path)
@@ -58,12 +61,13 @@ def of(machine: Machine, node: Node) -> Owner | None:
 
 
 def whole(hardware: Hardware, part: str = "") -> Owner:
+    """Returns the identity of a USB or PCI device, or of one ``part`` of it."""
     ids = hardware.vendor and f"{hardware.vendor}:{hardware.product}"
     return Owner(ids, hardware.serial, hardware.port or hardware.pci, part)
 
 
 def of_number(machine: Machine, number: Number) -> Owner | None:
-    """Returns None for a number that leads nowhere."""
+    """Returns the hardware that has a device number now, or None if the number is unused."""
     node = machine.node(number)
     return of(machine, node) if node else None
 
@@ -100,7 +104,11 @@ def mark(machine: Machine, node: Node) -> str:
 
 
 def _position(folder: Path) -> Iterator[str]:
-    """Yields where a SCSI device is on its controller. Hosts and ATA ports are counted anew."""
+    """Yields the components of a SCSI device's position on its controller.
+
+    The kernel's numbers of SCSI hosts and ATA ports can change. So the host is left out, and a port
+    is counted within its controller.
+    """
     for above in reversed(folder.parents):
         if _ATA_PORT.fullmatch(above.name):
             ports = (int(port.name[3:]) for port in above.parent.glob("ata[0-9]*"))
@@ -110,6 +118,7 @@ def _position(folder: Path) -> Iterator[str]:
 
 
 def _rank(machine: Machine, node: Node) -> str:
+    """Returns ``tty/N`` for the Nth serial port of a PCI card, or "" if it is not on PCI."""
     address = machine.hardware(node).pci
     for card in node.sysfs.parents if node.sysfs and address else ():
         if card.name == address:

@@ -1,7 +1,7 @@
 """Remembers which hardware each published name stood for, also across restarts.
 
-So a name stays with its hardware. A name also disappears when the configuration changes: only the
-hardware can tell whether a device was unplugged.
+This keeps a name with its hardware. It also shows why a name has disappeared: either the device was
+unplugged, or only the configuration has changed.
 """
 
 from __future__ import annotations
@@ -31,11 +31,14 @@ _ABSENT_MAX: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """A CDI name, and device nodes: the path of each, and what identifies its hardware.
+    """What the history stores for one device name. The field names are keys in the file.
 
-    A name without ``identity`` is not given again, because its hardware has another one.
-    ``owners`` has more about the hardware of each path. Releases up to 338e6bd did not store it.
-    ``platforms`` has the same for the devices of a board. Releases up to f5fa9a2 did not store it.
+    ``cdi`` is the CDI name, if any. ``nodes`` pairs each required path with the USB or PCI device
+    behind it. A name without ``identity`` is retired, because its hardware has another name.
+
+    ``owners`` identifies the hardware of each path more exactly; releases up to 338e6bd did not
+    store it. ``platforms`` does the same for platform devices; releases up to f5fa9a2 did not store
+    it.
     """
 
     cdi: str
@@ -46,7 +49,10 @@ class _Place:
 
     @property
     def key(self) -> object:
-        """Equal for one path and USB or PCI device. Partitions of a GPU have one first node."""
+        """A value that is equal for records with the same first path, hardware and partners.
+
+        A CDI device uses its name instead, because the partitions of a GPU share their first node.
+        """
         partners = self.identity.partners if self.identity else ()
         return self.cdi or (self.nodes[:1], partners)
 
@@ -66,7 +72,10 @@ class History:
         return {name: place.identity for name, place in self._merged(self._read()).items()}
 
     def _merged(self, stored: Mapping[str, _Place]) -> dict[str, _Place]:
-        """During a rolling update another instance writes the file, too."""
+        """Returns the records in memory, plus those that have changed in the file.
+
+        During a rolling update, another instance writes the file, too.
+        """
         theirs = {name: place for name, place in stored.items() if self._stored.get(name) != place}
         return {name: p for name, p in self._places.items() if name not in theirs} | theirs
 
@@ -121,6 +130,7 @@ class History:
         self._places = places | corrected
 
     def _has_moved(self, device: HostDevice, drivers: Mapping[str, str]) -> bool:
+        """Returns whether a platform device is new, or has another driver than was published."""
         if not device.wish.identity.platform:
             return False
         if device.name in drivers:
@@ -171,6 +181,7 @@ class History:
         return self._is_other(place) or not all(self._has(place, *node) for node in place.nodes)
 
     def _has(self, place: _Place, path: str, identity: str) -> bool:
+        """Returns whether a recorded path still leads to a device node."""
         if identity != _ANY:
             return bool(self._nodes(path))
         # For earlier releases /dev/snd was a device also without a card. Its pods stay.
@@ -223,7 +234,10 @@ class History:
         return "/".join((found.vendor, found.product, found.serial, found.port, found.pci))
 
     def _read(self) -> dict[str, _Place]:
-        """A damaged file is written anew. Until then, no device is known as gone."""
+        """Returns the stored records, or none if the file is missing, damaged or too new.
+
+        A damaged file is written again. Until then, no device counts as unplugged.
+        """
         try:
             devices = state_files.read(self._path, _VERSION)["devices"]
             return {name: _place_of(item) for name, item in devices.items()}

@@ -42,7 +42,7 @@ class Node:
 
     @property
     def number(self) -> Number:
-        """Equal for all paths of one device of the kernel."""
+        """The device number, which is equal for all paths to one kernel device."""
         return self.kind, self.major, self.minor
 
 
@@ -94,6 +94,7 @@ class Machine:
         return [(path, nodes) for path, nodes in matches if nodes]
 
     def _content(self, path: str) -> tuple[Node, ...]:
+        """Returns the device nodes that one matching path stands for."""
         nodes = tuple(self._nodes(self._dev / path.removeprefix("/dev/")))
         if all(COMMON.fullmatch(node.path) for node in nodes) and self.is_folder(path):
             return tuple(dict.fromkeys(self.links(path).values()))
@@ -208,6 +209,7 @@ class Machine:
         return self._sys / "bus/usb/devices" / port
 
     def hardware(self, node: Node) -> Hardware:
+        """Returns the nearest USB or PCI device above a node. Without one, only the driver."""
         if node.sysfs is None:
             return Hardware()
         driver = _driver(node.sysfs)
@@ -233,7 +235,10 @@ def interface_drivers(folder: Path) -> list[str]:
 
 
 def role(node: Node) -> str:
-    """Returns what tells a node from the others of its hardware, whatever its number is today."""
+    """Returns what distinguishes a node from others of the same hardware, across renumbering.
+
+    It consists of the USB interface, the node's name without its number, and its position.
+    """
     folder = node.sysfs or Path()
     interface = re.findall(r"/\d+-[\d.]+(:\d+\.\d+)/", str(folder))[-1:]
     stem = _ENUMERATED.sub("", node.path.rpartition("/")[2], count=1)
@@ -310,6 +315,7 @@ def _driver(folder: Path | None) -> str:
 
 
 def link_name(path: Path) -> str:
+    """Returns the last component of a symbolic link's target, or "" if there is no link."""
     try:
         return path.readlink().name
     except OSError:
@@ -317,6 +323,7 @@ def link_name(path: Path) -> str:
 
 
 def text(path: Path) -> str:
+    """Returns the content of a sysfs attribute, or "" if it cannot be read."""
     try:
         return path.read_text(errors="replace").strip()
     except OSError:
@@ -329,5 +336,6 @@ def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
 
 
 def _natural_order(path: Path) -> list[str | int]:
+    """A sort key that puts ttyUSB2 before ttyUSB10."""
     parts = re.split(r"(\d+)", str(path))
     return [int(part) if index % 2 else part for index, part in enumerate(parts)]

@@ -1,4 +1,4 @@
-"""Gives devices their names, and the same name to the same hardware ever after.
+"""Assigns device names, so that the same hardware always keeps its name.
 
 A new device is named after its set and its own identity, never after its neighbours or its position
 in a list. From then on the name is reserved for that hardware, also while it is unplugged.
@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 from dra_driver.profiles.host import platform_devices
 from dra_driver.profiles.host.machine import Hardware
 
-#: Leaves room for the suffix of a copy (see driver) in the 63 characters of a device name.
+#: The longest name. It leaves room for a copy's suffix, ``-share-N``, within 63 characters.
 _NAME_MAX: Final = 52
 #: Up to this length, the name of a set survives when that of its device is shortened.
 _SHORT_SET: Final = 24
@@ -54,12 +54,12 @@ class Identity:
 
     @property
     def key(self) -> str:
-        """What tells it from the other devices in its place."""
+        """The most stable value that distinguishes it from others at its port or address."""
         return self.platform or self.mark or self.role
 
     @property
     def part(self) -> str:
-        """How ``partners`` refers to it."""
+        """The text by which another identity's ``partners`` refers to this one."""
         return f"{self.place}/{self.serial}/{self.role}"
 
 
@@ -80,10 +80,12 @@ class Wish:
 
 
 def is_real_serial(serial: str) -> bool:
+    """Returns whether a serial number looks unique, unlike a default such as 0001."""
     return len(set(serial)) >= _CHARACTERS_MIN
 
 
 def name_of(prefix: str, label: str) -> str:
+    """Joins a set's name and a label to a valid device name. A long one ends in a hash."""
     text = re.sub(r"[^a-z0-9]+", "-", label.lower()).strip("-")
     name = f"{prefix}-{text}" if text else prefix
     if len(name) <= _NAME_MAX:
@@ -97,7 +99,10 @@ def _digest(text: str) -> str:
 
 
 def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list[str]:
-    """Returns a name for each wish. ``known`` has the names that were ever given; None: retired."""
+    """Returns a name for each device, in order: the one that it had before, or else a new one.
+
+    ``known`` maps each name in the history to its hardware, or to None if it is retired.
+    """
     known = _with_normal_forms(_with_swaps(wishes, known))
     wishes = [replace(wish, identity=_normal_form(wish.identity)) for wish in wishes]
     known = _with_platforms(wishes, _with_marks(wishes, known))
@@ -135,7 +140,11 @@ def _normal_form(identity: Identity) -> Identity:
 
 
 def _with_normal_forms(known: Mapping[str, Identity | None]) -> Mapping[str, Identity | None]:
-    """0.2.0 named a serial port anew after a kernel update. The name that was seen last counts."""
+    """Returns the history with platform positions in their kernel-independent form.
+
+    0.2.0 renamed a serial port after a kernel update. Of its two names, the one that was seen last
+    is kept, and the other is retired.
+    """
     result = dict(known)
     last_was_normal: dict[tuple[str, str], bool] = {}
     for name, old in reversed(list(known.items())):
@@ -151,7 +160,10 @@ def _with_normal_forms(known: Mapping[str, Identity | None]) -> Mapping[str, Ide
 def _with_swaps(
     wishes: Sequence[Wish], known: Mapping[str, Identity | None]
 ) -> Mapping[str, Identity | None]:
-    """A group gets the name that its hardware had last, in whichever order of the nodes."""
+    """Returns the history, updated for groups whose nodes have changed places.
+
+    Such a group keeps the name that its hardware had last. Its other names are retired.
+    """
     result = dict(known)
     for wish in wishes:
         if not wish.swapped:
@@ -166,6 +178,7 @@ def _with_swaps(
 
 
 def _unordered(identity: Identity) -> tuple[str, ...]:
+    """Returns a key for a group's identity that ignores the order of the parts in its ``key``."""
     parts = sorted(_normal_form(identity).key.split())
     return identity.set, identity.ids, identity.serial, identity.place, *parts
 
@@ -173,7 +186,10 @@ def _unordered(identity: Identity) -> tuple[str, ...]:
 def _with_marks(
     wishes: Sequence[Wish], known: Mapping[str, Identity | None]
 ) -> Mapping[str, Identity | None]:
-    """Earlier releases stored no marks. Such a name goes to the hardware that has its role now."""
+    """Returns the history with the ``mark`` filled in, which earlier releases did not store.
+
+    A name without a mark goes to the hardware that has its role now.
+    """
     result = dict(known)
     plain = {name: old for name, old in known.items() if old and not old.mark}
     marked = [old for old in known.values() if old and old.mark]
@@ -196,7 +212,10 @@ def _with_marks(
 def _with_platforms(
     wishes: Sequence[Wish], known: Mapping[str, Identity | None]
 ) -> Mapping[str, Identity | None]:
-    """Earlier releases knew the devices of a board by path. A name goes to what is there now."""
+    """Returns the history with the ``platform`` filled in, which earlier releases did not store.
+
+    They knew a platform device by its path, so the name goes to the hardware that is there now.
+    """
     result = dict(known)
     plain = {name: old for name, old in known.items() if old and not old.platform}
     placed = {(old.set, old.platform) for old in known.values() if old}
@@ -219,7 +238,7 @@ def _sorted(items: Mapping[_T, object], path: Callable[[_T], str]) -> list[_T]:
 
 
 def _former(wish: Wish, candidates: Mapping[str, Identity]) -> dict[str, Identity]:
-    """Returns the names that this hardware had: in this place, or else in its only other one."""
+    """Returns this hardware's former names: at this port or address, or at its only other one."""
     new = wish.identity
     same = {
         n: i
@@ -237,9 +256,9 @@ def _same_ids(old: Identity, wish: Wish) -> bool:
 
 
 def _is_whole(old: Identity | None, wish: Wish) -> bool:
-    """Returns whether the name was that of the same hardware, as a whole where now it is a part.
+    """Returns whether a reserved name can pass between a whole device and one of its parts.
 
-    Or the other way round, as when a set changes from ``nodes`` to ``usb``.
+    That happens, for example, when a set changes from ``nodes`` to ``usb``.
     """
     new = wish.identity
     if old is None or (old.role and new.role) or (old.set, old.serial) != (new.set, new.serial):
@@ -248,6 +267,7 @@ def _is_whole(old: Identity | None, wish: Wish) -> bool:
 
 
 def _choices(wish: Wish) -> Iterator[str]:
+    """Yields possible names for a new device, the most readable first, without end."""
     identity = wish.identity
     yield name_of(identity.set, wish.label)
     yield name_of(identity.set, identity.place or identity.path.rpartition("/")[2])

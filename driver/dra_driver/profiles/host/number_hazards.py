@@ -1,4 +1,8 @@
-"""Decides what follows if a claim has nodes that are not, or no longer, those of its device."""
+"""Decides what to evict or withhold when a claim's device numbers no longer match its devices.
+
+If the kernel has reused a number for other hardware, the claim's pods are evicted. If the hardware
+is the same but now belongs to another exclusive device, that device is withheld.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from dra_driver.profiles.host.scans import Scan
 
 @dataclass(frozen=True, slots=True)
 class Hazards:
-    """Devices are given by name; times are on the monotonic clock."""
+    """The devices to taint or withhold, by name. Times are on the monotonic clock."""
 
     #: Devices whose pods can reach other hardware: why, and when the pods are to be evicted.
     reasons: dict[str, str] = field(default_factory=dict)
@@ -29,7 +33,10 @@ def find(
     current: Callable[[str], HostDevice | None],
     grace: Callable[[str], float],
 ) -> Hazards:
-    """``current`` returns the present device of a name, and ``grace`` its time until eviction."""
+    """Compares the device numbers of all prepared claims with a scan.
+
+    ``current`` returns the present device for a name, and ``grace`` its seconds until eviction.
+    """
     found = Hazards()
     for uid, holding in holdings.items():
         for reuse in holding.reused:

@@ -16,7 +16,9 @@ from dra_driver.profiles.host.sets import DeviceSet
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """``instead`` maps each withheld device to the one that has its hardware.
+    """The devices to publish, and why others are withheld.
+
+    ``instead`` maps each withheld device to the one that has its hardware.
 
     ``problems`` are mistakes in the sets. ``notes`` say where a default set gives way, and where
     two devices lead to the same hardware by different nodes.
@@ -29,9 +31,10 @@ class Offer:
 
 
 def offer(found: Sequence[HostDevice]) -> Offer:
-    """Of two devices with a node in common, one is withheld, unless both are shared.
+    """Selects the devices to publish, withholding those that overlap or cannot be used.
 
-    A PCI device that is both in a CDI spec and in /dev is offered as the CDI device alone.
+    Of two devices with a node in common, one is normally withheld, unless both are shared. A PCI
+    device that is both in a CDI spec and in /dev is offered only as the CDI device.
     """
     result = Offer([])
     with_spec = {device.hardware.pci for device in found if device.cdi} - {""}
@@ -58,7 +61,10 @@ def offer(found: Sequence[HostDevice]) -> Offer:
 
 
 def _same_hardware(offered: Sequence[HostDevice]) -> dict[str, str]:
-    """Finds nodes that reach another device, as the raw node of a stick reaches its serial port."""
+    """Returns a note for each set whose hardware another device reaches by a different node.
+
+    For example, the raw USB node of a stick also reaches its serial port.
+    """
     nodes = [(d, n) for d in offered for n in d.nodes if n.sysfs and n.number in d.own]
     wider: defaultdict[Path | None, list[tuple[HostDevice, Node]]] = defaultdict(list)
     for device, node in nodes:
@@ -81,7 +87,7 @@ def _same_hardware(offered: Sequence[HostDevice]) -> dict[str, str]:
 
 
 def _reach(node: Node) -> Path | None:
-    """Returns the folder in sysfs that has the other nodes of what this node gives access to."""
+    """Returns the sysfs folder of the other nodes to which this node gives access, if any."""
     kind, folder = subsystem(node), node.sysfs
     if folder and kind in ("scsi_generic", "bsg"):
         return folder.parents[1]
@@ -91,13 +97,14 @@ def _reach(node: Node) -> Path | None:
 
 
 def _precedence(device: HostDevice) -> tuple[bool, bool]:
-    """The user's sets come first, and of those the ones that name the device exactly."""
+    """A sort key that puts the user's sets first, and among them those without wildcards."""
     origin = device.origin
     patterns = (*origin.nodes, *(path.path for path in origin.group), origin.cdi)
     return origin.is_default, any(map(has_magic, patterns))
 
 
 def _clash(key: object, first: HostDevice, second: HostDevice) -> bool:
+    """Returns whether two devices conflict over ``key``, a device number or CDI name of both."""
     if first.cdi and second.cdi and first.cdi != second.cdi:
         # Partitions of a GPU have nodes in common. The device "all" has those of each GPU.
         nested = first.own < second.own or second.own < first.own
@@ -115,7 +122,7 @@ def _settle(result: Offer, device: HostDevice, other: HostDevice, path: str) -> 
     if mine.is_default:
         result.notes[subject] = f"{where}, so this default set does not offer {device.name}"
     elif (mine.group or theirs.group) and not (mine.exclusive and theirs.exclusive):
-        # As in the plugin's own example, which has /dev/snd for many pods and each card for one.
+        # generic-device-plugin's example offers /dev/snd for many pods and each card for one.
         result.problems[subject] = (
             f"{where}, so two pods can get it at the same time; remove it from one of the sets"
         )
@@ -136,7 +143,7 @@ def _settle(result: Offer, device: HostDevice, other: HostDevice, path: str) -> 
 def without_devices(
     machine: Machine, sets: Sequence[DeviceSet], found: Sequence[HostDevice]
 ) -> dict[str, str]:
-    """Says of each of the user's sets that finds nothing what it has looked for."""
+    """Returns a message for each of the user's sets that finds no device."""
     have = {device.origin.name for device in found}
     wanted: defaultdict[str, list[str]] = defaultdict(list)
     for origin in sets:
@@ -146,6 +153,7 @@ def without_devices(
 
 
 def _missing(machine: Machine, origin: DeviceSet) -> Iterator[str]:
+    """Yields descriptions of what a set has looked for in vain."""
     paths = (*origin.nodes, *origin.together, *origin.companions, *(p.path for p in origin.group))
     yield from (path for path in paths if not machine.matches(path))
     if all(map(machine.matches, origin.companions)):

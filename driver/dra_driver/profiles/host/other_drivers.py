@@ -1,4 +1,4 @@
-"""Withholds the devices of sets that yield, while another DRA driver on the node has them."""
+"""Withholds hardware that another DRA driver publishes, for sets with ``yieldToOtherDrivers``."""
 
 from __future__ import annotations
 

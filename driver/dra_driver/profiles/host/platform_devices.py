@@ -1,4 +1,4 @@
-"""Identifies the devices of a board, which have neither a USB port nor a PCI address.
+"""Identifies a board's built-in devices, which have neither a USB port nor a PCI address.
 
 The kernel numbers their nodes in the order in which drivers get ready. The name of the platform
 device above a node, such as fb000000.gpu, comes from the firmware and is the same in each boot.
@@ -16,15 +16,15 @@ from dra_driver.profiles.host.machine import Node
 _BUSES: Final = ("platform", "amba")
 #: A device of the device tree that has registers is named after their address.
 _WITH_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}\.[a-z].*")
-#: An ID that the kernel has counted, as in hdmi-audio-codec.3.auto.
+#: An ID that the kernel assigns in the order of discovery, as in hdmi-audio-codec.3.auto.
 _COUNTED: Final = re.compile(r"\.\d+\.auto$")
-#: It holds the legacy serial ports that no other device has claimed. Their names are fixed.
+#: The parent of legacy serial ports that no other device has claimed. Their names are fixed.
 _LEGACY_PORTS: Final = "serial8250"
 #: A chip on I2C (10-0036) or SPI (spi0.1). Its address is fixed; the number of its bus is not.
 _CHIP: Final = re.compile(r"(?:\d+-|spi\d+\.)([0-9a-f]+)")
-#: A role drops the first number of a name, which in these is not the one that the kernel counts.
+#: ``machine.role`` drops a name's first number, but in these names the kernel assigns the last.
 _NUMBER_AT_END: Final = re.compile(r"/dev/(i2c|v4l-[a-z]+)")
-#: In the name of a bus behind an I2C multiplexer.
+#: The channel in the name of a bus behind an I2C multiplexer.
 _CHANNEL: Final = re.compile(r"\(chan_id (\d+)\)")
 #: Newer kernels put a controller and a port, fe201000.serial:0.0, between a UART and its node.
 _SERIAL_PORT: Final = re.compile(r"(?<!\S)([0-9a-f]{4,}\.[a-z][^/ ]*):\d+\.\d+(?=/)")
@@ -47,9 +47,9 @@ def position(node: Node) -> str:
 
 
 def normal_form(positions: str) -> str:
-    """Returns results of :func:`position`, joined by spaces, as they are on every kernel.
+    """Returns space-separated results of :func:`position` in a kernel-independent form.
 
-    It is only for comparisons. Files have the positions themselves, which 0.2.0 expects there.
+    Use it only for comparisons. State files store the original positions, which 0.2.0 expects.
     """
     return _SERIAL_PORT.sub(r"\1", positions)
 
@@ -66,6 +66,7 @@ def _is_platform_device(folder: Path) -> bool:
 
 
 def _address(folder: Path) -> str:
+    """Returns the channel of an I2C multiplexer, the address of an I2C or SPI chip, or ""."""
     if folder.name.startswith("i2c-"):
         match = _CHANNEL.search(sysfs.text(folder / "name"))
     else:

@@ -1,4 +1,4 @@
-"""Looks at the machine once for each change, however many claims need the result."""
+"""Scans the machine once for each change, however many claims need the result."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _STORAGE: Final = {"usb-storage", "uas"}
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """The devices by name. Those in ``settling`` were just plugged in, and may get more nodes."""
+    """The result of one scan: the devices by name, and the hardware behind each device number.
+
+    The devices in ``settling`` were just plugged in, and may get more nodes.
+    """
 
     began: float
     devices: Mapping[str, HostDevice]
@@ -47,7 +50,7 @@ class Alarm:
 
 
 class Scans:
-    """``find`` returns the devices of the machine. Thread-safe."""
+    """Runs scans and caches the last one. ``find`` returns the machine's devices. Thread-safe."""
 
     def __init__(
         self, machine: Machine, find: Callable[[], Sequence[HostDevice]], clock: Callable[[], float]
@@ -98,6 +101,7 @@ class Scans:
         return self._last
 
     def _has_settled(self, key: tuple[str, str], device: HostDevice) -> bool:
+        """Returns whether a newly plugged USB device seems to have all its nodes."""
         now, folder = self._clock(), self._machine.usb_folder(device.hardware.port)
         first, nodes, since = self._seen.get(key, (now, (), now))
         since = since if nodes == device.nodes else now
@@ -120,6 +124,9 @@ class Scans:
 
 
 def _gets_more_nodes(device: HostDevice) -> bool:
-    """The raw node comes first. A set that gives only that one need not wait."""
+    """Returns whether this is a whole USB device, whose nodes appear one by one.
+
+    The raw USB node comes first, so a set that gives only that node need not wait.
+    """
     whole = bool(device.origin.usb and device.hardware.port and not device.wish.identity.role)
     return whole and set(device.origin.give) != {"usb"}

@@ -15,7 +15,7 @@ from dra_driver import api
 from dra_driver.profiles.host import fields, generic_device_plugin, yaml_text
 from dra_driver.profiles.host.fields import UNTIL_EVICTION, GroupPath, PciPattern, UsbPattern
 
-#: Offered without a configuration: none of them gives access to data of the host.
+#: The sets that apply without a configuration. None of them gives access to data of the host.
 DEFAULTS: Final = """\
 sets:
   fuse: {nodes: [/dev/fuse], shares: unlimited}
@@ -26,7 +26,7 @@ sets:
 DEFAULT_NAMES: Final = tuple(yaml_text.load(DEFAULTS)["sets"])
 #: The domain of generic-device-plugin, whose users need not change their pods.
 DOMAIN: Final = "devic.es"
-#: That of the name of an extended resource, without its domain.
+#: A set's name has the same limit as the name of an extended resource, without its domain.
 NAME_MAX: Final = 63
 #: Characters that stay at each end of a long error message.
 _MESSAGE_END: Final = 300
@@ -81,7 +81,7 @@ class Sets:
     sets: tuple[DeviceSet, ...]
     problems: Mapping[str, str] = field(default_factory=dict)
     domain: str = DOMAIN
-    #: What is valid, but probably not meant.
+    #: Warnings about settings that are valid, but probably not intended.
     notes: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -117,6 +117,7 @@ def parse(text: str) -> Sets:
 
 
 def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
+    """Parse the configured sets, and add the default sets that they do not replace."""
     given = _given(content)
     replaced = {name for name, _ in given}
     found = [
@@ -155,13 +156,14 @@ def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
 
 
 def _shortened(message: str) -> str:
-    """A message quotes a value, which can be most of the file."""
+    """Cuts the middle out of a long message, which may quote most of the file."""
     if len(message) <= 2 * _MESSAGE_END:
         return message
     return f"{message[:_MESSAGE_END]} … {message[-_MESSAGE_END:]}"
 
 
 def _content(text: str) -> dict[str, Any]:
+    """Parse the file, and check its top-level keys. Raises InvalidValue."""
     content = yaml_text.load(text)
     if content is None:
         return {}
@@ -187,7 +189,11 @@ def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
 
 
 def _switched(sets: Mapping[object, object]) -> Iterator[tuple[str, object]]:
-    """Applies the key ``enabled`` as the chart does, so that one file serves both."""
+    """Yields each set's name and settings, after applying ``enabled`` as the chart does.
+
+    So one file serves both. The settings are None for a disabled default set, and a ValueError if
+    ``enabled`` is invalid.
+    """
     for key, value in sets.items():
         name = str(key)
         if not isinstance(value, dict) or "enabled" not in value:

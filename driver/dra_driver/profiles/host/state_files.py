@@ -14,7 +14,7 @@ class NewerFile(api.DraError):
 
 
 def read(path: Path, known_version: int) -> Any:
-    """Returns None for a file that is missing or damaged. Raises NewerFile."""
+    """Returns a file's JSON content, or None if it is missing or damaged. Raises NewerFile."""
     try:
         content = json.loads(path.read_bytes())
     except (OSError, ValueError):

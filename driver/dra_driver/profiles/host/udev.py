@@ -11,11 +11,11 @@ from typing import Final
 
 from dra_driver import api
 
-#: libudev reads it. The rest of /run/udev has the socket that controls the daemon.
+#: The database that libudev reads. The rest of /run/udev has the daemon's control socket.
 DATABASE: Final = api.Mount("/run/udev/data", "/run/udev/data")
-#: Indexes by device number, and file systems that users of the host can fill.
+#: Folders to skip: indexes by device number, and file systems that users of the host can fill.
 _IGNORED: Final = {f"/dev/{n}" for n in ("char", "block", "shm", "mqueue", "hugepages", "pts")}
-#: The runtime makes these in each container.
+#: The container runtime creates these paths in each container.
 _OF_RUNTIME: Final = {f"/dev/{n}" for n in ("console", "ptmx", "stdin", "stdout", "stderr")}
 
 
@@ -28,6 +28,7 @@ def links(dev: Path) -> Mapping[str, Sequence[str]]:
 
 
 def _links_in(folder: str, on_host: str) -> Iterator[tuple[str, str]]:
+    """Yields each symbolic link below a folder and its target, both as paths on the host."""
     try:
         entries = list(os.scandir(folder))
     except OSError:  # udev removes a folder with its last link

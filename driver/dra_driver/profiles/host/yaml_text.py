@@ -1,4 +1,4 @@
-"""Reads YAML without two of its traps: USB IDs that become numbers, and keys that hide others."""
+"""Reads YAML so that USB IDs such as 0403 stay text, and duplicate keys are errors."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ import yaml
 from dra_core import input_limits
 from dra_driver import api
 
-#: Bytes of a file of device sets: what a ConfigMap can hold.
+#: The largest file of device sets in bytes, which is what a ConfigMap can hold.
 _MAX_SIZE: Final = 2**20
-#: What a copy from a web page or a chat brings along, and looks like YAML.
+#: Mistakes that come from pasting YAML from a web page or a chat, each with its hint.
 _STRAY: Final = {
     r"^```": "is a code fence of Markdown; remove it",
     r"^ *\t": "is indented with a tab; use spaces",
@@ -64,6 +64,7 @@ def load_all(text: str) -> list[Any]:
 
 
 def _stray(text: str) -> str:
+    """Returns a hint about the first copy-and-paste mistake, to append to an error; or ""."""
     for number, line in enumerate(text.splitlines(), start=1):
         for pattern, what in _STRAY.items():
             if re.search(pattern, line):
@@ -73,7 +74,7 @@ def _stray(text: str) -> str:
 
 def read(path: Path) -> str:
     """Returns the text of a file. Raises OSError and InvalidValue."""
-    # The limit is above that of the driver's memory, so a large file is not even read.
+    # Check the size first: reading up to the limit would exceed the driver's memory limit.
     if reason := input_limits.excess_size(path.stat().st_size):
         raise api.InvalidValue(reason)
     with path.open("rb") as file:
