@@ -212,6 +212,7 @@ class _KubeletPlugin:
     def _create_monitor(
         self, claims: ClaimController, report: Callable[[str, str], None]
     ) -> HealthMonitor | None:
+        """Returns a health monitor, or None if the vendor's driver has no ``health`` method."""
         driver = claims.driver
         node = self._node
         if not (isinstance(driver, HealthSource) and callable(driver.health)):
@@ -327,6 +328,7 @@ class _KubeletPlugin:
         )
 
         def repair() -> None:
+            """Restore deleted sockets, and run the main thread's other periodic checks."""
             self._metrics.calls.log_slow()
             if not registry.is_intact():  # without the socket the kubelet deregisters the driver
                 registration.registered.clear()

@@ -43,6 +43,7 @@ class ClusterPublisher:
         metrics.info.labels(settings.driver_name, "").set(1)
 
     def run(self) -> int:
+        """Create the vendor's driver, and publish until the stop. Returns the exit status."""
         s, lifetime = self._settings, self._lifetime
         api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
         context = Context(s.driver_name, None, None, lifetime.options, lifetime.refresh)
@@ -97,6 +98,7 @@ class ClusterPublisher:
         )
 
     def _pod(self) -> Mapping[str, str] | None:
+        """Returns a reference to this instance's pod for Events, or None if it is unknown."""
         namespace, uid = self._instance.namespace, self._settings.pod_uid
         if namespace is None or uid is None:
             return None
@@ -105,6 +107,7 @@ class ClusterPublisher:
 
 
 def _lease_check(lock: PublisherLock) -> list[CheckResult]:
+    """Returns the readiness check that some instance holds the Lease, if one is used."""
     if not isinstance(lock, LeaseLock):
         return []
     if holder := lock.election.holder:

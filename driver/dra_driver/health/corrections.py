@@ -1,4 +1,4 @@
-"""Makes a valid Health of whatever a driver returns for a device, so that no fault is hidden."""
+"""Turns whatever a driver returns for a device into a valid Health, so that no fault is hidden."""
 
 from __future__ import annotations
 
@@ -38,6 +38,7 @@ def corrected(given: object) -> tuple[Health, str]:
 
 
 def _among(given: object, known: tuple[str, ...]) -> Any:
+    """Returns the allowed name that matches, ignoring case and surrounding spaces, or None."""
     text = printable(given.value if isinstance(given, Enum) else given).strip().lower()
     return next((name for name in known if name.lower() == text), None)
 

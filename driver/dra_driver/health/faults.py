@@ -37,8 +37,9 @@ Key = tuple[str, str]
 
 @dataclass(slots=True)
 class _Fault:
-    #: What the taint is made of; None once it is lifted.
+    #: The report that gives the taint its effect and value; None once the taint is lifted.
     cause: Health | None
+    #: How often the device has failed again after a recovery.
     relapses: int = 0
     #: When the device was last tainted and published. Times are monotonic, and not stored.
     seen_at: float | None = None
@@ -47,7 +48,10 @@ class _Fault:
 
 
 class Faults:
-    """Not thread-safe. Errors of the file are logged, not raised."""
+    """Tracks which devices are tainted as unhealthy, across restarts.
+
+    It is not thread-safe. Errors in reading or writing the file are logged, not raised.
+    """
 
     def __init__(self, path: Path, recovery: float) -> None:
         self._path = path
@@ -60,7 +64,10 @@ class Faults:
         return {key: fault.cause for key, fault in self._faults.items() if fault.cause}
 
     def update(self, devices: Collection[Key], reports: Mapping[Key, Health], now: float) -> None:
-        """``devices`` are all that the driver has. One without a report keeps its taint."""
+        """Apply a health check: taint failed devices, lift the taints of recovered ones, and save.
+
+        ``devices`` are all of the driver's devices. One without a report keeps its taint.
+        """
         for key, health in reports.items():
             if health.state == UNHEALTHY and health.effect:
                 self._fail(key, health, now)
@@ -81,12 +88,15 @@ class Faults:
         self._write()
 
     def interrupt(self) -> None:
-        """Nothing is known of the time since the last report, so recoveries begin anew."""
+        """Restart all recovery times, because the health since the last report is unknown."""
         for fault in self._faults.values():
             fault.healthy_since = None
 
     def _fail(self, key: Key, health: Health, now: float) -> None:
-        """The value is that of the current fault. The effect never gets weaker."""
+        """Taint a device, or update its taint.
+
+        The taint's value follows the current fault, but its effect never gets weaker.
+        """
         fault = self._faults.setdefault(key, _Fault(None, relapses=-1))
         if fault.cause is None:
             fault.relapses += 1

@@ -27,11 +27,11 @@ from dra_driver.publishing.rules import forms
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between messages to the kubelet at most. It forgets a state after 30 seconds.
+#: The most seconds between messages to the kubelet, which forgets a state after 30 seconds.
 _REPEAT: Final = 10.0
 #: Seconds that the first pools wait for ``health()``.
 _START: Final = 3.0
-#: Seconds between two calls at least.
+#: The fewest seconds between two calls of ``health()``.
 _MIN_INTERVAL: Final = 0.1
 _NOT_REPORTED: Final = Health(UNKNOWN, "the driver does not report the health of this device")
 
@@ -76,6 +76,7 @@ class HealthMonitor:
         self._began: float | None = None
         #: Why the last call failed, or None if it did not.
         self._error: str | None = None
+        #: The names that were reported as unhealthy, but are in no pool.
         self._strays: list[str] = []
         #: The devices for which the last answer had a mistake.
         self._mistaken: set[Key] = set()
@@ -85,7 +86,7 @@ class HealthMonitor:
             metrics.device_health.labels(state).set_function(partial(self._count, state))
 
     def pools(self) -> Sequence[Pool]:
-        """Returns the driver's pools; the first ones only once their health is known."""
+        """Returns the driver's pools. The first success waits briefly for a health check."""
         try:
             self._pools = list(self._driver.pools())
             first, self._discovered = not self._discovered, True
@@ -97,6 +98,7 @@ class HealthMonitor:
         return self._pools
 
     def with_taints(self, pool: Pool) -> Pool:
+        """Returns the pool with a taint on each device that has a fault."""
         tainted = self._tainted
 
         def changed(device: Device) -> Device:
@@ -112,7 +114,7 @@ class HealthMonitor:
         return replace(pool, devices=tuple(map(changed, pool.devices)))
 
     def refresh(self) -> None:
-        """Ask the driver soon. Any thread may call this."""
+        """Request a health check soon. Any thread may call this."""
         self._wake.set()
 
     def stop(self) -> None:
@@ -133,7 +135,7 @@ class HealthMonitor:
                 self._stopping.wait(_MIN_INTERVAL)
 
     async def watch(self) -> AsyncIterator[Mapping[Key, Health]]:
-        """Yields the health of all devices: now, after each change, and again in time."""
+        """Yields the health of all devices: at once, after each change, and periodically."""
         loop, changed = asyncio.get_running_loop(), asyncio.Event()
         notify = partial(loop.call_soon_threadsafe, changed.set)
         self._watchers.add(notify)
@@ -153,6 +155,7 @@ class HealthMonitor:
                 notify()
 
     def _current(self) -> Mapping[Key, Health]:
+        """Returns the last check's result, or Unknown for all devices while a check hangs."""
         began = self._began
         if began is None or time.monotonic() < began + self._patience:
             return self._states
@@ -160,13 +163,15 @@ class HealthMonitor:
         return dict.fromkeys(self._states or self._keys(), hanging)
 
     def _count(self, state: str) -> int:
-        """Counts what the kubelet is told, which changes without a check when one hangs."""
+        """Counts the devices in a state, as the kubelet sees them, also while a check hangs."""
         return sum(health.state == state for health in self._current().values())
 
     def _keys(self) -> list[Key]:
+        """Returns the pool and name of each device that is in a pool or in a prepared claim."""
         return list(dict.fromkeys([*_keys(self._pools), *(d[1:] for d in self._prepared())]))
 
     def _check(self) -> None:
+        """Run one health check, and pass changes on to the publisher and the kubelet."""
         self._began = began = time.monotonic()
         states = self._ask()
         now, self._began = time.monotonic(), None
@@ -184,6 +189,7 @@ class HealthMonitor:
             self._notify()
 
     def _ask(self) -> dict[Key, Health]:
+        """Call the driver's ``health()``. If it fails, all devices are Unknown."""
         try:
             with self._calls.track("health"):
                 states = self._resolve(self._driver.health())
@@ -239,6 +245,7 @@ class HealthMonitor:
             self._report("InvalidHealth", f"health() has a mistake for device {listed(new, 1)}")
 
     def _announce(self, states: Mapping[Key, Health], new_faults: Collection[Key]) -> None:
+        """Log and record an Event for each device that has become unhealthy or has a new fault."""
         for (pool, device), health in states.items():
             if health.state != UNHEALTHY:
                 continue
@@ -253,7 +260,7 @@ class HealthMonitor:
 
 
 def _keys(pools: Iterable[Any]) -> list[Key]:
-    """Leaves out what is no pool or device; the publisher reports that."""
+    """Returns each device's pool and name. Skips malformed objects, which the publisher reports."""
     return [
         (str(pool.name), str(device.name))
         for pool in pools

@@ -25,7 +25,7 @@ Stamp = tuple[int, int, int]
 
 
 def stamp(path: str | Path) -> Stamp | None:
-    """Returns None if nothing has this path. Raises OSError if that cannot be found out."""
+    """Returns a file's inode, size and ctime, or None if it does not exist. Raises OSError."""
     try:
         found = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -34,7 +34,7 @@ def stamp(path: str | Path) -> Stamp | None:
 
 
 def read_regular(path: str | Path) -> bytes:
-    """Read a file. Raises OSError; with EISDIR for a folder, and for a FIFO, which would block."""
+    """Read a regular file. Raises OSError, with EISDIR for anything else: a FIFO would block."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         found = os.fstat(descriptor)
@@ -88,6 +88,10 @@ def write_atomically(
 
 
 def _create_locked(path: str, mode: int) -> int:
+    """Create and lock a new file, and return its descriptor.
+
+    It tries again if :func:`remove_abandoned` deletes the file before it is locked.
+    """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     while True:
         try:
@@ -179,6 +183,7 @@ class FileLock:
         os.close(held)
 
     def _is_current(self, descriptor: int) -> bool:
+        """Returns whether the lock's path still refers to this open file."""
         try:
             return os.path.samestat(os.fstat(descriptor), self._path.stat())
         except OSError:
@@ -186,6 +191,7 @@ class FileLock:
 
 
 def _lock(path: Path) -> int | None:
+    """Lock a file and return its descriptor, or None if somebody else holds the lock."""
     while True:
         try:
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -108,6 +108,7 @@ class Sysfs:
         return {NUMA_NODE: (node, *self._nearest(node))}
 
     def _nearest(self, node: int) -> list[int]:
+        """Returns the other NUMA nodes at the smallest distance, unless on another socket."""
         distances = self._text(f"devices/system/node/node{node}/distance").split()
         if node >= len(distances) or not all(d.isdecimal() for d in distances):
             return []

@@ -112,6 +112,8 @@ class Settings:
 
 
 class _Help(help_pages.Command):
+    """The command, with the options of each profile at the end of its help."""
+
     def __init__(self, profiles: Profiles, **kwargs: Any) -> None:
         super().__init__(**kwargs)
         self._profiles = profiles
@@ -252,6 +254,7 @@ def _settings(
     admission_policy: bool,
     **others: Any,
 ) -> Settings | int:
+    """Validate the parsed flags. With ``--admission-policy``, print the policy and return 0."""
     if profile is None:
         raise InvalidValue(f"--profile is missing; use one of: {', '.join(profiles.names())}")
     chosen = profiles.get(profile)
@@ -299,6 +302,7 @@ def _admission_policy(name: str, profile: Profile, driver: DriverName) -> str:
 
 
 def _check_combination(*, no_node: bool) -> None:
+    """Raise InvalidValue for a setting that conflicts with ``--no-node``, or requires it."""
     context = click.get_current_context()
     has_flag = context.get_parameter_source("no_node") is ParameterSource.COMMANDLINE
     for name in _ON_NODE if no_node else _WITHOUT_NODE:
@@ -396,6 +400,7 @@ def _pairs(items: Sequence[str]) -> dict[str, str]:
 
 
 def _options(name: str, profile: Profile, given: Mapping[str, str]) -> Mapping[str, str]:
+    """Returns a validated value for each of the profile's options, with defaults filled in."""
     known = {option.name: option for option in profile.OPTIONS}
     for key in given:
         if key not in known:

@@ -34,6 +34,7 @@ def enable_tracebacks() -> None:
         return
 
     def call_keeping(numbers: Iterable[int], function: Callable[[], object]) -> None:
+        """Call ``function``, and then restore the handlers of these signals."""
         kept = {number: ctypes.create_string_buffer(_SIGACTION_SIZE) for number in numbers}
         for number, action in kept.items():
             sigaction(number, None, action)
@@ -47,6 +48,6 @@ def enable_tracebacks() -> None:
 
     @atexit.register
     def keep_handlers_of_libraries() -> None:
-        """Python would reset them when it shuts down, although a library's threads still run."""
+        """Stop Python from resetting a library's handlers at exit, while its threads still run."""
         if taken := [number for number in _SIGNALS if handler_of(number) != own_handler]:
             call_keeping(taken, faulthandler.disable)

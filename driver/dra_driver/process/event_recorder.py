@@ -39,6 +39,7 @@ class EventRecorder:
         self._clock = clock
         self._sent_at: dict[tuple[str, str], float] = {}
         self._limit = TokenBucket(BURST, 1 / INTERVAL, clock)
+        #: The text of each unsolved problem, by reason and subject.
         self._recorded: dict[tuple[str, str], str] = {}
         self._waiting: dict[tuple[str, str], str] = {}
         self._logged: dict[tuple[str, str], Mapping[str, str]] = {}
@@ -84,6 +85,7 @@ class EventRecorder:
                 self._waiting[key] = self._recorded[key]
 
     def flush(self) -> None:
+        """Send as many of the waiting Events as the rate limit allows."""
         due = list(self._waiting.items())[: int(self._limit.available())]
         if not due:
             return

@@ -37,6 +37,7 @@ PROFILE_EXAMPLES: Final = """
 
 
 def parameters(profile: str | None) -> list[click.Parameter]:
+    """Returns the driver's own flags. ``profile`` is the default of ``--profile``."""
     return [
         flag(
             "--profile",

@@ -52,6 +52,7 @@ class Lifetime:
         self._at_shutdown: list[Callable[[], object]] = []
 
     def create_driver(self, context: Context) -> PoolSource:
+        """Call the vendor's constructor, and check the driver's methods. Raises InvalidValue."""
         self._context = replace(
             context,
             start_thread=lambda name, work: self._vendor_threads.append(self.thread(name, work)),
@@ -111,6 +112,7 @@ class Lifetime:
                 _log.exception("function of at_shutdown() failed")
 
     def end(self) -> int:
+        """Shut down, and return the exit status of the process."""
         self.shut_down()
         _log.info("driver stopped", driver=self._settings.driver_name)
         return 1 if self.failed else 0
@@ -133,6 +135,7 @@ class Lifetime:
     def serve_probes(
         self, stack: ExitStack, metrics: Metrics, *, alive: Check, ready: Check
     ) -> None:
+        """Serve the probes and metrics until ``stack`` closes, if ``--http-address`` is set."""
         if self._settings.http_address is None:
             return
         checks = {"/healthz": alive, "/readyz": ready}

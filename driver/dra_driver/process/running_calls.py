@@ -83,9 +83,9 @@ def _stack_of(thread: int) -> str:
 
 
 def format_stack(frames: Sequence[tuple[FrameType, int]]) -> str:
-    """Says where a call is, given its frames and line numbers from the outermost on.
+    """Formats frames and their line numbers, the outermost first, for the log.
 
-    Variables and source text are left out: they may be credentials.
+    Variables and source text are left out, because they may contain credentials.
     """
     return "\n".join(
         f'File "{frame.f_code.co_filename}", line {number}, in {frame.f_code.co_name}'
