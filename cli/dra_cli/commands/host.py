@@ -136,7 +136,7 @@ def list_devices(
     offer = offers.offer(present)
     for device in offer.devices:
         paths = containers.paths(device, found.sets)
-        shares = device.origin.shares
+        shares = device.device_set.shares
         model = device.hardware.model or device.hardware.driver
         rows.append((device.name, str(shares or "unlimited"), device.cdi or " ".join(paths), model))
     terminal.lines(terminal.table(rows[no_headers:]))

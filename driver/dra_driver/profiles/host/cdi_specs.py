@@ -18,7 +18,7 @@ import yaml
 
 #: Kubelet plugins, among them this driver, start a spec's kind with this for the devices that they
 #: allocate themselves.
-OF_PLUGINS: Final = "k8s."
+DRA_KIND_PREFIX: Final = "k8s."
 #: By convention, this name in a spec stands for all its devices together.
 _ALL: Final = "all"
 _PARSERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
@@ -56,7 +56,7 @@ class CdiSpecs:
 
     def __init__(self, folders: Sequence[Path] = ()) -> None:
         self._folders = folders
-        self._known: dict[Path, _Spec] = {}
+        self._cache: dict[Path, _Spec] = {}
 
     def files(self) -> list[Path]:
         return [path for folder in self._folders for path in _files(folder)]
@@ -68,16 +68,19 @@ class CdiSpecs:
         """
         kind, _, pattern = wanted.partition("=")
         specs = self._specs()
-        named: dict[str, tuple[str, ...]] = {}
+        paths_by_name: dict[str, tuple[str, ...]] = {}
         for spec in specs.values():
-            named |= spec.devices if spec.kind == kind else {}
-        for refused, name in _repeated(specs):
-            if refused == kind:
-                named.pop(name, None)
-        together = named.pop(_ALL, None)
+            if spec.kind == kind:
+                paths_by_name |= spec.devices
+        for duplicate_kind, name in _duplicates(specs):
+            if duplicate_kind == kind:
+                paths_by_name.pop(name, None)
+        paths_of_all = paths_by_name.pop(_ALL, None)
         if pattern == _ALL:
-            return [] if together is None else [CdiDevice(kind, (_ALL,), together, (*named,))]
-        return [d for d in _devices(kind, named) if fnmatch.filter(d.names, pattern)]
+            if paths_of_all is None:
+                return []
+            return [CdiDevice(kind, (_ALL,), paths_of_all, contains=tuple(paths_by_name))]
+        return [d for d in _devices(kind, paths_by_name) if fnmatch.filter(d.names, pattern)]
 
     def problems(self) -> dict[str, str]:
         """Returns an error message for each CDI spec that container runtimes cannot use."""
@@ -85,7 +88,7 @@ class CdiSpecs:
         repeated = {
             f"CDI spec {path}": f"has the same devices as {other}, so container runtimes "
             "refuse them; remove them from the outdated file, or that file if it has no others"
-            for other, path in _repeated(specs).values()
+            for other, path in _duplicates(specs).values()
         }
         return repeated | {
             f"CDI spec {path}": f"{spec.problem}; generate the file again, or remove it"
@@ -95,15 +98,15 @@ class CdiSpecs:
 
     def _specs(self) -> dict[Path, _Spec]:
         """Returns all specs. Only changed files are parsed again, because parsing YAML is slow."""
-        found = {}
+        specs = {}
         for path in self.files():
             with contextlib.suppress(FileNotFoundError):
                 status = path.stat()
                 state = status.st_ino, status.st_size, status.st_mtime_ns
-                known = self._known.get(path)
-                found[path] = known if known and known.state == state else _read(path, state)
-        self._known = found
-        return found
+                cached = self._cache.get(path)
+                specs[path] = cached if cached and cached.state == state else _read(path, state)
+        self._cache = specs
+        return specs
 
 
 def _files(folder: Path) -> list[Path]:
@@ -111,22 +114,22 @@ def _files(folder: Path) -> list[Path]:
         paths = sorted(folder.iterdir())
     except OSError:
         return []
-    return [p for p in paths if p.suffix in _PARSERS and not p.name.startswith(OF_PLUGINS)]
+    return [p for p in paths if p.suffix in _PARSERS and not p.name.startswith(DRA_KIND_PREFIX)]
 
 
-def _repeated(specs: Mapping[Path, _Spec]) -> dict[tuple[str, str], tuple[Path, Path]]:
+def _duplicates(specs: Mapping[Path, _Spec]) -> dict[tuple[str, str], tuple[Path, Path]]:
     """Find CDI devices that two spec files in the same folder both define.
 
     Maps the CDI kind and name of each such device to the two files.
     """
-    found: dict[tuple[str, str], tuple[Path, Path]] = {}
-    seen: dict[tuple[Path, str, str], Path] = {}
+    duplicates: dict[tuple[str, str], tuple[Path, Path]] = {}
+    first_files: dict[tuple[Path, str, str], Path] = {}
     for path, spec in specs.items():
         for name in spec.devices:
-            first = seen.setdefault((path.parent, spec.kind, name), path)
+            first = first_files.setdefault((path.parent, spec.kind, name), path)
             if first != path:
-                found[spec.kind, name] = first, path
-    return found
+                duplicates[spec.kind, name] = first, path
+    return duplicates
 
 
 def _read(path: Path, state: tuple[int, int, int]) -> _Spec:
@@ -156,14 +159,14 @@ def _paths(device: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(_text(node["path"]) for node in edits.get("deviceNodes") or [])
 
 
-def _devices(kind: str, named: Mapping[str, tuple[str, ...]]) -> Iterator[CdiDevice]:
+def _devices(kind: str, paths_by_name: Mapping[str, tuple[str, ...]]) -> Iterator[CdiDevice]:
     """Yields the CDI devices, merging names that refer to the same device nodes."""
     names_of: defaultdict[frozenset[str], list[str]] = defaultdict(list)
-    for name, paths in named.items():
+    for name, paths in paths_by_name.items():
         names_of[frozenset(paths or (name,))].append(name)
     for nodes, names in names_of.items():
         if sum(other < nodes for other in names_of) > 1:
             continue  # this entry combines several other devices
         names.sort(key=len, reverse=True)  # prefer a UUID to an index
-        inside = (name for other in names_of if other < nodes for name in names_of[other])
-        yield CdiDevice(kind, tuple(names), named[names[0]], tuple(inside))
+        contained = (name for other in names_of if other < nodes for name in names_of[other])
+        yield CdiDevice(kind, tuple(names), paths_by_name[names[0]], tuple(contained))

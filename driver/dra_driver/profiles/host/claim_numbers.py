@@ -29,7 +29,7 @@ _VERSION: Final = 1
 _CDI: Final = ("cdi", 0, 0)
 
 
-class Given(NamedTuple):
+class GivenNode(NamedTuple):
     """A device node that a claim was given. The field names are keys in the claim's file.
 
     ``owner`` is the hardware behind the node at that time. ``own`` is false if other devices may
@@ -60,15 +60,15 @@ class Reuse(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Holding:
+class ClaimRecord:
     """The content of a claim's file. ``claim`` is its ``namespace/name``."""
 
     claim: str
-    given: tuple[Given, ...] = ()
+    given: tuple[GivenNode, ...] = ()
     reused: tuple[Reuse, ...] = ()
 
 
-class GivenNumbers:
+class ClaimNumbers:
     """Stores each claim's device numbers in a file, and detects their reuse. Thread-safe.
 
     Each call reads the files again, because two instances run during a rolling update.
@@ -88,33 +88,34 @@ class GivenNumbers:
         self, uid: str, claim: str, devices: Sequence[tuple[str, HostDevice]], scan: Scan
     ) -> None:
         """Note the nodes of ``devices``, each with its name in the claim. Raises StorageError."""
-        new = [item for name, device in devices for item in _given(name, device, scan)]
+        new_nodes = [node for name, device in devices for node in _given_nodes(name, device, scan)]
         with self._lock:
-            old = self.read(uid) or Holding(claim)
-            kept = (item for item in old.given if item.device in dict(devices))
-            holding = replace(old, given=tuple(dict.fromkeys((*kept, *new))))
-            if holding != old and not self._newer(uid):
-                self._write(uid, holding)
+            old = self.read(uid) or ClaimRecord(claim)
+            kept = (node for node in old.given if node.device in dict(devices))
+            record = replace(old, given=tuple(dict.fromkeys((*kept, *new_nodes))))
+            if record != old and not self._newer_file_error(uid):
+                self._write(uid, record)
 
     def remove(self, uid: str) -> None:
         with self._lock, contextlib.suppress(OSError):  # a review tries again
             self._reused.pop(uid, None)
-            if not self._newer(uid):
+            if not self._newer_file_error(uid):
                 self._path(uid).unlink()
 
     def review(
         self, scan: Scan, current: Callable[[str], HostDevice | None]
-    ) -> Mapping[str, Holding]:
+    ) -> Mapping[str, ClaimRecord]:
         """Record reused numbers, delete stale files, and return each claim's record by UID.
 
         ``current`` returns the present device that a name stands for.
         """
-        found = {}
+        records = {}
         self.problems = {}
         for uid in sorted(path.stem for path in self._folder.glob("*.json")):
             with self._lock:
                 old = self.read(uid)
-                if old is None and (problem := self._newer(uid)):
+                problem = self._newer_file_error(uid) if old is None else ""
+                if problem:
                     effect = "until then, a reused device number of this claim evicts no pod"
                     self.problems[f"claim {uid}"] = f"{problem}; {effect}"
                     continue
@@ -122,46 +123,46 @@ class GivenNumbers:
                     with contextlib.suppress(OSError):
                         self._path(uid).unlink()
                     continue
-                known = {reuse.device: reuse for reuse in self._reuses(old, scan, current)}
-                known |= {
-                    reuse.device: reuse for reuse in (*self._reused.get(uid, ()), *old.reused)
-                }
-                found[uid] = replace(old, reused=tuple(known[name] for name in sorted(known)))
-                self._reused[uid] = found[uid].reused
-                if found[uid] != old:
+                reuses = {reuse.device: reuse for reuse in self._reuses(old, scan, current)}
+                # An earlier finding wins, so that its time until eviction does not start again.
+                for reuse in (*self._reused.get(uid, ()), *old.reused):
+                    reuses[reuse.device] = reuse
+                records[uid] = replace(old, reused=tuple(reuses[name] for name in sorted(reuses)))
+                self._reused[uid] = records[uid].reused
+                if records[uid] != old:
                     with contextlib.suppress(api.DraError):
-                        self._write(uid, found[uid])
-        return found
+                        self._write(uid, records[uid])
+        return records
 
     def _reuses(
-        self, holding: Holding, scan: Scan, current: Callable[[str], HostDevice | None]
+        self, record: ClaimRecord, scan: Scan, current: Callable[[str], HostDevice | None]
     ) -> Iterator[Reuse]:
         """Yields the claim's device numbers that lead to other hardware now."""
-        for item in reversed(holding.given):
-            if item.number == _CDI:
-                cards = (d.hardware for d in scan.devices.values() if d.cdi == item.path)
+        for node in reversed(record.given):
+            if node.number == _CDI:
+                cards = (d.hardware for d in scan.devices.values() if d.cdi == node.path)
                 now = next((hardware_identity.whole(card) for card in cards if card.pci), None)
             else:
-                now = hardware_identity.of_number(self._machine, item.number)
-            if now is None or now == item.owner:
+                now = hardware_identity.of_number(self._machine, node.number)
+            if now is None or now == node.owner:
                 continue
             # What has changed since the scan is left to the next one, which knows its name.
-            if scan.owners.get(item.number, now) != now:
+            if scan.owners.get(node.number, now) != now:
                 continue
-            if not _is_same(item, now, current(item.device)):
-                yield Reuse(item.device, item.path, scan.began, now)
+            if not _is_same_hardware(node, now, current(node.device)):
+                yield Reuse(node.device, node.path, scan.began, now)
 
-    def read(self, uid: str) -> Holding | None:
+    def read(self, uid: str) -> ClaimRecord | None:
         """Returns a claim's record, or None if it has no readable file from this boot."""
         try:
             content = state_files.read(self._path(uid), _VERSION)
             if content["bootID"] == self._context.boot_id:
-                return _holding(content)
+                return _record_from_json(content)
         except (state_files.NewerFile, ValueError, LookupError, TypeError):
             pass
         return None
 
-    def _newer(self, uid: str) -> str:
+    def _newer_file_error(self, uid: str) -> str:
         """Returns an error message if a later release has written the claim's file."""
         try:
             state_files.read(self._path(uid), _VERSION)
@@ -169,13 +170,15 @@ class GivenNumbers:
             return str(error)
         return ""
 
-    def _write(self, uid: str, holding: Holding) -> None:
+    def _write(self, uid: str, record: ClaimRecord) -> None:
         content = {
             "version": _VERSION,
             "bootID": self._context.boot_id,
-            "claim": holding.claim,
-            "given": [item._asdict() | _stored("owner", item.owner) for item in holding.given],
-            "reused": [item._asdict() | _stored("now", item.now) for item in holding.reused],
+            "claim": record.claim,
+            "given": [
+                item._asdict() | _owner_to_json("owner", item.owner) for item in record.given
+            ],
+            "reused": [item._asdict() | _owner_to_json("now", item.now) for item in record.reused],
         }
         api.write_file(self._path(uid), json.dumps(content).encode(), 0o600, durable=False)
 
@@ -183,47 +186,53 @@ class GivenNumbers:
         return self._folder / f"{uid}.json"
 
 
-def _given(name: str, device: HostDevice, scan: Scan) -> Iterator[Given]:
+def _given_nodes(name: str, device: HostDevice, scan: Scan) -> Iterator[GivenNode]:
     for node in device.nodes:
         if owner := scan.owners[node.number]:
-            own = node.number in device.own and not device.cdi
-            yield Given(name, node.path, node.number, owner, own)
+            own = node.number in device.own_numbers and not device.cdi
+            yield GivenNode(name, node.path, node.number, owner, own)
     if device.cdi and device.hardware.pci and not device.hardware.serial:
-        yield Given(name, device.cdi, _CDI, hardware_identity.whole(device.hardware), own=False)
+        yield GivenNode(name, device.cdi, _CDI, hardware_identity.whole(device.hardware), own=False)
 
 
-def _is_same(item: Given, now: Owner, device: HostDevice | None) -> bool:
+def _is_same_hardware(given_node: GivenNode, now: Owner, device: HostDevice | None) -> bool:
     """Returns whether a node still leads to the same hardware, although its identity differs.
 
     A stick with a serial number may be in another port, and new firmware may have other IDs.
     """
-    then = item.owner
-    if then.platform or now.platform:  # releases up to f5fa9a2 stored none
-        return then.stored == now.stored and then.platform in ("", now.platform)
-    if device and item.number not in {node.number for node in device.nodes}:
+    before = given_node.owner
+    if before.platform or now.platform:  # releases up to f5fa9a2 stored none
+        return before.stored == now.stored and before.platform in ("", now.platform)
+    if device and given_node.number not in {node.number for node in device.nodes}:
         return False
-    if (then.serial, then.part) != (now.serial, now.part):
+    if (before.serial, before.part) != (now.serial, now.part):
         return False
-    if then.place == now.place:
-        return device is not None and {then.ids, now.ids} <= device.wish.other_ids
-    return then.ids == now.ids and names.is_real_serial(now.serial)
+    if before.place == now.place:
+        return device is not None and {before.ids, now.ids} <= device.naming.other_ids
+    return before.ids == now.ids and names.is_real_serial(now.serial)
 
 
-def _stored(key: str, owner: Owner) -> dict[str, object]:
+def _owner_to_json(key: str, owner: Owner) -> dict[str, object]:
     return {key: owner.stored, "platform": owner.platform}
 
 
-def _owner(key: str, item: Mapping[str, Any]) -> Owner:
+def _owner_from_json(key: str, item: Mapping[str, Any]) -> Owner:
     return Owner(*item[key])._replace(platform=item.get("platform", ""))
 
 
-def _holding(content: Mapping[str, Any]) -> Holding:
+def _record_from_json(content: Mapping[str, Any]) -> ClaimRecord:
     given = (
-        Given(i["device"], i["path"], (*i["number"],), _owner("owner", i), i["own"])
-        for i in content["given"]
+        GivenNode(
+            entry["device"],
+            entry["path"],
+            (*entry["number"],),
+            _owner_from_json("owner", entry),
+            entry["own"],
+        )
+        for entry in content["given"]
     )
     reused = (
-        Reuse(i["device"], i["path"], float(i["since"]), _owner("now", i))
-        for i in content["reused"]
+        Reuse(entry["device"], entry["path"], float(entry["since"]), _owner_from_json("now", entry))
+        for entry in content["reused"]
     )
-    return Holding(content["claim"], tuple(given), tuple(reused))
+    return ClaimRecord(content["claim"], tuple(given), tuple(reused))

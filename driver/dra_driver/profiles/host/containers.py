@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dra_driver import api
 from dra_driver.profiles.host import udev
@@ -14,8 +14,16 @@ from dra_driver.profiles.host.machine import Node, subsystem
 from dra_driver.profiles.host.sets import DeviceSet
 
 #: How the scheduler names the requests that it makes of extended resources.
-_OF_CONTAINER: Final = re.compile(r"(container-\d+)-request-\d+")
+_EXTENDED_RESOURCE_REQUEST: Final = re.compile(r"(container-\d+)-request-\d+")
 _PLACEHOLDER: Final = re.compile(r"\$\{(path|address)\}")
+
+
+class _Placement(NamedTuple):
+    """A claim's device, the key of its container, and its nodes by their paths in there."""
+
+    device: HostDevice
+    container: str
+    nodes: dict[str, Node]
 
 
 def paths(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
@@ -25,42 +33,50 @@ def paths(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
     the host path as an alias or mountPath. This rule depends on the sets alone, because a container
     can have devices of several claims.
     """
-    chosen = _chosen_paths(sets)
-    named = set(device.names.values())
-    kept = (node for node in device.nodes if not (node in named and node.path in chosen))
-    return {**{node.path: node for node in kept}, **device.names}
+    configured = _configured_paths(sets)
+    nodes_with_extra_path = set(device.extra_paths.values())
+    by_host_path = {}
+    for node in device.nodes:
+        loses_host_path = node in nodes_with_extra_path and node.path in configured
+        if not loses_host_path:
+            by_host_path[node.path] = node
+    return {**by_host_path, **device.extra_paths}
 
 
-def _chosen_paths(sets: Sequence[DeviceSet]) -> set[str]:
+def _configured_paths(sets: Sequence[DeviceSet]) -> set[str]:
     """Returns the container paths that the sets configure as an alias or mountPath."""
-    aliases = {origin.alias for origin in sets}
-    mount_paths = {path.mount_path for origin in sets for path in origin.group}
+    aliases = {device_set.alias for device_set in sets}
+    mount_paths = {path.mount_path for device_set in sets for path in device_set.group}
     return (aliases | mount_paths) - {""}
 
 
 def _with_links(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
     """Returns :func:`paths` plus udev's links, unless they overlap an alias or mountPath."""
-    found = paths(device, sets)
-    chosen = _chosen_paths(sets)
+    nodes_by_path = paths(device, sets)
+    configured = _configured_paths(sets)
     for link, node in device.links.items():
-        if not any(_is_within(link, path) or _is_within(path, link) for path in chosen):
-            found.setdefault(link, node)
-    return found
+        if not any(_is_within(link, path) or _is_within(path, link) for path in configured):
+            nodes_by_path.setdefault(link, node)
+    return nodes_by_path
 
 
 def _is_within(path: str, outer: str) -> bool:
     return path == outer or path.startswith(f"{outer}/")
 
 
-def shared_paths(found: Sequence[HostDevice], sets: Sequence[DeviceSet]) -> dict[str, str]:
+def shared_paths(devices: Sequence[HostDevice], sets: Sequence[DeviceSet]) -> dict[str, str]:
     """Finds the sets that have different nodes at one path. Returns a note for each."""
-    notes, first = {}, dict[str, tuple[str, Node]]()
-    for device in found:
-        for path, node in () if device.cdi else paths(device, sets).items():
-            name, other = first.setdefault(path, (device.origin.name, node))
-            if name != device.origin.name and other.number != node.number:
+    notes = {}
+    first_at_path: dict[str, tuple[str, Node]] = {}
+    for device in devices:
+        if device.cdi:
+            continue
+        set_name = device.device_set.name
+        for path, node in paths(device, sets).items():
+            other_set, other = first_at_path.setdefault(path, (set_name, node))
+            if other_set != set_name and other.number != node.number:
                 notes[f"path {path}"] = (
-                    f"is {other.path} in set {name} and {node.path} in set {device.origin.name}; "
+                    f"is {other.path} in set {other_set} and {node.path} in set {set_name}; "
                     "for a container that needs both, give each an alias or mountPath of its own"
                 )
     return notes
@@ -74,82 +90,103 @@ def edits(
     ``devices`` contains pairs of a request name and a device. If two nodes need the same path, the
     one with an alias or mountPath gets it, or else the first.
     """
-    wanted = [{} if device.cdi else _with_links(device, sets) for _, device in devices]
-    containers = [_container(request) for request, _ in devices]
-    claims = sorted(
-        (path not in devices[index][1].names, index, path)
-        for index, nodes in enumerate(wanted)
-        for path in nodes
+    placements = []
+    for request, device in devices:
+        nodes = {} if device.cdi else _with_links(device, sets)
+        placements.append(_Placement(device, _container_key(request), nodes))
+    conflicts = _resolve_conflicts(placements)
+    return [_edits_for(placement, placements) for placement in placements], conflicts
+
+
+def _resolve_conflicts(placements: Sequence[_Placement]) -> list[str]:
+    """Move nodes whose path is taken to ``<path>-2`` and so on. Returns a message per conflict."""
+    # Extra paths, such as aliases, sort before the paths that nodes have on the host.
+    by_priority = sorted(
+        (path not in placement.device.extra_paths, index, path)
+        for index, placement in enumerate(placements)
+        for path in placement.nodes
     )
-    owners: defaultdict[str, list[tuple[int, Node]]] = defaultdict(list)
-    clashes = []
-    for is_host_name, index, path in claims:
-        node, mine = wanted[index][path], containers[index]
-        rivals = [
-            (other, theirs)
-            for other, theirs in owners[path]
-            if theirs.number != node.number and not _apart(mine, containers[other])
+    users_by_path: defaultdict[str, list[tuple[_Placement, Node]]] = defaultdict(list)
+    conflicts = []
+    for is_host_path, index, path in by_priority:
+        placement = placements[index]
+        node = placement.nodes[path]
+        earlier_users = [
+            (other, other_node)
+            for other, other_node in users_by_path[path]
+            if other_node.number != node.number
+            and not _are_different_containers(placement.container, other.container)
         ]
-        owners[path].append((index, node))
-        if not rivals:
+        users_by_path[path].append((placement, node))
+        if not earlier_users:
             continue
-        name, (other, theirs) = devices[index][1].name, rivals[0]
-        clash = f"{path} is {theirs.path} of {devices[other][1].name}"
-        if is_host_name or any(containers[other] == mine for other, _ in rivals):
-            place = f"{path}-{len(rivals) + 1}"
-            wanted[index][place] = wanted[index].pop(path)
-            clashes.append(f"{clash}, so {node.path} of {name} is at {place}")
+        name = placement.device.name
+        winner, winner_node = earlier_users[0]
+        taken = f"{path} is {winner_node.path} of {winner.device.name}"
+        same_container = any(other.container == placement.container for other, _ in earlier_users)
+        if is_host_path or same_container:
+            new_path = f"{path}-{len(earlier_users) + 1}"
+            placement.nodes[new_path] = placement.nodes.pop(path)
+            conflicts.append(f"{taken}, so {node.path} of {name} is at {new_path}")
         else:  # two requests may well be for two containers, each of which expects its alias
-            clashes.append(f"{clash} and {node.path} of {name}, so no container can have both")
-    return [
-        api.ContainerEdits(
-            env=_variables(
-                device, [d for (_, d), c in zip(devices, containers, strict=True) if c == mine]
-            ),
-            device_nodes=tuple(
-                api.DeviceNode(path, n.kind, n.major, n.minor, n.permissions, host_path=n.path)
-                for path, n in nodes.items()
-            ),
-            mounts=(udev.DATABASE,) if device.origin.udev else (),
-            cdi_devices=(device.cdi,) if device.cdi else (),
-        )
-        for (_, device), nodes, mine in zip(devices, wanted, containers, strict=True)
-    ], clashes
+            conflicts.append(f"{taken} and {node.path} of {name}, so no container can have both")
+    return conflicts
 
 
-def _container(request: str) -> str:
+def _edits_for(placement: _Placement, placements: Sequence[_Placement]) -> api.ContainerEdits:
+    device = placement.device
+    in_container = [other.device for other in placements if other.container == placement.container]
+    return api.ContainerEdits(
+        env=_variables(device, in_container),
+        device_nodes=tuple(
+            api.DeviceNode(path, n.kind, n.major, n.minor, n.permissions, host_path=n.path)
+            for path, n in placement.nodes.items()
+        ),
+        mounts=(udev.DATABASE,) if device.device_set.udev else (),
+        cdi_devices=(device.cdi,) if device.cdi else (),
+    )
+
+
+def _container_key(request: str) -> str:
     """Returns a key that is equal for devices that go to the same containers.
 
     For an extended resource the container is known, and the key is ``/container-N``. Otherwise the
     key is the request's name.
     """
-    match = _OF_CONTAINER.fullmatch(request)
+    match = _EXTENDED_RESOURCE_REQUEST.fullmatch(request)
     return f"/{match[1]}" if match else request
 
 
-def _apart(first: str, second: str) -> bool:
+def _are_different_containers(first: str, second: str) -> bool:
     """Returns whether two container keys certainly refer to different containers."""
     return first != second and first.startswith("/") and second.startswith("/")
 
 
-def _variables(device: HostDevice, together: Sequence[HostDevice]) -> Mapping[str, str]:
+def _variables(device: HostDevice, in_container: Sequence[HostDevice]) -> Mapping[str, str]:
     """Returns the set's environment variables, with ``${path}`` and ``${address}`` expanded.
 
     A placeholder lists the values of all devices that the container has from this set.
     """
-    alike = [other for other in together if other.origin.name == device.origin.name]
+    same_set = [other for other in in_container if other.device_set.name == device.device_set.name]
 
     def values(match: re.Match[str]) -> str:
         if match[1] == "path":
-            return ",".join(main_node(other).path for other in alike if other.nodes)
-        return ",".join(address for other in alike for address in _addresses(other))
+            return ",".join(main_node(other).path for other in same_set if other.nodes)
+        return ",".join(address for other in same_set for address in _addresses(other))
 
-    return {key: _PLACEHOLDER.sub(values, text) for key, text in device.origin.env.items()}
+    return {key: _PLACEHOLDER.sub(values, text) for key, text in device.device_set.env.items()}
 
 
 def _addresses(device: HostDevice) -> Sequence[str]:
     """Returns the values for ``${address}``: PCI addresses, or ``bus:device`` for USB."""
-    raw = (node.path.split("/")[-2:] for node in device.nodes if subsystem(node) == "usb")
-    usb = [":".join(number.lstrip("0") for number in numbers) for numbers in raw]
-    hardware = device.hardware
-    return device.addresses or usb or [*filter(None, [hardware.bus_address or hardware.pci])]
+    usb_addresses = []
+    for node in device.nodes:
+        if subsystem(node) == "usb":
+            numbers = node.path.split("/")[-2:]  # as in /dev/bus/usb/001/004
+            usb_addresses.append(":".join(number.lstrip("0") for number in numbers))
+    if device.addresses:
+        return device.addresses
+    if usb_addresses:
+        return usb_addresses
+    address = device.hardware.bus_address or device.hardware.pci
+    return [address] if address else []

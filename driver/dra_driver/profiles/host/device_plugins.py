@@ -20,11 +20,15 @@ from dra_driver.profiles.host.sets import DOMAIN, DeviceSet, Sets
 
 #: Domains of the extended resources of generic-device-plugin, now and before its version 0.2.0.
 _DOMAINS: Final = (DOMAIN, "squat.ai")
-#: Seconds until the next look, while only pods of a removed plugin are in the way; and while the
-#: plugin is still listed.
-_FOR_PODS, _FOR_PLUGIN = 3.0, 20.0
-#: Seconds after the last scan from which one counts as periodic, and for which the Node is kept.
-_PERIODIC, _NODE_AGE = 55.0, 170.0
+#: Seconds until the next check, while only the pods of a removed plugin are in the way.
+_RECHECK_PODS = 3.0
+#: Seconds until the next check, while the Node still lists the plugin's resource.
+_RECHECK_PLUGIN = 20.0
+#: A scan counts as periodic if it comes at least this many seconds after the previous one.
+_PERIODIC_SCAN_GAP = 55.0
+#: Seconds for which periodic scans may use the cached capacity of the Node.
+_CAPACITY_MAX_AGE = 170.0
+#: How many pods a message names.
 _NAMES_MAX: Final = 5
 
 
@@ -33,13 +37,14 @@ class DevicePlugins:
 
     def __init__(self, context: api.Context) -> None:
         self._context = context
+        #: The pods that use device plugins, by extended resource; None if that is unknown.
         self._users: Mapping[str, Sequence[str]] | None = None
         self._alarm = Alarm(context.pools_changed)
-        #: When the capacity of the Node was read, and what it was.
-        self._node: tuple[float, Mapping[str, str]] = -math.inf, {}
+        self._cached_capacity: Mapping[str, str] = {}
+        self._capacity_read_at = -math.inf
         self._scanned_at = -math.inf
 
-    def _ask(self) -> str:
+    def _refresh_users(self) -> str:
         """Ask the kubelet which pods use device plugins. After a failure, keep the last answer.
 
         Returns the error message if there is no earlier answer, and otherwise "".
@@ -50,29 +55,38 @@ class DevicePlugins:
             return str(error) if self._users is None else ""
         return ""
 
-    def check(self, sets: Sets, found: Sequence[HostDevice]) -> tuple[set[str], dict[str, str]]:
+    def check(self, sets: Sets, devices: Sequence[HostDevice]) -> tuple[set[str], dict[str, str]]:
         """Returns the names of the devices to withhold, and a message for each set concerned."""
-        error, users = self._ask(), self._users or {}
-        origins = {(d.origin.name, d.origin.exclusive): d.origin for d in found}.values()
-        pairs = [(origin, resource) for origin in origins for resource in _resources(sets, origin)]
-        pairs = [(origin, name) for origin, name in pairs if origin.exclusive or name in users]
-        capacity = self._capacity(users, [name for _, name in pairs]) if pairs else {}
-        withheld, problems, waits = set(), {}, []
-        for origin, resource in pairs:
+        error = self._refresh_users()
+        users = self._users or {}
+        sets_in_use = {(d.device_set.name, d.device_set.exclusive): d.device_set for d in devices}
+        to_check = [
+            (device_set, resource)
+            for device_set in sets_in_use.values()
+            for resource in _resources(sets, device_set)
+            if device_set.exclusive or resource in users
+        ]
+        resources = [resource for _, resource in to_check]
+        capacity = self._capacity(users, resources) if resources else {}
+
+        withheld_sets = set()
+        problems = {}
+        waits = []
+        for device_set, resource in to_check:
             offered = capacity.get(resource, "0") != "0"
-            if offered and origin.exclusive:
-                waits.append(_FOR_PLUGIN)
-                text = (
+            if offered and device_set.exclusive:
+                waits.append(_RECHECK_PLUGIN)
+                message = (
                     f"a device plugin on this node still offers {resource}, or did within 5 "
                     "minutes; remove the device from the plugin's configuration, or the plugin "
                     "from the node"
                 )
             elif resource in users and not offered:
-                waits.append(_FOR_PODS)
-                text = _held(resource, users[resource])
+                waits.append(_RECHECK_PODS)
+                message = _in_use_message(resource, users[resource])
             elif resource in capacity and error:
-                waits.append(_FOR_PODS)
-                text = f"a pod may still have {resource} from a device plugin: {error}"
+                waits.append(_RECHECK_PODS)
+                message = f"a pod may still have {resource} from a device plugin: {error}"
             else:
                 if resource in capacity and self._users is None:
                     problems[f"resource {resource}"] = (
@@ -80,13 +94,14 @@ class DevicePlugins:
                         "pod-resources into the driver, so that it can tell"
                     )
                 continue
-            if origin.exclusive:
-                withheld.add(origin.name)
-            problems[f"set {origin.name}"] = (
-                f"withheld, because {text}" if origin.exclusive else text
-            )
+            if device_set.exclusive:
+                withheld_sets.add(device_set.name)
+                message = f"withheld, because {message}"
+            problems[f"set {device_set.name}"] = message
         self._alarm.set(min(waits, default=None))
-        return {d.name for d in found if d.origin.exclusive and d.origin.name in withheld}, problems
+        exclusive = [device for device in devices if device.device_set.exclusive]
+        names = {device.name for device in exclusive if device.device_set.name in withheld_sets}
+        return names, problems
 
     def _capacity(self, users: Collection[str], resources: Sequence[str]) -> Mapping[str, str]:
         """Returns the Node's capacity.
@@ -94,34 +109,40 @@ class DevicePlugins:
         While nothing hints at a plugin, most periodic scans use a cached value, to spare the API
         server.
         """
-        now, (read_at, capacity) = time.monotonic(), self._node
-        periodic, self._scanned_at = now >= self._scanned_at + _PERIODIC, now
-        hinted = any(name in users or capacity.get(name, "0") != "0" for name in resources)
-        if hinted or not periodic or now >= read_at + _NODE_AGE:
-            self._node = now, self._context.node_capacity()
-        return self._node[1]
+        now = time.monotonic()
+        is_periodic = now >= self._scanned_at + _PERIODIC_SCAN_GAP
+        self._scanned_at = now
+        may_have_plugin = any(
+            name in users or self._cached_capacity.get(name, "0") != "0" for name in resources
+        )
+        is_expired = now >= self._capacity_read_at + _CAPACITY_MAX_AGE
+        if may_have_plugin or not is_periodic or is_expired:
+            self._cached_capacity = self._context.node_capacity()
+            self._capacity_read_at = now
+        return self._cached_capacity
 
     def refuse_if_held(self, sets: Sets, devices: Sequence[HostDevice]) -> None:
         """Raise PreparationFailed if a pod may have one of the exclusive devices from a plugin.
 
         This happens if the claim was allocated before the plugin was installed.
         """
-        self._ask()
+        self._refresh_users()
         users = self._users or {}
         for device in devices:
-            for resource in _resources(sets, device.origin):
-                if device.origin.exclusive and resource in users:
-                    held = _held(resource, users[resource])
+            for resource in _resources(sets, device.device_set):
+                if device.device_set.exclusive and resource in users:
+                    held = _in_use_message(resource, users[resource])
                     raise api.PreparationFailed(f"device {device.name!r} may be in use: {held}")
 
 
-def _resources(sets: Sets, origin: DeviceSet) -> list[str]:
+def _resources(sets: Sets, device_set: DeviceSet) -> list[str]:
     """The extended resources under which a plugin would offer the devices of a set."""
-    named = (f"{domain}/{origin.name}" for domain in (sets.domain, *_DOMAINS))
-    every = (origin.resource_name, origin.cdi.partition("=")[0], *named)
-    return list(dict.fromkeys(filter(None, every)))
+    cdi_kind, _, _ = device_set.cdi.partition("=")
+    resources = [device_set.resource_name, cdi_kind]
+    resources += [f"{domain}/{device_set.name}" for domain in (sets.domain, *_DOMAINS)]
+    return list(dict.fromkeys(filter(None, resources)))
 
 
-def _held(resource: str, pods: Sequence[str]) -> str:
+def _in_use_message(resource: str, pods: Sequence[str]) -> str:
     names = ", ".join(pods[:_NAMES_MAX]) + (" and others" if len(pods) > _NAMES_MAX else "")
     return f"pod {names} still has {resource} from a device plugin; delete that pod"

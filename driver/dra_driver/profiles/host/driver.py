@@ -27,10 +27,10 @@ from dra_driver.profiles.host import (
     uevents,
 )
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
-from dra_driver.profiles.host.claim_numbers import GivenNumbers, Holding
+from dra_driver.profiles.host.claim_numbers import ClaimNumbers, ClaimRecord
 from dra_driver.profiles.host.device_plugins import DevicePlugins
 from dra_driver.profiles.host.devices import HostDevice
-from dra_driver.profiles.host.fields import UNTIL_EVICTION
+from dra_driver.profiles.host.fields import DEFAULT_EVICT_AFTER
 from dra_driver.profiles.host.machine import Machine
 from dra_driver.profiles.host.other_drivers import OtherDrivers
 from dra_driver.profiles.host.scans import Alarm, Scan, Scans
@@ -40,16 +40,16 @@ _log = structlog.get_logger(__name__)
 #: Name of the capacity of a device that several claims can use.
 SHARES: Final = "shares"
 #: Part of the key of the taint for a device whose pods can reach other hardware.
-_REUSED: Final = "number-reused"
-_TAINTS: Final = "DRADeviceTaints"
+_REUSED_TAINT: Final = "number-reused"
+_TAINTS_FEATURE: Final = "DRADeviceTaints"
 #: Seconds between two scans while a device is settling.
-_SETTLING: Final = 1.0
-_SHARING: Final = "DRAConsumableCapacity"
+_SETTLING_INTERVAL: Final = 1.0
+_SHARING_FEATURE: Final = "DRAConsumableCapacity"
 #: A cluster without that feature gets copies of a shared device: at most one for each pod that a
 #: kubelet runs by default.
 _COPIES_MAX: Final = 110
 _ONE: Final = api.Quantity.parse("1")
-_TEXT_MAX: Final = 64
+_ATTRIBUTE_LENGTH_MAX: Final = 64
 
 
 def _folder(text: str) -> Path:
@@ -93,27 +93,30 @@ class HostProfile:
         options = context.options()
         self._sysfs = Path(options["sysfs"])
         self._machine = machine or Machine(Path(options["dev"]), self._sysfs)
-        self._specs = CdiSpecs([Path(options["cdi"]), *filter(None, [context.cdi_folder])])
+        cdi_folders = [Path(options["cdi"])]
+        if context.cdi_folder:
+            cdi_folders.append(context.cdi_folder)
+        self._specs = CdiSpecs(cdi_folders)
         self._sets = sets.Sets(())
-        self._was_read = False
+        self._has_sets = False
         #: What decided the container edits at the last discovery.
-        self._edits: object = None
+        self._edits_state: object = None
         self._history = history.History(
             context.plugin_dir / history.FILE, self._machine, self._specs
         )
         self._plugins = DevicePlugins(context)
         self._other_drivers = OtherDrivers(context)
         self._scans = Scans(self._machine, self._find, clock)
-        self._given = GivenNumbers(context, self._machine)
+        self._claim_numbers = ClaimNumbers(context, self._machine)
         self._alarm = Alarm(context.pools_changed)
         #: The scan of the last discovery.
         self._scan = Scan(-math.inf, {}, {}, frozenset())
         #: When each unplugged device was first missed.
-        self._gone: Mapping[str, float] = {}
+        self._unplugged_at: Mapping[str, float] = {}
         self._hazards = number_hazards.Hazards()
         #: For each device that overlaps another one, the device that is offered instead.
-        self._instead: Mapping[str, str] = {}
-        self._notes: Mapping[str, str] = {}
+        self._replaced_by: Mapping[str, str] = {}
+        self._empty_sets: Mapping[str, str] = {}
         #: The paths that devices of a prepared claim compete for, by the UID of the claim.
         self._clashes: dict[str, tuple[str, str]] = {}
         self._lock = threading.Lock()
@@ -125,32 +128,36 @@ class HostProfile:
         """Scan the machine, and return one pool with the devices that are safe to offer."""
         if not self._watching:
             self._watching = True
-            self._watch(self._context.pools_changed, self._files)
+            self._watch(self._context.pools_changed, self._watched_files)
         problems = self._read_sets()
         scan = self._scans.new()
-        if not self._was_read and former_names.published(self._context.plugin_dir):
-            self._review(scan)
+        # Without readable sets, raising an error keeps the devices that are already published.
+        if not self._has_sets and former_names.published(self._context.plugin_dir):
+            self._review_claims(scan)
             raise api.InvalidValue(f"device sets: {problems['device sets']}")
-        found = list(scan.devices.values())
-        problems |= self._history.update(found)
-        self._review(scan)
-        offer = offers.offer(found)
-        self._instead = offer.instead
-        self._log_notes(found)
+        present = list(scan.devices.values())
+        problems |= self._history.update(present)
+        self._review_claims(scan)
+        offer = offers.offer(present)
+        self._replaced_by = offer.replaced_by
+        self._log_empty_sets(present)
         withheld, reasons = self._plugins.check(self._sets, offer.devices)
-        taken, rivals = self._other_drivers.check(offer.devices)
-        withheld |= taken | scan.settling | self._hazards.withheld
-        reasons |= rivals | self._hazards.problems | self._given.problems
-        shared = containers.shared_paths(offer.devices, self._sets.sets)
+        held_by_drivers, driver_conflicts = self._other_drivers.check(offer.devices)
+        withheld |= held_by_drivers | scan.settling | self._hazards.withheld
+        reasons |= driver_conflicts | self._hazards.problems | self._claim_numbers.problems
+        shared_paths = containers.shared_paths(offer.devices, self._sets.sets)
         with self._lock:
             clashes = dict(self._clashes.values())
-        problems = offer.notes | offer.problems | shared | clashes | reasons | problems
+        problems = offer.notes | offer.problems | shared_paths | clashes | reasons | problems
         published = [device for device in offer.devices if device.name not in withheld]
         return [
             api.Pool(
                 self._pool,
-                tuple(map(self._device, published)),
-                fallbacks={_SHARING: _copies, _TAINTS: api.Fallback.PUBLISH_WITHOUT},
+                tuple(map(self._api_device, published)),
+                fallbacks={
+                    _SHARING_FEATURE: _copies,
+                    _TAINTS_FEATURE: api.Fallback.PUBLISH_WITHOUT,
+                },
                 evict_after=self._evict_after,
                 problems=problems,
                 current_name=self._current_name,
@@ -163,28 +170,32 @@ class HostProfile:
         This only informs its pods. The taints come from ``pools`` and the framework.
         """
         states = {}
-        shared = {origin.name for origin in self._sets.sets if not origin.exclusive}
+        shared_sets = {
+            device_set.name for device_set in self._sets.sets if not device_set.exclusive
+        }
         for name, identity in self._history.known().items():
             if name in self._scan.devices or self._history.current_name(name):
                 states[name] = api.Health("Healthy")
             elif self._history.is_unplugged(name):
-                count = _COPIES_MAX if identity and identity.set in shared else 0
-                forms = (name, *(f"{name}-share-{n}" for n in range(1, count + 1)))
-                states |= dict.fromkeys(forms, api.Health("Unhealthy", "the device was unplugged"))
+                count = _COPIES_MAX if identity and identity.set in shared_sets else 0
+                name_and_copies = (name, *(f"{name}-share-{n}" for n in range(1, count + 1)))
+                states |= dict.fromkeys(
+                    name_and_copies, api.Health("Unhealthy", "the device was unplugged")
+                )
             elif self._history.has_nodes(name):  # only its set has changed
                 states[name] = api.Health("Healthy")
         for name, reason in self._hazards.reasons.items():
-            if self._original(name) not in self._gone:
+            if self._original_name(name) not in self._unplugged_at:
                 states[name] = api.Health("Unhealthy", reason)
         return states
 
-    def _file(self) -> Path | None:
+    def _sets_file(self) -> Path | None:
         name = self._context.options()["sets"]
         return Path(name) if name else None
 
-    def _files(self) -> list[Path]:
+    def _watched_files(self) -> list[Path]:
         watched = udev.folders(self._machine.dev)
-        if file := self._file():
+        if file := self._sets_file():
             watched.append(file)
         if self._sets.use_cdi:
             watched += self._specs.files()
@@ -193,98 +204,112 @@ class HostProfile:
     def _read_sets(self) -> dict[str, str]:
         """Reload the device sets and return errors. Keep the old sets if the file is invalid."""
         try:
-            read = sets.read(self._file())
+            new_sets = sets.read(self._sets_file())
         except api.InvalidValue as error:
-            if self._was_read:
+            if self._has_sets:
                 return {"device sets": f"{error}; the previous sets stay in use"}
             return {"device sets": f"{error}; no set is in use until the file is corrected"}
-        if not self._was_read:
-            self._adopt_names(read)
-        self._sets, self._was_read = read, True
-        return {**read.notes, **read.problems, **(self._specs.problems() if read.use_cdi else {})}
+        if not self._has_sets:
+            self._adopt_names(new_sets)
+        self._sets = new_sets
+        self._has_sets = True
+        problems = {**new_sets.notes, **new_sets.problems}
+        if new_sets.use_cdi:
+            problems |= self._specs.problems()
+        return problems
 
-    def _adopt_names(self, read: sets.Sets) -> None:
+    def _adopt_names(self, new_sets: sets.Sets) -> None:
         """Add to the history what an earlier release has published but not stored there."""
-        names, known = former_names.published(self._context.plugin_dir), self._history.known()
+        published = former_names.published(self._context.plugin_dir)
+        known_names = self._history.known()
         drivers = former_names.drivers(self._context.plugin_dir)
-        if not all(map(known.get, names)):
-            paths = former_names.given_out(self._context.cdi_folder, self._context.driver_name)
-            found = devices.find(self._machine, read.sets, self._specs, known)
-            self._history.adopt(found, names, paths)
-        elif any(old and not (old.place or old.platform) for old in map(known.get, drivers)):
-            found = devices.find(self._machine, read.sets, self._specs, known)
-            self._history.follow_drivers(found, drivers)
+        if not all(map(known_names.get, published)):
+            paths = former_names.prepared_paths(self._context.cdi_folder, self._context.driver_name)
+            present = devices.find(self._machine, new_sets.sets, self._specs, known_names)
+            self._history.adopt(present, published, paths)
+        elif any(old and not (old.place or old.platform) for old in map(known_names.get, drivers)):
+            present = devices.find(self._machine, new_sets.sets, self._specs, known_names)
+            self._history.follow_drivers(present, drivers)
 
     def _find(self) -> list[HostDevice]:
         return devices.find(self._machine, self._sets.sets, self._specs, self._history.known())
 
-    def _log_notes(self, found: Sequence[HostDevice]) -> None:
+    def _log_empty_sets(self, present: Sequence[HostDevice]) -> None:
         """Log each set that newly finds nothing. That is normal, so there is no Event."""
-        notes = offers.without_devices(self._machine, self._sets.sets, found)
-        for name, text in notes.items() - self._notes.items():
+        notes = offers.without_devices(self._machine, self._sets.sets, present)
+        for name, text in notes.items() - self._empty_sets.items():
             _log.info("device set finds nothing", set=name, reason=text)
-        self._notes = notes
+        self._empty_sets = notes
 
-    def _review(self, scan: Scan) -> None:
+    def _review_claims(self, scan: Scan) -> None:
         """Compare the prepared claims with the machine, and have them prepared again if needed.
 
         The first call always asks, because devices may have changed while no driver was running.
         """
         absent = (name for name in self._history.known() if name not in scan.devices)
         unplugged = filter(self._history.is_unplugged, absent)
-        self._gone = {name: self._gone.get(name, scan.began) for name in unplugged}
+        self._unplugged_at = {name: self._unplugged_at.get(name, scan.began) for name in unplugged}
         self._scan = scan
         current = cache(partial(self._device_of, scan))
         self._hazards = number_hazards.find(
-            self._given.review(scan, current), scan, current, self._grace
+            self._claim_numbers.review(scan, current), scan, current, self._eviction_delay
         )
-        deadlines = (time for time in self._hazards.deadlines.values() if time > scan.began)
-        waits = [deadline - self._clock() for deadline in deadlines]
-        self._alarm.set(min([*waits, *(_SETTLING for _ in scan.settling)], default=None))
-        edits = {
-            name: (containers.edits([("", device)], self._sets.sets)[0], device.obstacle)
-            for name, device in scan.devices.items()
-            if name not in scan.settling
-        }
-        state = edits, set(self._gone), set(self._hazards.problems)
-        if state != self._edits:
-            self._edits = state
+
+        deadlines = self._hazards.deadlines.values()
+        waits = [deadline - self._clock() for deadline in deadlines if deadline > scan.began]
+        if scan.settling:
+            waits.append(_SETTLING_INTERVAL)
+        self._alarm.set(min(waits, default=None))
+
+        edits = {}
+        for name, device in scan.devices.items():
+            if name not in scan.settling:
+                device_edits, _ = containers.edits([("", device)], self._sets.sets)
+                edits[name] = device_edits, device.obstacle
+        state = edits, set(self._unplugged_at), set(self._hazards.problems)
+        if state != self._edits_state:
+            self._edits_state = state
             self._context.edits_changed()
 
     def _device_of(self, scan: Scan, name: str) -> HostDevice | None:
         """Returns the device that a name in a claim stands for."""
-        name = name if name in scan.devices else self._original(name)
+        name = name if name in scan.devices else self._original_name(name)
         if name not in scan.devices:
-            found = None if scan is self._scan else list(scan.devices.values())
-            name = self._history.current_name(name, found) or ""
+            present = None if scan is self._scan else list(scan.devices.values())
+            name = self._history.current_name(name, present) or ""
         return scan.devices.get(name)
 
-    def _grace(self, name: str) -> float:
+    def _eviction_delay(self, name: str) -> float:
         """Returns the seconds until eviction that the device's set configures."""
-        identity = self._history.known().get(self._original(name))
-        graces = (s.evict_after for s in self._sets.sets if identity and s.name == identity.set)
-        return next(graces, UNTIL_EVICTION)
+        identity = self._history.known().get(self._original_name(name))
+        for device_set in self._sets.sets:
+            if identity and device_set.name == identity.set:
+                return device_set.evict_after
+        return DEFAULT_EVICT_AFTER
 
-    def _original(self, name: str) -> str:
+    def _original_name(self, name: str) -> str:
         """Returns the name of the device that a copy stands for; other names are unchanged."""
-        return name if self._history.knows(name) else former_names.COPY.sub("", name)
+        return name if self._history.knows(name) else former_names.COPY_SUFFIX.sub("", name)
 
     def _current_name(self, name: str) -> str | None:
         """Returns the name under which a removed device's hardware is offered now, if any."""
-        name = self._original(name)
-        current = name if name in self._instead else self._history.current_name(name)
-        return self._instead.get(current or "", current)
+        name = self._original_name(name)
+        current = name if name in self._replaced_by else self._history.current_name(name)
+        return self._replaced_by.get(current or "", current)
 
     def _evict_after(self, device: api.Device) -> float | None:
         """Returns the seconds after which a removed device's pods are evicted; None keeps them."""
-        name, scanned = self._original(device.name), self._scan.began
-        if self._hazards.deadlines.get(device.name, math.inf) <= scanned:
+        name = self._original_name(device.name)
+        scanned_at = self._scan.began
+        if self._hazards.deadlines.get(device.name, math.inf) <= scanned_at:
             return 0.0
-        known = {found.name: found.evict_after for found in self._sets.sets}
-        grace, since = known.get(str(device.attributes.get("set", ""))), self._gone.get(name)
-        if grace is None or since is None or not self._history.is_unplugged(name):
+        grace_by_set = {device_set.name: device_set.evict_after for device_set in self._sets.sets}
+        grace = grace_by_set.get(str(device.attributes.get("set", "")))
+        unplugged_at = self._unplugged_at.get(name)
+        if grace is None or unplugged_at is None or not self._history.is_unplugged(name):
             return None
-        if scanned < since + grace <= self._clock():  # it may be back under another number
+        # Scan again before evicting, because the device may be back under another number.
+        if scanned_at < unplugged_at + grace <= self._clock():
             self._context.pools_changed()
             return None
         return grace
@@ -295,16 +320,16 @@ class HostProfile:
         The pods of a withheld device follow the taints of the one that is offered instead.
         """
         deadlines = self._hazards.deadlines.items()
-        times = [time for other, time in deadlines if name in (other, self._instead.get(other))]
+        times = [time for other, time in deadlines if name in (other, self._replaced_by.get(other))]
         if not times:
             return ()
         effect = "NoExecute" if min(times) <= self._scan.began else "NoSchedule"
-        return (api.DeviceTaint(f"{self._context.driver_name.lower()}/{_REUSED}", effect),)
+        return (api.DeviceTaint(f"{self._context.driver_name.lower()}/{_REUSED_TAINT}", effect),)
 
-    def _device(self, found: HostDevice) -> api.Device:
-        hardware = found.hardware
+    def _api_device(self, host_device: HostDevice) -> api.Device:
+        hardware = host_device.hardware
         texts = {
-            "set": found.origin.name,
+            "set": host_device.device_set.name,
             "vendor": hardware.vendor,
             "product": hardware.product,
             "serial": hardware.serial,
@@ -312,46 +337,56 @@ class HostProfile:
             "model": hardware.model,
             "driver": hardware.driver,
         }
-        attributes: dict[str, api.AttributeValue] = {k: v[:_TEXT_MAX] for k, v in texts.items()}
+        attributes: dict[str, api.AttributeValue] = {
+            k: v[:_ATTRIBUTE_LENGTH_MAX] for k, v in texts.items()
+        }
         if hardware.pci:
             # The function may just have been removed, or its address may be no valid pciBusID.
             with contextlib.suppress(api.DraError):
                 attributes |= api.Sysfs(self._sysfs).pci_attributes(
                     hardware.pci, require_root=False
                 )
-        device = api.Device(api.DeviceName(found.name), attributes, taints=self._taints(found.name))
-        if found.origin.exclusive:
+        device = api.Device(
+            api.DeviceName(host_device.name), attributes, taints=self._taints(host_device.name)
+        )
+        if host_device.device_set.exclusive:
             return device
         return replace(
-            device, allow_multiple_allocations=True, capacity=_capacity(found.origin.shares)
+            device,
+            allow_multiple_allocations=True,
+            capacity=_capacity(host_device.device_set.shares),
         )
 
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
         uid = str(claim.metadata.uid)
-        holding = self._given.read(uid)
+        record = self._claim_numbers.read(uid)
         try:
-            return self._prepare(claim, results, holding)
+            return self._prepare(claim, results, record)
         except api.PreparationFailed as error:
-            # DeviceAbsent removes the nodes from the CDI file, as they may lead to other hardware.
-            gone = (self._original(result.device) for result in results)
-            absent = (name for name in gone if self._device_of(self._scans.last(), name) is None)
-            if (holding and holding.reused) or any(map(self._history.is_unplugged, absent)):
+            # DeviceAbsent keeps containers from starting with nodes that may be other hardware now.
+            names = (self._original_name(result.device) for result in results)
+            absent = (name for name in names if self._device_of(self._scans.last(), name) is None)
+            if (record and record.reused) or any(map(self._history.is_unplugged, absent)):
                 raise api.DeviceAbsent(str(error)) from error
             raise
 
-    def _devices(
+    def _allocated_devices(
         self, results: Sequence[api.AllocationResult], *, is_new: bool
     ) -> tuple[Scan, list[HostDevice]]:
         """Returns a current scan and the allocated devices in it. Raises if one is unusable."""
         scan = self._scans.last()
-        found = [self._device_of(scan, result.device) for result in results]
-        # A prepared claim whose device returns is prepared again after the next discovery.
-        if not all(self._scans.is_current(scan, d) if d else not is_new for d in found):
+        allocated = [self._device_of(scan, result.device) for result in results]
+        # A missing device causes a scan only for a new claim. Others wait for the next discovery.
+        is_outdated = any(
+            is_new if device is None else not self._scans.is_current(scan, device)
+            for device in allocated
+        )
+        if is_outdated:
             scan = self._scans.after(scan)
-            found = [self._device_of(scan, result.device) for result in results]
-        for result, device in zip(results, found, strict=True):
+            allocated = [self._device_of(scan, result.device) for result in results]
+        for result, device in zip(results, allocated, strict=True):
             if device is None:
                 raise api.PreparationFailed(
                     f"device {result.device!r} is not plugged in, or its device set or CDI spec "
@@ -364,26 +399,29 @@ class HostProfile:
                 )
             if device.obstacle:
                 raise api.PreparationFailed(f"device {result.device!r}: {device.obstacle}")
-        return scan, [device for device in found if device]
+        return scan, [device for device in allocated if device]
 
     def _prepare(
-        self, claim: api.Claim, results: Sequence[api.AllocationResult], holding: Holding | None
+        self, claim: api.Claim, results: Sequence[api.AllocationResult], record: ClaimRecord | None
     ) -> Sequence[api.ContainerEdits]:
-        if not self._was_read:
+        if not self._has_sets:
             raise api.PreparationFailed(
                 "the file of device sets cannot be read; see the Events of the Node, and correct it"
             )
-        for reuse in holding.reused if holding else ():
+        for reuse in record.reused if record else ():
             if reuse.is_cdi_name:  # the kubelet keeps the names that it was told
                 raise api.PreparationFailed(f"{reuse.path} is another device now; delete the pod")
-        held = {item.device for item in holding.given} if holding else set()
-        scan, found = self._devices(results, is_new=any(r.device not in held for r in results))
-        pairs = list(zip(results, found, strict=True))
-        ordinary = [(str(result.device), d) for result, d in pairs if not result.admin_access]
-        self._plugins.refuse_if_held(self._sets, [device for _, device in ordinary])
+        recorded = {node.device for node in record.given} if record else set()
+        scan, allocated = self._allocated_devices(
+            results, is_new=any(r.device not in recorded for r in results)
+        )
+        pairs = list(zip(results, allocated, strict=True))
+        non_admin = [(str(result.device), d) for result, d in pairs if not result.admin_access]
+        self._plugins.refuse_if_held(self._sets, [device for _, device in non_admin])
         edits, clashes = containers.edits([(r.request, d) for r, d in pairs], self._sets.sets)
-        uid, name = str(claim.metadata.uid), f"{claim.metadata.namespace}/{claim.metadata.name}"
-        self._given.add(uid, name, ordinary, scan)
+        uid = str(claim.metadata.uid)
+        name = f"{claim.metadata.namespace}/{claim.metadata.name}"
+        self._claim_numbers.add(uid, name, non_admin, scan)
         if clashes:
             text = f"{'; '.join(clashes)}; give each set an alias or mountPath of its own"
             with self._lock:
@@ -396,9 +434,9 @@ class HostProfile:
     def unprepare(self, claim: api.ClaimReference) -> None:
         with self._lock:
             self._clashes.pop(claim.uid, None)
-        holding = self._given.read(claim.uid)
-        self._given.remove(claim.uid)
-        if (holding and holding.reused) or claim.uid in self._hazards.claims:
+        record = self._claim_numbers.read(claim.uid)
+        self._claim_numbers.remove(claim.uid)
+        if (record and record.reused) or claim.uid in self._hazards.claims:
             self._context.pools_changed()
 
 

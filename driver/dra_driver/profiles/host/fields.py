@@ -10,7 +10,7 @@ from glob import has_magic
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles.host.cdi_specs import OF_PLUGINS
+from dra_driver.profiles.host.cdi_specs import DRA_KIND_PREFIX
 from dra_driver.profiles.host.machine import Hardware
 
 #: Values of ``give``, with the subsystem of the device nodes in sysfs.
@@ -24,7 +24,7 @@ SUBSYSTEMS: Final = {
     "block": "block",
 }
 #: Seconds from unplugging to eviction, unless a set says otherwise.
-UNTIL_EVICTION: Final = 30.0
+DEFAULT_EVICT_AFTER: Final = 30.0
 SHARES_MAX: Final = 1_000_000_000
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[\w.:*?-]+", re.ASCII)
 _USB_ID: Final = re.compile(r"[0-9a-f?]{4}|(?=.*\*)[0-9a-f?*]{1,4}", re.IGNORECASE)
@@ -52,11 +52,13 @@ class UsbPattern:
             (vendor, self.vendor), (product, self.product), (serial, self.serial), (port, self.port)
         )
 
-    def selects(self, found: Hardware) -> bool:
+    def selects(self, hardware: Hardware) -> bool:
         return (
-            self.matches(found.vendor, found.product, found.serial, found.port)
-            and _all_match((found.model, self.model), (found.manufacturer, self.manufacturer))
-            and any(_all_match((name, self.driver)) for name in (found.driver, *found.drivers))
+            self.matches(hardware.vendor, hardware.product, hardware.serial, hardware.port)
+            and _all_match((hardware.model, self.model), (hardware.manufacturer, self.manufacturer))
+            and any(
+                _all_match((name, self.driver)) for name in (hardware.driver, *hardware.drivers)
+            )
         )
 
 
@@ -74,12 +76,12 @@ class PciPattern:
         """Whether it names a model, an address or a driver, and not just a vendor."""
         return not all(map(has_magic, (self.device, self.address, self.driver)))
 
-    def selects(self, found: Hardware) -> bool:
+    def selects(self, hardware: Hardware) -> bool:
         return _all_match(
-            (found.vendor, self.vendor),
-            (found.product, self.device),
-            (found.pci, self.address),
-            (found.driver, self.driver),
+            (hardware.vendor, self.vendor),
+            (hardware.product, self.device),
+            (hardware.pci, self.address),
+            (hardware.driver, self.driver),
         )
 
 
@@ -103,10 +105,10 @@ class GroupPath:
 
 
 def group_path(value: object) -> GroupPath:
-    found = _mapping(value, _GROUP_KEYS)
-    if "path" not in found:
+    parsed = _mapping(value, _GROUP_KEYS)
+    if "path" not in parsed:
         raise ValueError("key 'path' is missing; add one such as path: /dev/ttyUSB0")
-    return GroupPath(**found)
+    return GroupPath(**parsed)
 
 
 def domain(value: object) -> str:
@@ -128,30 +130,31 @@ def _resource_name(value: object) -> str:
 
 def _pattern(keys: Mapping[str, tuple[str, Callable[[Any], Any]]], value: object) -> dict[str, Any]:
     """Parse a USB or PCI pattern, which must not be empty."""
-    if not (found := _mapping(value, keys)):
+    parsed = _mapping(value, keys)
+    if not parsed:
         raise ValueError(f"{{}} would select every device; add one of {', '.join(keys)}")
-    return found
+    return parsed
 
 
 def device_set_fields(value: object) -> dict[str, Any]:
     """Convert a device set from the YAML file to keyword arguments for ``DeviceSet``."""
-    return _mapping(value, _KEYS)
+    return _mapping(value, _SET_KEYS)
 
 
 def _mapping(value: object, keys: Mapping[str, tuple[str, Callable[[Any], Any]]]) -> dict[str, Any]:
     """Parse a YAML mapping. ``keys`` maps each allowed key to a field name and a parser."""
     if not isinstance(value, dict):
         raise ValueError(f"{value!r} must be a mapping with the keys {', '.join(keys)}")  # noqa: TRY004
-    found = {}
+    parsed = {}
     for key, item in value.items():
         if key not in keys:
             raise ValueError(f"key {key!r} is not known; use one of {', '.join(keys)}")
         name, read_item = keys[key]
         try:
-            found[name] = read_item(item)
+            parsed[name] = read_item(item)
         except ValueError as error:
             raise ValueError(f"{key}: {error}") from error
-    return found
+    return parsed
 
 
 def _list(read_item: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
@@ -168,8 +171,11 @@ def _list(read_item: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
 def _path(value: object) -> str:
     if isinstance(value, str) and value.startswith("/run/udev"):
         raise ValueError(f"{value!r} is not below /dev/; remove it, and add udev: true to the set")
-    parts = value.split("/") if isinstance(value, str) and value.startswith("/dev/") else []
-    if not set(parts[2:]) - {"", "."} or ".." in parts:
+    parts = []
+    if isinstance(value, str) and value.startswith("/dev/"):
+        parts = value.removeprefix("/dev/").split("/")
+    has_name = any(part not in ("", ".") for part in parts)
+    if not has_name or ".." in parts:
         raise ValueError(f"{value!r} must be a path below /dev/, such as /dev/ttyUSB*")
     return str(value)
 
@@ -187,9 +193,10 @@ def _boolean(value: object) -> bool:
 
 
 def _kinds(value: object) -> tuple[str, ...]:
-    if not (found := _list(_give)(value)):
+    kinds = _list(_subsystem)(value)
+    if not kinds:
         raise ValueError(f"[] gives no node; name some of {', '.join(SUBSYSTEMS)}, or remove it")
-    return found
+    return kinds
 
 
 def _cdi(value: object) -> str:
@@ -197,7 +204,7 @@ def _cdi(value: object) -> str:
         raise ValueError(
             f"{value!r} must be a CDI device name or pattern, such as nvidia.com/gpu=*"
         )
-    if value.startswith(OF_PLUGINS):
+    if value.startswith(DRA_KIND_PREFIX):
         raise ValueError(
             f"{value!r} belongs to another DRA driver, which allocates it; use only devices "
             "whose CDI name does not start with 'k8s.'"
@@ -205,7 +212,7 @@ def _cdi(value: object) -> str:
     return value
 
 
-def _give(value: object) -> str:
+def _subsystem(value: object) -> str:
     if str(value) not in SUBSYSTEMS:
         raise ValueError(f"{value!r} is not known; use {', '.join(SUBSYSTEMS)}")
     return SUBSYSTEMS[str(value)]
@@ -253,9 +260,8 @@ def _permissions(value: object) -> str:
 
 def _unplugged(value: object) -> float:
     """Parse the key ``unplugged``, and return the seconds until eviction."""
-    seconds: float = _mapping(value, {"evictAfter": ("seconds", _duration)}).get(
-        "seconds", UNTIL_EVICTION
-    )
+    parsed = _mapping(value, {"evictAfter": ("seconds", _duration)})
+    seconds: float = parsed.get("seconds", DEFAULT_EVICT_AFTER)
     return seconds
 
 
@@ -288,7 +294,7 @@ _GROUP_KEYS: Final[Mapping[str, tuple[str, Callable[[Any], Any]]]] = {
     "optional": ("optional", _boolean),
     "limit": ("limit", lambda value: shares(value) or SHARES_MAX),
 }
-_KEYS: Final = {
+_SET_KEYS: Final = {
     "nodes": ("nodes", _list(_path)),
     "optional": ("optional", _list(_path)),
     "usb": ("usb", _list(lambda value: UsbPattern(**_pattern(_USB_KEYS, value)))),

@@ -18,8 +18,8 @@ DEVICE_KEYS: Final = ("name", "groups")
 GROUP_KEYS: Final = ("paths", "usb", "count")
 PATH_KEYS: Final = ("path", "mountPath", "permissions", "optional", "limit", "type", "readOnly")
 USB_KEYS: Final = ("vendor", "product", "serial")
-_FOR_FILES: Final = ("type", "readOnly")
-_SHAPE: Final = "'groups' must be a list, with 'paths' or 'usb' in each item"
+_FILE_MOUNT_KEYS: Final = ("type", "readOnly")
+_GROUPS_ERROR: Final = "'groups' must be a list, with 'paths' or 'usb' in each item"
 
 
 class Group(dict[str, Any]):
@@ -34,25 +34,25 @@ def sets(devices: object) -> list[tuple[str, object]]:
     """
     if not isinstance(devices, list):
         raise api.InvalidValue(f"devices: {devices!r} must be a list")
-    found: list[tuple[str, object]] = []
+    converted: list[tuple[str, object]] = []
     for number, item in enumerate(devices):
         try:
             device = yaml_text.load(item) if isinstance(item, str) else item  # a value of --device
         except api.InvalidValue as error:  # it may be meant to replace a default set
             raise api.InvalidValue(f"devices[{number}]: {error}") from error
-        given = device.get("name") if isinstance(device, dict) else None
-        name = str(given or f"devices[{number}]").strip()
+        configured_name = device.get("name") if isinstance(device, dict) else None
+        name = str(configured_name or f"devices[{number}]").strip()
         try:
-            groups = _items(_known(device, DEVICE_KEYS).get("groups"))
-            if not given:
+            groups = _items(_check_keys(device, DEVICE_KEYS).get("groups"))
+            if not configured_name:
                 raise ValueError("key 'name' is missing; add one such as name: serial")  # noqa: TRY301
-            found += [(name, _group(group)) for group in groups]
+            converted += [(name, _group(group)) for group in groups]
         except ValueError as error:
-            found.append((name, error))
-    return found
+            converted.append((name, error))
+    return converted
 
 
-def _known(value: object, keys: Sequence[str], where: str = "") -> dict[str, Any]:
+def _check_keys(value: object, keys: Sequence[str], where: str = "") -> dict[str, Any]:
     """Returns ``value`` if it is a mapping with no unknown keys. Raises ValueError otherwise.
 
     The plugin ignores unknown keys. Here, a typing mistake must not widen what is offered.
@@ -67,12 +67,12 @@ def _known(value: object, keys: Sequence[str], where: str = "") -> dict[str, Any
 
 def _items(value: object) -> list[dict[str, Any]]:
     if not (value and isinstance(value, list) and all(isinstance(item, dict) for item in value)):
-        raise ValueError(_SHAPE)
+        raise ValueError(_GROUPS_ERROR)
     return value
 
 
 def _group(group: dict[str, Any]) -> Group:
-    _known(group, GROUP_KEYS, "groups: ")
+    _check_keys(group, GROUP_KEYS, "groups: ")
     try:
         shares = fields.shares(group.get("count") or 1)
     except ValueError as error:
@@ -87,19 +87,19 @@ def _group(group: dict[str, Any]) -> Group:
 
 
 def _path(item: dict[str, Any]) -> fields.GroupPath:
-    kind = _known(item, PATH_KEYS, "paths: ").get("type") or "Device"
+    kind = _check_keys(item, PATH_KEYS, "paths: ").get("type") or "Device"
     if kind == "Mount":
         raise ValueError("type Mount is for files, not devices; use a hostPath volume instead")
     if kind != "Device":
         raise ValueError(f"paths: type: {kind!r} is not known; use Device")
-    given = {
+    settings = {
         key: value.strip() if isinstance(value, str) else value
         for key, value in item.items()
-        if value and key not in _FOR_FILES
+        if value and key not in _FILE_MOUNT_KEYS
     }
-    if isinstance(given.get("path"), str):
-        given["path"] = pattern(given["path"])
-    return fields.group_path(given)
+    if isinstance(settings.get("path"), str):
+        settings["path"] = pattern(settings["path"])
+    return fields.group_path(settings)
 
 
 def pattern(path: str) -> str:
@@ -109,7 +109,7 @@ def pattern(path: str) -> str:
 
 def usb(item: dict[str, Any]) -> dict[str, str]:
     """Converts an item of the plugin's ``usb`` list to a set's pattern, without wildcards."""
-    _known(item, USB_KEYS, "usb: ")
+    _check_keys(item, USB_KEYS, "usb: ")
     texts = {key: escape(str(value)) for key, value in item.items() if value not in (None, "")}
     for key in ("vendor", "product"):
         if key not in texts:

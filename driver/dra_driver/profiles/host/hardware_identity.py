@@ -41,7 +41,7 @@ class Owner(NamedTuple):
     def __str__(self) -> str:
         if self.platform:
             return platform_devices.device_of(self.platform)
-        where = self.place and f"at {self.place}"
+        where = f"at {self.place}" if self.place else ""
         return " ".join(filter(None, (self.ids, self.serial, where))) or self.part
 
 
@@ -50,19 +50,22 @@ def of(machine: Machine, node: Node) -> Owner | None:
     if node.sysfs is None:
         return None
     functions = machine.vfio_functions(node.path)
-    hardware = functions[0] if functions else machine.hardware(node)
     if functions:
+        hardware = functions[0]
         part = "vfio"
     else:
-        in_hardware = hardware.port or hardware.pci
-        part = mark(machine, node) or (sysfs.role(node) if in_hardware else node.sysfs.name)
+        hardware = machine.hardware(node)
+        part = mark(machine, node)
+        if not part:
+            is_usb_or_pci = hardware.port or hardware.pci
+            part = sysfs.role(node) if is_usb_or_pci else node.sysfs.name
     owner = whole(hardware, part)._replace(platform=platform(machine, node, hardware))
     return owner if sysfs.text(node.sysfs / "dev") else None
 
 
 def whole(hardware: Hardware, part: str = "") -> Owner:
     """Returns the identity of a USB or PCI device, or of one ``part`` of it."""
-    ids = hardware.vendor and f"{hardware.vendor}:{hardware.product}"
+    ids = f"{hardware.vendor}:{hardware.product}" if hardware.vendor else ""
     return Owner(ids, hardware.serial, hardware.port or hardware.pci, part)
 
 
@@ -89,9 +92,9 @@ def mark(machine: Machine, node: Node) -> str:
     if node.sysfs is None:
         return ""
     kind = sysfs.subsystem(node)
-    position = "/".join(_position(node.sysfs))
+    position = "/".join(_scsi_position(node.sysfs))
     if kind == "tty":
-        return _rank(machine, node)
+        return _serial_port_mark(machine, node)
     if kind != "block" and not position:
         return ""
     partition = sysfs.text(node.sysfs / "partition")
@@ -103,24 +106,28 @@ def mark(machine: Machine, node: Node) -> str:
     return f"{kind}/{position}/{partition}" if position or hardware.pci else ""
 
 
-def _position(folder: Path) -> Iterator[str]:
+def _scsi_position(folder: Path) -> Iterator[str]:
     """Yields the components of a SCSI device's position on its controller.
 
     The kernel's numbers of SCSI hosts and ATA ports can change. So the host is left out, and a port
     is counted within its controller.
     """
-    for above in reversed(folder.parents):
-        if _ATA_PORT.fullmatch(above.name):
-            ports = (int(port.name[3:]) for port in above.parent.glob("ata[0-9]*"))
-            yield str(sum(port < int(above.name[3:]) for port in ports))
-        elif match := _SCSI_ADDRESS.fullmatch(above.name):
+    for ancestor in reversed(folder.parents):
+        if _ATA_PORT.fullmatch(ancestor.name):
+            ports = (
+                int(port.name.removeprefix("ata")) for port in ancestor.parent.glob("ata[0-9]*")
+            )
+            yield str(sum(port < int(ancestor.name.removeprefix("ata")) for port in ports))
+        elif match := _SCSI_ADDRESS.fullmatch(ancestor.name):
             yield match[1]
 
 
-def _rank(machine: Machine, node: Node) -> str:
+def _serial_port_mark(machine: Machine, node: Node) -> str:
     """Returns ``tty/N`` for the Nth serial port of a PCI card, or "" if it is not on PCI."""
     address = machine.hardware(node).pci
-    for card in node.sysfs.parents if node.sysfs and address else ():
+    if node.sysfs is None or not address:
+        return ""
+    for card in node.sysfs.parents:
         if card.name == address:
             ports = (n for n in sysfs.nodes_below(card) if sysfs.subsystem(n) == "tty")
             return f"tty/{sum(port.number < node.number for port in ports)}"

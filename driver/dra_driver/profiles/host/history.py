@@ -16,7 +16,7 @@ from typing import Any, Final
 from dra_driver import api
 from dra_driver.profiles.host import former_names, hardware_identity, platform_devices, state_files
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
-from dra_driver.profiles.host.devices import HostDevice, Known
+from dra_driver.profiles.host.devices import HostDevice, KnownNames
 from dra_driver.profiles.host.machine import Hardware, Machine, Node
 from dra_driver.profiles.host.names import Identity
 
@@ -30,7 +30,7 @@ _ABSENT_MAX: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _Record:
     """What the history stores for one device name. The field names are keys in the file.
 
     ``cdi`` is the CDI name, if any. ``nodes`` pairs each required path with the USB or PCI device
@@ -46,6 +46,11 @@ class _Place:
     identity: Identity | None = None
     owners: Mapping[str, str] | None = None
     platforms: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def first_path(self) -> str:
+        path, _ = self.nodes[0]
+        return path
 
     @property
     def key(self) -> object:
@@ -64,160 +69,188 @@ class History:
         self._path = path
         self._machine = machine
         self._specs = specs
-        self._stored = self._places = self._read()
+        #: The records as they were in the file at the last update.
+        self._stored = self._read()
+        self._records = self._stored
+        #: The names of the present devices, by the key of their record.
         self._present: Mapping[object, str] = {}
 
-    def known(self) -> Known:
+    def known(self) -> KnownNames:
         """Returns all names, the most recently seen last."""
-        return {name: place.identity for name, place in self._merged(self._read()).items()}
+        return {name: record.identity for name, record in self._merged(self._read()).items()}
 
-    def _merged(self, stored: Mapping[str, _Place]) -> dict[str, _Place]:
+    def _merged(self, stored: Mapping[str, _Record]) -> dict[str, _Record]:
         """Returns the records in memory, plus those that have changed in the file.
 
         During a rolling update, another instance writes the file, too.
         """
-        theirs = {name: place for name, place in stored.items() if self._stored.get(name) != place}
-        return {name: p for name, p in self._places.items() if name not in theirs} | theirs
+        changed = {
+            name: record for name, record in stored.items() if self._stored.get(name) != record
+        }
+        unchanged = {name: record for name, record in self._records.items() if name not in changed}
+        return unchanged | changed
 
     def adopt(
-        self, found: Sequence[HostDevice], names: Mapping[str, Identity], paths: Mapping[str, str]
+        self, devices: Sequence[HostDevice], names: Mapping[str, Identity], paths: Mapping[str, str]
     ) -> None:
         """Keep the ``names`` that an earlier release has published. See ``former_names``."""
-        places = dict(self._places)
-        new = {n: old for n, old in names.items() if n not in places or not places[n].identity}
-        noted = {name: places[name].nodes[0][0] for name in new if self.has_nodes(name)}
-        paths = {**paths, **noted}
-        matched = former_names.match(self._machine, found, names, paths)
-        named = set(names.keys() - new.keys())
-        for name in sorted(new, key=lambda name: name not in paths):
+        records = dict(self._records)
+        to_adopt = {
+            n: old for n, old in names.items() if n not in records or not records[n].identity
+        }
+        recorded_paths = {
+            name: records[name].first_path for name in to_adopt if self.has_nodes(name)
+        }
+        paths = {**paths, **recorded_paths}
+        matched = former_names.match(self._machine, devices, names, paths)
+        already_named = set(names.keys() - to_adopt.keys())
+        # A device keeps only one name, preferably one for which a node is recorded.
+        for name in sorted(to_adopt, key=lambda name: name not in paths):
             if device := matched.get(name):
-                place = self._place(device)
-                if device.name in named:
-                    place = replace(place, identity=None)
-                elif device.name in places:  # its name before a rollback
-                    places[device.name] = replace(place, identity=None)
-                named.add(device.name)
-                places[name] = place
-            elif name in paths and not new[name].place:
-                identity = replace(new[name], role=paths[name], path=paths[name])
-                places[name] = _Place("", ((paths[name], _ANY),), identity)
+                record = self._record_of(device)
+                if device.name in already_named:
+                    record = replace(record, identity=None)
+                elif device.name in records:  # its name before a rollback
+                    records[device.name] = replace(record, identity=None)
+                already_named.add(device.name)
+                records[name] = record
+            elif name in paths and not to_adopt[name].place:
+                identity = replace(to_adopt[name], role=paths[name], path=paths[name])
+                records[name] = _Record("", ((paths[name], _ANY),), identity)
             else:
-                places.setdefault(name, _Place("", (), new[name]))
-        self._places = places
+                records.setdefault(name, _Record("", (), to_adopt[name]))
+        self._records = records
 
-    def follow_drivers(self, found: Sequence[HostDevice], drivers: Mapping[str, str]) -> None:
+    def follow_drivers(self, devices: Sequence[HostDevice], drivers: Mapping[str, str]) -> None:
         """Correct names that were stored without a platform device, if a reboot has swapped nodes.
 
         ``drivers`` has the kernel driver with which each name was published last.
         """
-        places = dict(self._places)
-        in_place = {d.name for d in found if not self._has_moved(d, drivers)}
-        moved = [device for device in found if device.name not in in_place]
+        records = dict(self._records)
+        unmoved = {d.name for d in devices if not self._has_moved(d, drivers)}
+        moved = [device for device in devices if device.name not in unmoved]
         corrected = {}
         for name, old in self.known().items():
-            if old is None or old.platform or old.place or name in in_place:
+            if old is None or old.platform or old.place or name in unmoved:
                 continue
             wanted = (old.set, drivers.get(name))
-            fitting = [d for d in moved if (d.origin.name, d.hardware.driver) == wanted]
-            if len(fitting) != 1:
+            candidates = [d for d in moved if (d.device_set.name, d.hardware.driver) == wanted]
+            if len(candidates) != 1:
                 continue
-            device = fitting[0]
+            device = candidates[0]
             moved.remove(device)
-            corrected[name] = self._place(device)
-            if displaced := places.get(device.name):  # its paths lead to other hardware now
+            corrected[name] = self._record_of(device)
+            if displaced := records.get(device.name):  # its paths lead to other hardware now
                 unknown = dict.fromkeys(corrected[name].platforms, "unknown")
-                places[device.name] = replace(displaced, platforms=unknown)
-        self._places = places | corrected
+                records[device.name] = replace(displaced, platforms=unknown)
+        self._records = records | corrected
 
     def _has_moved(self, device: HostDevice, drivers: Mapping[str, str]) -> bool:
         """Returns whether a platform device is new, or has another driver than was published."""
-        if not device.wish.identity.platform:
+        if not device.naming.identity.platform:
             return False
         if device.name in drivers:
             return drivers[device.name] != device.hardware.driver
-        return device.name not in self._places
+        return device.name not in self._records
 
     def has_nodes(self, name: str) -> bool:
-        return name in self._places and bool(self._places[name].nodes)
+        return name in self._records and bool(self._records[name].nodes)
 
-    def update(self, found: Sequence[HostDevice]) -> dict[str, str]:
+    def update(self, devices: Sequence[HostDevice]) -> dict[str, str]:
         """Note the present devices. Returns a problem if they cannot be stored."""
-        present = {device.name: self._place(device) for device in found}
+        present = {device.name: self._record_of(device) for device in devices}
         stored = self._read()
-        absent = [(n, place) for n, place in self._merged(stored).items() if n not in present]
-        self._places, self._stored = dict(absent[-_ABSENT_MAX:]) | present, stored
-        self._present = {place.key: name for name, place in present.items()}
+        absent = [(n, record) for n, record in self._merged(stored).items() if n not in present]
+        self._records = dict(absent[-_ABSENT_MAX:]) | present
+        self._stored = stored
+        self._present = {record.key: name for name, record in present.items()}
         try:
             state_files.read(self._path, _VERSION)  # raises NewerFile
-            if list(self._places.items()) != list(stored.items()):
+            if list(self._records.items()) != list(stored.items()):
                 self._write()
         except api.DraError as error:
-            after = "after a restart, names can change and unplugged devices evict no pods"
-            return {"device history": f"{error}; {after}"}
-        self._stored = self._places
+            effect = "after a restart, names can change and unplugged devices evict no pods"
+            return {"device history": f"{error}; {effect}"}
+        self._stored = self._records
         return {}
 
     def _write(self) -> None:
-        devices = {name: asdict(place) for name, place in self._places.items()}
+        devices = {name: asdict(record) for name, record in self._records.items()}
         api.write_file(self._path, json.dumps({"version": _VERSION, "devices": devices}).encode())
 
-    def current_name(self, name: str, found: Sequence[HostDevice] | None = None) -> str | None:
-        """Returns the name that the hardware has now, in ``found`` or at the last update."""
-        place = self._places.get(name)
-        present = self._present if found is None else {self._place(d).key: d.name for d in found}
-        current = present.get(place.key) if place and (place.cdi or place.nodes) else None
-        return None if place and current not in (None, name) and self._is_other(place) else current
+    def current_name(self, name: str, devices: Sequence[HostDevice] | None = None) -> str | None:
+        """Returns the name that the hardware has now, in ``devices`` or at the last update."""
+        record = self._records.get(name)
+        present = self._present
+        if devices is not None:
+            present = {self._record_of(device).key: device.name for device in devices}
+        if record is None or not (record.cdi or record.nodes):
+            return None
+        current = present.get(record.key)
+        if current not in (None, name) and self._is_other_hardware(record):
+            return None
+        return current
 
     def knows(self, name: str) -> bool:
-        return name in self._places
+        return name in self._records
 
     def is_unplugged(self, name: str) -> bool:
         """Returns whether the hardware is known to be gone."""
-        place = self._places.get(name)
-        if place is None:
+        record = self._records.get(name)
+        if record is None:
             return False
-        if place.cdi and not self._specs.find(escape(place.cdi)):
+        if record.cdi and not self._specs.find(escape(record.cdi)):
             return not self._specs.problems()
-        return self._is_other(place) or not all(self._has(place, *node) for node in place.nodes)
+        if self._is_other_hardware(record):
+            return True
+        return not all(
+            self._path_exists(record, path, hardware_id) for path, hardware_id in record.nodes
+        )
 
-    def _has(self, place: _Place, path: str, identity: str) -> bool:
+    def _path_exists(self, record: _Record, path: str, hardware_id: str) -> bool:
         """Returns whether a recorded path still leads to a device node."""
-        if identity != _ANY:
+        if hardware_id != _ANY:
             return bool(self._nodes(path))
         # For earlier releases /dev/snd was a device also without a card. Its pods stay.
-        kept = place.owners is None and path == "/dev/snd" and self._nodes("/dev/snd/timer")
+        kept = record.owners is None and path == "/dev/snd" and self._nodes("/dev/snd/timer")
         return bool(kept or self._machine.matches(path))
 
     def _nodes(self, path: str) -> list[Node]:
         return [node for _, nodes in self._machine.matches(escape(path)) for node in nodes]
 
-    def _is_other(self, place: _Place) -> bool:
+    def _is_other_hardware(self, record: _Record) -> bool:
         """Returns whether a path or the CDI name leads to other hardware than it did."""
-        old = place.identity
-        if place.cdi and old and old.place and not old.serial:  # an index, not a UUID
-            paths = [path for d in self._specs.find(escape(place.cdi)) for path in d.paths]
+        old = record.identity
+        if record.cdi and old and old.place and not old.serial:  # an index, not a UUID
+            paths = [path for d in self._specs.find(escape(record.cdi)) for path in d.paths]
             cards = [self._machine.hardware(node) for path in paths for node in self._nodes(path)]
-            return _lacks([card for card in cards if card.pci], old)
-        group = self._machine.vfio_functions(place.nodes[0][0]) if place.nodes else []
-        if old and old.place and _lacks(group, old):
+            return _lacks_function([card for card in cards if card.pci], old)
+        group = self._machine.vfio_functions(record.first_path) if record.nodes else []
+        if old and old.place and _lacks_function(group, old):
             return True
-        known = [(path, text, self._identity) for path, text in place.nodes if text != _ANY]
-        known += [(path, text, self._owner) for path, text in (place.owners or {}).items()]
-        for path, text in place.platforms.items():
-            known.append((path, platform_devices.normal_form(text), self._normal_platform))
-        return any(read(node) != text for path, text, read in known for node in self._nodes(path))
+        # Each check has a path, its recorded value, and the function that reads today's value.
+        checks = [(path, text, self._hardware_id) for path, text in record.nodes if text != _ANY]
+        checks += [(path, text, self._owner) for path, text in (record.owners or {}).items()]
+        for path, text in record.platforms.items():
+            checks.append((path, platform_devices.normal_form(text), self._normal_platform))
+        for path, recorded, read in checks:
+            if any(read(node) != recorded for node in self._nodes(path)):
+                return True
+        return False
 
-    def _place(self, device: HostDevice) -> _Place:
+    def _record_of(self, device: HostDevice) -> _Record:
         nodes = tuple(
-            (need, _ANY) if isinstance(need, str) else (need.path, self._identity(need))
+            (need, _ANY) if isinstance(need, str) else (need.path, self._hardware_id(need))
             for need in device.needs
         )
-        single = [node for node in (*device.needs, *device.pinned) if isinstance(node, Node)]
-        found = {node.path: self._owner(node) for node in single}
+        exact_nodes = [
+            node for node in (*device.needs, *device.identifying_nodes) if isinstance(node, Node)
+        ]
+        owners = {node.path: self._owner(node) for node in exact_nodes}
         platforms = {}
-        if device.wish.identity.platform:
-            platforms = {node.path: self._platform(node) for node in single}
-        return _Place(device.cdi, nodes, device.wish.identity, found, platforms)
+        if device.naming.identity.platform:
+            platforms = {node.path: self._platform(node) for node in exact_nodes}
+        return _Record(device.cdi, nodes, device.naming.identity, owners, platforms)
 
     def _platform(self, node: Node) -> str:
         return hardware_identity.platform(self._machine, node, self._machine.hardware(node))
@@ -229,36 +262,45 @@ class History:
         owner = hardware_identity.of(self._machine, node)
         return "/".join(owner.stored) if owner else ""
 
-    def _identity(self, node: Node) -> str:
-        found = self._machine.hardware(node)
-        return "/".join((found.vendor, found.product, found.serial, found.port, found.pci))
+    def _hardware_id(self, node: Node) -> str:
+        hardware = self._machine.hardware(node)
+        return "/".join(
+            (hardware.vendor, hardware.product, hardware.serial, hardware.port, hardware.pci)
+        )
 
-    def _read(self) -> dict[str, _Place]:
+    def _read(self) -> dict[str, _Record]:
         """Returns the stored records, or none if the file is missing, damaged or too new.
 
         A damaged file is written again. Until then, no device counts as unplugged.
         """
         try:
             devices = state_files.read(self._path, _VERSION)["devices"]
-            return {name: _place_of(item) for name, item in devices.items()}
+            return {name: _record_from_json(item) for name, item in devices.items()}
         except (state_files.NewerFile, ValueError, LookupError, TypeError, AttributeError):
             return {}
 
 
-def _lacks(functions: Sequence[Hardware], wanted: Identity) -> bool:
+def _lacks_function(functions: Sequence[Hardware], wanted: Identity) -> bool:
     """Returns whether there are PCI functions, but not the wanted one."""
     present = {(owner.ids, owner.place) for owner in map(hardware_identity.whole, functions)}
     return bool(present) and (wanted.ids, wanted.place) not in present
 
 
-def _place_of(item: Mapping[str, Any]) -> _Place:
+def _record_from_json(item: Mapping[str, Any]) -> _Record:
     identity = None
     if stored := item.get("identity"):
-        texts = (str(stored[key]) for key in ("set", "serial", "place", "ids", "role", "path"))
-        partners, mark = tuple(map(str, stored["partners"])), str(stored.get("mark", ""))
-        identity = replace(Identity(*texts), partners=partners, mark=mark)  # type: ignore[arg-type]
-        identity = replace(identity, platform=str(stored.get("platform", "")))
-    nodes = tuple((str(a), str(b)) for a, b in item["nodes"])
-    found = item.get("owners")
-    by_path = None if found is None else dict(found)
-    return _Place(str(item["cdi"]), nodes, identity, by_path, dict(item.get("platforms", {})))
+        identity = Identity(
+            set=str(stored["set"]),
+            serial=str(stored["serial"]),
+            place=str(stored["place"]),
+            ids=str(stored["ids"]),
+            role=str(stored["role"]),
+            path=str(stored["path"]),
+            partners=tuple(map(str, stored["partners"])),
+            mark=str(stored.get("mark", "")),
+            platform=str(stored.get("platform", "")),
+        )
+    nodes = tuple((str(path), str(hardware_id)) for path, hardware_id in item["nodes"])
+    stored_owners = item.get("owners")
+    owners = None if stored_owners is None else dict(stored_owners)
+    return _Record(str(item["cdi"]), nodes, identity, owners, dict(item.get("platforms", {})))

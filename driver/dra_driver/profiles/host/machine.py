@@ -16,7 +16,7 @@ _USB_HUB: Final = "09"
 _PCI_BRIDGE: Final = "0x0604"
 _VFIO_GROUP: Final = re.compile(r"/dev/vfio/(?:noiommu-)?(\d+)")
 #: Nodes that serve all devices of a kind, so that having them takes nothing from another pod.
-COMMON: Final = re.compile(
+COMMON_NODES: Final = re.compile(
     r"/dev/(kfd|vfio/vfio|snd/(timer|seq)|infiniband/rdma_cm|nvidia(ctl|-uvm.*|-modeset))"
 )
 _LINKS_MAX: Final = 8
@@ -96,7 +96,7 @@ class Machine:
     def _content(self, path: str) -> tuple[Node, ...]:
         """Returns the device nodes that one matching path stands for."""
         nodes = tuple(self._nodes(self._dev / path.removeprefix("/dev/")))
-        if all(COMMON.fullmatch(node.path) for node in nodes) and self.is_folder(path):
+        if all(COMMON_NODES.fullmatch(node.path) for node in nodes) and self.is_folder(path):
             return tuple(dict.fromkeys(self.links(path).values()))
         return nodes
 
@@ -105,7 +105,7 @@ class Machine:
         real = self._resolved(self._dev / folder.removeprefix("/dev/"))
         if real is None or any(self._nodes(real)):
             return {}
-        paths = (Path(above, name) for above, _, files in os.walk(real) for name in files)
+        paths = (Path(parent, name) for parent, _, files in os.walk(real) for name in files)
         return {
             f"{folder}/{path.relative_to(real)}": node
             for path in sorted(paths, key=_natural_order)
@@ -116,7 +116,9 @@ class Machine:
     def node(self, number: Number) -> Node | None:
         """Returns the node that has this number now, if sysfs knows it."""
         folder = self._folder(*number)
-        name = folder and _uevent(folder).get("DEVNAME")
+        if folder is None:
+            return None
+        name = _uevent(folder).get("DEVNAME")
         return Node(f"/dev/{name}", *number, folder) if name else None
 
     def _folder(self, kind: str, major: int, minor: int) -> Path | None:
@@ -161,20 +163,21 @@ class Machine:
 
     def usb_devices(self) -> list[tuple[Hardware, tuple[Node, ...]]]:
         """Returns all USB devices except hubs, each with its device nodes."""
-        found = []
+        devices = []
         for link in sorted((self._sys / "bus/usb/devices").glob("*"), key=_natural_order):
             if (link / "idVendor").exists() and text(link / "bDeviceClass") != _USB_HUB:
                 folder = Path(os.path.realpath(link))
                 nodes = tuple(sorted(nodes_below(folder), key=_serial_ports_first))
                 bound = [d for d in interface_drivers(folder) if d]
-                nearest = next((d for n in nodes if (d := _driver(n.sysfs)) != "usb"), "")
+                node_drivers = (_driver(node.sysfs) for node in nodes)
+                nearest = next((driver for driver in node_drivers if driver != "usb"), "")
                 drivers = (*bound, nearest)
-                found.append((replace(_usb(folder), driver=drivers[0], drivers=drivers), nodes))
-        return found
+                devices.append((replace(_usb(folder), driver=drivers[0], drivers=drivers), nodes))
+        return devices
 
     def pci_devices(self) -> list[tuple[Hardware, tuple[Node, ...]]]:
         """Returns all PCI functions, each with its device nodes: under VFIO, that of its group."""
-        found = []
+        devices = []
         for link in sorted((self._sys / "bus/pci/devices").glob("*")):
             folder = Path(os.path.realpath(link))
             hardware = _pci(folder)
@@ -182,9 +185,13 @@ class Machine:
             if "vfio" in hardware.driver:
                 group = link_name(folder / "iommu_group")
                 paths = (f"/dev/vfio/{group}", f"/dev/vfio/noiommu-{group}") if group else ()
-                nodes[:0] = [n for path in paths for _, more in self.matches(path) for n in more]
-            found.append((hardware, tuple(nodes)))
-        return found
+                group_nodes: list[Node] = []
+                for path in paths:
+                    for _, matched in self.matches(path):
+                        group_nodes += matched
+                nodes = group_nodes + nodes
+            devices.append((hardware, tuple(nodes)))
+        return devices
 
     def vfio_functions(self, path: str) -> list[Hardware]:
         """Returns the members of the IOMMU group that a path such as /dev/vfio/12 stands for.
@@ -194,11 +201,11 @@ class Machine:
         match = _VFIO_GROUP.fullmatch(path)
         if match is None:
             return []
-        links = _children(self._sys / "kernel/iommu_groups" / match[1] / "devices") or [
-            link
-            for link in _children(self._sys / "bus/pci/devices")
-            if link_name(link / "iommu_group") == match[1]
-        ]
+        group = match[1]
+        links = _children(self._sys / "kernel/iommu_groups" / group / "devices")
+        if not links:
+            functions = _children(self._sys / "bus/pci/devices")
+            links = [link for link in functions if link_name(link / "iommu_group") == group]
         links.sort(key=lambda link: (text(link / "class").startswith(_PCI_BRIDGE), link.name))
         return [
             _pci(link) if _PCI_ADDRESS.fullmatch(link.name) else Hardware(serial=link.name)
@@ -231,7 +238,8 @@ def subsystem(node: Node) -> str:
 def interface_drivers(folder: Path) -> list[str]:
     """Returns the driver of each interface of a USB device, as ``lsusb -t`` does; "" for none."""
     interfaces = (path for path in _children(folder) if path.name.startswith(f"{folder.name}:"))
-    return [name for path in interfaces if (name := link_name(path / "driver")) != "usbfs"]
+    drivers = (link_name(path / "driver") for path in interfaces)
+    return [driver for driver in drivers if driver != "usbfs"]
 
 
 def role(node: Node) -> str:
@@ -251,8 +259,8 @@ def disk_id(node: Node) -> str:
         return ""
     partition = text(node.sysfs / "partition")
     disk = node.sysfs.parent if partition else node.sysfs
-    found = text(disk / "wwid") or text(disk / "device/wwid")
-    return found and f"{found}/{partition}"
+    wwid = text(disk / "wwid") or text(disk / "device/wwid")
+    return f"{wwid}/{partition}" if wwid else ""
 
 
 def _pci(folder: Path) -> Hardware:
@@ -308,8 +316,10 @@ def _children(folder: Path) -> list[Path]:
 
 def _driver(folder: Path | None) -> str:
     """Returns the kernel driver of a sysfs device, or of its nearest parent that has one."""
-    for above in (folder, *folder.parents) if folder else ():
-        if name := link_name(above / "driver"):
+    if folder is None:
+        return ""
+    for parent in (folder, *folder.parents):
+        if name := link_name(parent / "driver"):
             return name
     return ""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
@@ -27,30 +27,34 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What tells a device from all others of its set. It is stored with the name.
+    """What distinguishes a device from all others of its set.
 
-    ``place`` is a USB port or PCI address, ``ids`` is ``vendor:product``. ``role`` says which part
-    of that hardware the device is, and is empty for all of it; without such hardware it is a path.
-    ``path`` decides between equal roles. ``partners`` are the other pieces of hardware of a group.
-    ``mark`` takes the place of a ``role`` that other hardware could get, such as /dev/vfio/12.
-    ``platform`` takes the place of all three for the devices of a board; see ``boards``.
+    Do not rename the class or its fields: the fields are keys in the history file, and some device
+    names contain a hash of the ``repr``.
     """
 
     set: str
     serial: str = ""
+    #: The USB port or PCI address.
     place: str = ""
+    #: ``vendor:product``.
     ids: str = ""
+    #: Which part of the USB or PCI device it is; empty for all of it. For other devices, a path.
     role: str = ""
+    #: The node's path, which decides between devices with equal roles.
     path: str = ""
+    #: The other pieces of hardware in a group.
     partners: tuple[str, ...] = ()
+    #: A stable ID that replaces a ``role`` which other hardware could get, such as /dev/vfio/12.
     mark: str = ""
+    #: The position on a board (see ``platform_devices``). It replaces role, partners and mark.
     platform: str = field(default="", repr=False)
 
     @classmethod
-    def of(cls, origin: str, hardware: Hardware, role: str = "", path: str = "") -> Identity:
+    def of(cls, set_name: str, hardware: Hardware, role: str = "", path: str = "") -> Identity:
         serial = hardware.serial if is_real_serial(hardware.serial) else ""
         ids = f"{hardware.vendor}:{hardware.product}" if hardware.vendor else ""
-        return cls(origin, serial, hardware.port or hardware.pci, ids, role, path)
+        return cls(set_name, serial, hardware.port or hardware.pci, ids, role, path)
 
     @property
     def key(self) -> str:
@@ -64,18 +68,17 @@ class Identity:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
-    """A device that needs a name. ``label`` follows the name of the set in its first choice.
-
-    It ``moves`` if its serial number identifies it in another port. ``other_ids`` are those that
-    its set lists: a device may change from one to another when its firmware is loaded.
-    ``swapped`` is for a group whose nodes may change places: its identity with each of them first.
-    """
+class Naming:
+    """What is needed to recognize a device in the history, or else to give it a new name."""
 
     identity: Identity
+    #: The preferred name for a new device is ``<set>-<label>``.
     label: str
-    moves: bool = False
+    #: Whether its serial number identifies the device in another port, too.
+    follows_serial: bool = False
+    #: The USB IDs that its set lists. Loading firmware may change a device from one to another.
     other_ids: frozenset[str] = frozenset()
+    #: For a group whose nodes may change places: its identity with each of them as the lead.
     swapped: tuple[Identity, ...] = ()
 
 
@@ -98,83 +101,101 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
-def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list[str]:
+def assign(namings: Sequence[Naming], history: Mapping[str, Identity | None]) -> list[str]:
     """Returns a name for each device, in order: the one that it had before, or else a new one.
 
-    ``known`` maps each name in the history to its hardware, or to None if it is retired.
+    ``history`` maps each name in the history to its hardware, or to None if it is retired.
     """
-    known = _with_normal_forms(_with_swaps(wishes, known))
-    wishes = [replace(wish, identity=_normal_form(wish.identity)) for wish in wishes]
-    known = _with_platforms(wishes, _with_marks(wishes, known))
-    alike: defaultdict[Identity, list[int]] = defaultdict(list)
-    for index, wish in enumerate(wishes):
-        new = wish.identity
-        alike[replace(new, role=new.key, path="")].append(index)
+    history = _with_swaps(namings, history)
+    history = _with_normal_forms(history)
+    namings = [replace(naming, identity=_normal_form(naming.identity)) for naming in namings]
+    history = _with_marks(namings, history)
+    history = _with_platforms(namings, history)
+
+    names = _recognize(namings, history)
+    taken = set(names.values())
+    for index, naming in enumerate(namings):
+        if index in names:
+            continue
+        for name in _name_candidates(naming):
+            if name not in taken and (
+                name not in history or _can_inherit_name(history[name], naming)
+            ):
+                names[index] = name
+                taken.add(name)
+                break
+    return [names[index] for index in range(len(namings))]
+
+
+def _recognize(namings: Sequence[Naming], history: Mapping[str, Identity | None]) -> dict[int, str]:
+    """Returns the names of the devices that are in the history, by their index in ``namings``."""
+    # Devices that differ only in their path are handled together.
+    indexes_by_identity: defaultdict[Identity, list[int]] = defaultdict(list)
+    for index, naming in enumerate(namings):
+        without_path = replace(naming.identity, role=naming.identity.key, path="")
+        indexes_by_identity[without_path].append(index)
     by_role: defaultdict[tuple[str, str, str], dict[str, Identity]] = defaultdict(dict)
-    for name, old in known.items():
+    for name, old in history.items():
         if old:
             by_role[old.set, old.serial, old.key][name] = old
+
     names: dict[int, str] = {}
-    for identity, indexes in alike.items():
-        wish = wishes[indexes[0]]
+    for identity, indexes in indexes_by_identity.items():
         same_role = by_role[identity.set, identity.serial, identity.role]
-        former = _former(wish, {n: i for n, i in same_role.items() if n not in names.values()})
-        paths = {index: wishes[index].identity.path for index in indexes}
+        unassigned = {name: old for name, old in same_role.items() if name not in names.values()}
+        former = _former_names(namings[indexes[0]], unassigned)
+        old_paths = {name: old.path for name, old in former.items()}
+        new_paths = {index: namings[index].identity.path for index in indexes}
         if len(former) == len(indexes):  # the kernel may have renumbered them all
-            in_order = _sorted(former, lambda name: former[name].path)  # noqa: B023
-            names.update(zip(_sorted(paths, paths.__getitem__), in_order, strict=True))
-        else:
-            at = {old.path: name for name, old in former.items()}
-            names.update({index: at.pop(path) for index, path in paths.items() if path in at})
-    taken = set(names.values())
-    for index, wish in enumerate(wishes):
-        if index not in names:
-            free = (n for n in _choices(wish) if n not in taken)
-            names[index] = next(n for n in free if n not in known or _is_whole(known[n], wish))
-            taken.add(names[index])
-    return [names[index] for index in range(len(wishes))]
+            names.update(zip(_in_path_order(new_paths), _in_path_order(old_paths), strict=True))
+            continue
+        name_by_path = {path: name for name, path in old_paths.items()}
+        for index, path in new_paths.items():
+            if path in name_by_path:
+                names[index] = name_by_path.pop(path)
+    return names
 
 
 def _normal_form(identity: Identity) -> Identity:
     return replace(identity, platform=platform_devices.normal_form(identity.platform))
 
 
-def _with_normal_forms(known: Mapping[str, Identity | None]) -> Mapping[str, Identity | None]:
+def _with_normal_forms(history: Mapping[str, Identity | None]) -> Mapping[str, Identity | None]:
     """Returns the history with platform positions in their kernel-independent form.
 
     0.2.0 renamed a serial port after a kernel update. Of its two names, the one that was seen last
     is kept, and the other is retired.
     """
-    result = dict(known)
+    updated = dict(history)
     last_was_normal: dict[tuple[str, str], bool] = {}
-    for name, old in reversed(list(known.items())):
+    for name, old in reversed(list(history.items())):
         if old is None or not old.platform:
             continue
         normal = _normal_form(old)
         is_normal = normal == old
         last_was_normal.setdefault((old.set, normal.platform), is_normal)
-        result[name] = normal if is_normal == last_was_normal[old.set, normal.platform] else None
-    return result
+        updated[name] = normal if is_normal == last_was_normal[old.set, normal.platform] else None
+    return updated
 
 
 def _with_swaps(
-    wishes: Sequence[Wish], known: Mapping[str, Identity | None]
+    namings: Sequence[Naming], history: Mapping[str, Identity | None]
 ) -> Mapping[str, Identity | None]:
     """Returns the history, updated for groups whose nodes have changed places.
 
     Such a group keeps the name that its hardware had last. Its other names are retired.
     """
-    result = dict(known)
-    for wish in wishes:
-        if not wish.swapped:
+    updated = dict(history)
+    for naming in namings:
+        if not naming.swapped:
             continue
-        own = {_unordered(identity) for identity in wish.swapped}
-        own -= {_unordered(other.identity) for other in wishes if other is not wish}
-        former = [name for name, old in known.items() if old and _unordered(old) in own]
+        group_keys = {_unordered(identity) for identity in naming.swapped}
+        group_keys -= {_unordered(other.identity) for other in namings if other is not naming}
+        former = [name for name, old in history.items() if old and _unordered(old) in group_keys]
         if former:
-            result.update(dict.fromkeys(former))
-            result[former[-1]] = wish.identity
-    return result
+            updated.update(dict.fromkeys(former))
+            updated[former[-1]] = naming.identity
+    return updated
 
 
 def _unordered(identity: Identity) -> tuple[str, ...]:
@@ -184,94 +205,101 @@ def _unordered(identity: Identity) -> tuple[str, ...]:
 
 
 def _with_marks(
-    wishes: Sequence[Wish], known: Mapping[str, Identity | None]
+    namings: Sequence[Naming], history: Mapping[str, Identity | None]
 ) -> Mapping[str, Identity | None]:
     """Returns the history with the ``mark`` filled in, which earlier releases did not store.
 
     A name without a mark goes to the hardware that has its role now.
     """
-    result = dict(known)
-    plain = {name: old for name, old in known.items() if old and not old.mark}
-    marked = [old for old in known.values() if old and old.mark]
-    for same_path in (True, False):
-        for wish in (wish for wish in wishes if wish.identity.mark):
-            new = wish.identity
+    updated = dict(history)
+    unmarked = {name: old for name, old in history.items() if old and not old.mark}
+    marked = [old for old in history.values() if old and old.mark]
+    for same_path in (True, False):  # devices that still have their path choose first
+        for naming in namings:
+            if not naming.identity.mark:
+                continue
+            new = naming.identity
             candidates = {
                 name: old
-                for name, old in plain.items()
+                for name, old in unmarked.items()
                 if (old.set, old.serial, old.role) == (new.set, new.serial, new.role)
                 and (old.path == new.path or not same_path)
             }
-            name = next(iter(_former(wish, candidates)), None)
+            name = next(iter(_former_names(naming, candidates)), None)
             if name and new not in marked:
-                result[name] = replace(plain.pop(name), mark=new.mark)
+                updated[name] = replace(unmarked.pop(name), mark=new.mark)
                 marked.append(new)
-    return result
+    return updated
 
 
 def _with_platforms(
-    wishes: Sequence[Wish], known: Mapping[str, Identity | None]
+    namings: Sequence[Naming], history: Mapping[str, Identity | None]
 ) -> Mapping[str, Identity | None]:
     """Returns the history with the ``platform`` filled in, which earlier releases did not store.
 
     They knew a platform device by its path, so the name goes to the hardware that is there now.
     """
-    result = dict(known)
-    plain = {name: old for name, old in known.items() if old and not old.platform}
-    placed = {(old.set, old.platform) for old in known.values() if old}
-    for wish in wishes:
-        new = wish.identity
-        if not new.platform or (new.set, new.platform) in placed:
+    updated = dict(history)
+    without_platform = {name: old for name, old in history.items() if old and not old.platform}
+    known_positions = {(old.set, old.platform) for old in history.values() if old}
+    for naming in namings:
+        new = naming.identity
+        if not new.platform or (new.set, new.platform) in known_positions:
             continue
         wanted = (new.set, new.serial, new.mark or new.role)
         candidates = {
-            n: old for n, old in plain.items() if (old.set, old.serial, old.key) == wanted
+            n: old
+            for n, old in without_platform.items()
+            if (old.set, old.serial, old.key) == wanted
         }
-        if former := _former(wish, candidates):
+        if former := _former_names(naming, candidates):
             latest = list(former)[-1]
-            result[latest] = replace(plain.pop(latest), platform=new.platform)
-    return result
+            updated[latest] = replace(without_platform.pop(latest), platform=new.platform)
+    return updated
 
 
-def _sorted(items: Mapping[_T, object], path: Callable[[_T], str]) -> list[_T]:
-    return sorted(items, key=lambda item: (len(path(item)), path(item)))
+def _in_path_order(paths: Mapping[_T, str]) -> list[_T]:
+    """Returns the keys, sorted by their paths so that video2 comes before video10."""
+    return sorted(paths, key=lambda key: (len(paths[key]), paths[key]))
 
 
-def _former(wish: Wish, candidates: Mapping[str, Identity]) -> dict[str, Identity]:
+def _former_names(naming: Naming, candidates: Mapping[str, Identity]) -> dict[str, Identity]:
     """Returns this hardware's former names: at this port or address, or at its only other one."""
-    new = wish.identity
-    same = {
-        n: i
-        for n, i in candidates.items()
-        if _same_ids(i, wish) and (i.platform or i.partners == new.partners)
+    new = naming.identity
+    same_hardware = {
+        name: identity
+        for name, identity in candidates.items()
+        if _same_ids(identity, naming) and (identity.platform or identity.partners == new.partners)
     }
-    here = {name: old for name, old in same.items() if old.place == new.place}
+    same_place = {name: old for name, old in same_hardware.items() if old.place == new.place}
+    if same_place:
+        return same_place
     # A serial number that was seen in two places at once identifies nothing.
-    moved = wish.moves and len({old.place for old in same.values()}) == 1
-    return here or (same if moved else {})
+    moved = naming.follows_serial and len({old.place for old in same_hardware.values()}) == 1
+    return same_hardware if moved else {}
 
 
-def _same_ids(old: Identity, wish: Wish) -> bool:
-    return old.ids == wish.identity.ids or {old.ids, wish.identity.ids} <= wish.other_ids
+def _same_ids(old: Identity, naming: Naming) -> bool:
+    return old.ids == naming.identity.ids or {old.ids, naming.identity.ids} <= naming.other_ids
 
 
-def _is_whole(old: Identity | None, wish: Wish) -> bool:
+def _can_inherit_name(old: Identity | None, naming: Naming) -> bool:
     """Returns whether a reserved name can pass between a whole device and one of its parts.
 
     That happens, for example, when a set changes from ``nodes`` to ``usb``.
     """
-    new = wish.identity
+    new = naming.identity
     if old is None or (old.role and new.role) or (old.set, old.serial) != (new.set, new.serial):
         return False
-    return _same_ids(old, wish) and (old.place == new.place or wish.moves)
+    return _same_ids(old, naming) and (old.place == new.place or naming.follows_serial)
 
 
-def _choices(wish: Wish) -> Iterator[str]:
+def _name_candidates(naming: Naming) -> Iterator[str]:
     """Yields possible names for a new device, the most readable first, without end."""
-    identity = wish.identity
-    yield name_of(identity.set, wish.label)
+    identity = naming.identity
+    yield name_of(identity.set, naming.label)
     yield name_of(identity.set, identity.place or identity.path.rpartition("/")[2])
     salted = repr(identity)
     while True:
         salted = _digest(salted)
-        yield name_of(identity.set, f"{wish.label or identity.place}-{salted[:4]}")
+        yield name_of(identity.set, f"{naming.label or identity.place}-{salted[:4]}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from dra_driver.profiles.host.claim_numbers import Holding
+from dra_driver.profiles.host.claim_numbers import ClaimRecord
 from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.scans import Scan
 
@@ -28,7 +28,7 @@ class Hazards:
 
 
 def find(
-    holdings: Mapping[str, Holding],
+    records: Mapping[str, ClaimRecord],
     scan: Scan,
     current: Callable[[str], HostDevice | None],
     grace: Callable[[str], float],
@@ -37,37 +37,41 @@ def find(
 
     ``current`` returns the present device for a name, and ``grace`` its seconds until eviction.
     """
-    found = Hazards()
-    for uid, holding in holdings.items():
-        for reuse in holding.reused:
+    hazards = Hazards()
+    for uid, record in records.items():
+        for reuse in record.reused:
             device = current(reuse.device)
             reason = f"the number of {reuse.path} now belongs to other hardware ({reuse.now})"
             deadline = reuse.since + grace(reuse.device)
             for name in {reuse.device, device.name if device else reuse.device}:
-                found.reasons.setdefault(name, reason)
-                found.deadlines[name] = min(deadline, found.deadlines.get(name, deadline))
-            found.problems[f"device {reuse.device} of claim {holding.claim}"] = (
+                hazards.reasons.setdefault(name, reason)
+                hazards.deadlines[name] = min(deadline, hazards.deadlines.get(name, deadline))
+            hazards.problems[f"device {reuse.device} of claim {record.claim}"] = (
                 f"{reason}, which its running containers can reach; its pods are evicted if the "
                 "cluster has device taints, otherwise delete them"
             )
-            found.claims.add(uid)
-        for device in _taken(holding, scan, current):
-            found.withheld.add(device.name)
-            found.problems[f"device {device.name}"] = (
-                f"withheld, because claim {holding.claim} still has one of its nodes as part of "
+            hazards.claims.add(uid)
+        for device in _devices_still_held(record, scan, current):
+            hazards.withheld.add(device.name)
+            hazards.problems[f"device {device.name}"] = (
+                f"withheld, because claim {record.claim} still has one of its nodes as part of "
                 "another device; delete the pods of that claim"
             )
-            found.claims.add(uid)
-    return found
+            hazards.claims.add(uid)
+    return hazards
 
 
-def _taken(
-    holding: Holding, scan: Scan, current: Callable[[str], HostDevice | None]
+def _devices_still_held(
+    record: ClaimRecord, scan: Scan, current: Callable[[str], HostDevice | None]
 ) -> Iterator[HostDevice]:
     """Returns the exclusive devices with a node that the claim has from a device that is gone."""
     numbers = {
-        item.number
-        for item in holding.given
-        if item.own and scan.owners.get(item.number) == item.owner and not current(item.device)
+        node.number
+        for node in record.given
+        if node.own and scan.owners.get(node.number) == node.owner and not current(node.device)
     }
-    return (d for d in scan.devices.values() if numbers and d.origin.exclusive and d.own & numbers)
+    return (
+        d
+        for d in scan.devices.values()
+        if numbers and d.device_set.exclusive and d.own_numbers & numbers
+    )

@@ -18,77 +18,83 @@ from dra_driver.profiles.host.sets import DeviceSet
 class Offer:
     """The devices to publish, and why others are withheld.
 
-    ``instead`` maps each withheld device to the one that has its hardware.
+    ``replaced_by`` maps each withheld device to the one that has its hardware.
 
     ``problems`` are mistakes in the sets. ``notes`` say where a default set gives way, and where
     two devices lead to the same hardware by different nodes.
     """
 
     devices: list[HostDevice]
-    instead: dict[str, str] = field(default_factory=dict)
+    replaced_by: dict[str, str] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     notes: dict[str, str] = field(default_factory=dict)
 
 
-def offer(found: Sequence[HostDevice]) -> Offer:
+def offer(devices: Sequence[HostDevice]) -> Offer:
     """Selects the devices to publish, withholding those that overlap or cannot be used.
 
     Of two devices with a node in common, one is normally withheld, unless both are shared. A PCI
     device that is both in a CDI spec and in /dev is offered only as the CDI device.
     """
     result = Offer([])
-    with_spec = {device.hardware.pci for device in found if device.cdi} - {""}
-    candidates = [d for d in found if d.cdi or d.hardware.pci not in with_spec]
-    for device in (d for d in candidates if d.obstacle):
-        result.problems[f"device {device.name}"] = f"withheld, because {device.obstacle}"
+    cdi_addresses = {device.hardware.pci for device in devices if device.cdi} - {""}
+    candidates = [d for d in devices if d.cdi or d.hardware.pci not in cdi_addresses]
+    for device in candidates:
+        if device.obstacle:
+            result.problems[f"device {device.name}"] = f"withheld, because {device.obstacle}"
     candidates = [device for device in candidates if not device.obstacle]
+    # The devices that are offered so far, by each of their device numbers and CDI names.
     holders: defaultdict[object, list[HostDevice]] = defaultdict(list)
     for device in sorted(candidates, key=_precedence):
-        parts: dict[object, str] = {device.cdi: device.cdi} if device.cdi else {}
-        parts |= {node.number: node.path for node in device.nodes}
+        paths: dict[object, str] = {device.cdi: device.cdi} if device.cdi else {}
+        paths |= {node.number: node.path for node in device.nodes}
         clashes = (
-            (p, o) for key, p in parts.items() for o in holders[key] if _clash(key, device, o)
+            (path, other)
+            for key, path in paths.items()
+            for other in holders[key]
+            if _clash(key, device, other)
         )
         for path, other in clashes:
-            if _settle(result, device, other, path):
+            if _resolve_overlap(result, device, other, path):
                 break
         else:
-            for key in parts:
+            for key in paths:
                 holders[key].append(device)
-    result.devices.extend(device for device in candidates if device.name not in result.instead)
-    result.notes.update(_same_hardware(result.devices))
+    result.devices.extend(device for device in candidates if device.name not in result.replaced_by)
+    result.notes.update(_same_hardware_notes(result.devices))
     return result
 
 
-def _same_hardware(offered: Sequence[HostDevice]) -> dict[str, str]:
+def _same_hardware_notes(offered: Sequence[HostDevice]) -> dict[str, str]:
     """Returns a note for each set whose hardware another device reaches by a different node.
 
     For example, the raw USB node of a stick also reaches its serial port.
     """
-    nodes = [(d, n) for d in offered for n in d.nodes if n.sysfs and n.number in d.own]
-    wider: defaultdict[Path | None, list[tuple[HostDevice, Node]]] = defaultdict(list)
+    nodes = [(d, n) for d in offered for n in d.nodes if n.sysfs and n.number in d.own_numbers]
+    by_reached_folder: defaultdict[Path | None, list[tuple[HostDevice, Node]]] = defaultdict(list)
     for device, node in nodes:
-        wider[_reach(node)].append((device, node))
+        by_reached_folder[_reached_folder(node)].append((device, node))
     notes: dict[str, str] = {}
     for device, node in nodes:
         for folder in (node.sysfs, *node.sysfs.parents) if node.sysfs else ():
-            for other, theirs in wider.get(folder, ()):
-                exclusive = device.origin.exclusive or other.origin.exclusive
-                if exclusive and other is not device and theirs.number != node.number:
+            for other, other_node in by_reached_folder.get(folder, ()):
+                exclusive = device.device_set.exclusive or other.device_set.exclusive
+                if exclusive and other is not device and other_node.number != node.number:
                     notes.setdefault(
-                        f"nodes of set {device.origin.name}",
-                        f"{node.path} of {device.name} and {theirs.path} of {other.name} (set "
-                        f"{other.origin.name}) lead to the same hardware, so two pods can use it "
-                        "at the same time; put both in one device, or remove one",
+                        f"nodes of set {device.device_set.name}",
+                        f"{node.path} of {device.name} and {other_node.path} of {other.name} (set "
+                        f"{other.device_set.name}) lead to the same hardware, so two pods can use "
+                        "it at the same time; put both in one device, or remove one",
                     )
             if (folder / "idVendor").exists():  # the raw node of a hub is not that of its devices
                 break
     return notes
 
 
-def _reach(node: Node) -> Path | None:
+def _reached_folder(node: Node) -> Path | None:
     """Returns the sysfs folder of the other nodes to which this node gives access, if any."""
-    kind, folder = subsystem(node), node.sysfs
+    kind = subsystem(node)
+    folder = node.sysfs
     if folder and kind in ("scsi_generic", "bsg"):
         return folder.parents[1]
     if folder and kind == "nvme-generic":
@@ -98,73 +104,83 @@ def _reach(node: Node) -> Path | None:
 
 def _precedence(device: HostDevice) -> tuple[bool, bool]:
     """A sort key that puts the user's sets first, and among them those without wildcards."""
-    origin = device.origin
-    patterns = (*origin.nodes, *(path.path for path in origin.group), origin.cdi)
-    return origin.is_default, any(map(has_magic, patterns))
+    device_set = device.device_set
+    patterns = (*device_set.nodes, *(path.path for path in device_set.group), device_set.cdi)
+    return device_set.is_default, any(map(has_magic, patterns))
 
 
 def _clash(key: object, first: HostDevice, second: HostDevice) -> bool:
     """Returns whether two devices conflict over ``key``, a device number or CDI name of both."""
     if first.cdi and second.cdi and first.cdi != second.cdi:
         # Partitions of a GPU have nodes in common. The device "all" has those of each GPU.
-        nested = first.own < second.own or second.own < first.own
-        if not nested or first.origin.name == second.origin.name:
+        nested = first.own_numbers < second.own_numbers or second.own_numbers < first.own_numbers
+        if not nested or first.device_set.name == second.device_set.name:
             return False
-    if (key in first.own and key in second.own) or key == first.cdi:
-        return first.origin.exclusive or second.origin.exclusive
-    return any(key in device.own and device.origin.exclusive for device in (first, second))
+    if (key in first.own_numbers and key in second.own_numbers) or key == first.cdi:
+        return first.device_set.exclusive or second.device_set.exclusive
+    return any(
+        key in device.own_numbers and device.device_set.exclusive for device in (first, second)
+    )
 
 
-def _settle(result: Offer, device: HostDevice, other: HostDevice, path: str) -> bool:
+def _resolve_overlap(result: Offer, device: HostDevice, other: HostDevice, path: str) -> bool:
     """Reports that two devices have ``path``. Returns whether ``device`` is withheld for it."""
-    mine, theirs = device.origin, other.origin
-    subject, where = f"set {mine.name}", f"{path} is also in set {theirs.name}"
-    if mine.is_default:
-        result.notes[subject] = f"{where}, so this default set does not offer {device.name}"
-    elif (mine.group or theirs.group) and not (mine.exclusive and theirs.exclusive):
+    this_set = device.device_set
+    other_set = other.device_set
+    subject = f"set {this_set.name}"
+    overlap = f"{path} is also in set {other_set.name}"
+    if this_set.is_default:
+        result.notes[subject] = f"{overlap}, so this default set does not offer {device.name}"
+    elif (this_set.group or other_set.group) and not (this_set.exclusive and other_set.exclusive):
         # generic-device-plugin's example offers /dev/snd for many pods and each card for one.
         result.problems[subject] = (
-            f"{where}, so two pods can get it at the same time; remove it from one of the sets"
+            f"{overlap}, so two pods can get it at the same time; remove it from one of the sets"
         )
         return False
-    elif mine.name == theirs.name:
+    elif this_set.name == other_set.name:
         result.problems[subject] = (
             f"{path} is also in device {other.name}, so {device.name} is withheld; name it once, "
             "or under 'with' if all devices need it"
         )
     else:
         result.problems[subject] = (
-            f"{where}, so {device.name} is withheld; remove it from one of the sets"
+            f"{overlap}, so {device.name} is withheld; remove it from one of the sets"
         )
-    result.instead[device.name] = other.name
+    result.replaced_by[device.name] = other.name
     return True
 
 
 def without_devices(
-    machine: Machine, sets: Sequence[DeviceSet], found: Sequence[HostDevice]
+    machine: Machine, sets: Sequence[DeviceSet], devices: Sequence[HostDevice]
 ) -> dict[str, str]:
     """Returns a message for each of the user's sets that finds no device."""
-    have = {device.origin.name for device in found}
-    wanted: defaultdict[str, list[str]] = defaultdict(list)
-    for origin in sets:
-        if not origin.is_default and origin.name not in have:
-            wanted[origin.name] += _missing(machine, origin)
-    return {name: f"nothing matches {', '.join(items)}" for name, items in wanted.items()}
+    sets_with_devices = {device.device_set.name for device in devices}
+    unmatched: defaultdict[str, list[str]] = defaultdict(list)
+    for device_set in sets:
+        if not device_set.is_default and device_set.name not in sets_with_devices:
+            unmatched[device_set.name] += _unmatched_selectors(machine, device_set)
+    return {name: f"nothing matches {', '.join(items)}" for name, items in unmatched.items()}
 
 
-def _missing(machine: Machine, origin: DeviceSet) -> Iterator[str]:
+def _unmatched_selectors(machine: Machine, device_set: DeviceSet) -> Iterator[str]:
     """Yields descriptions of what a set has looked for in vain."""
-    paths = (*origin.nodes, *origin.together, *origin.companions, *(p.path for p in origin.group))
+    paths = (
+        *device_set.nodes,
+        *device_set.together,
+        *device_set.companions,
+        *(p.path for p in device_set.group),
+    )
     yield from (path for path in paths if not machine.matches(path))
-    if all(map(machine.matches, origin.companions)):
-        kinds = f" with a node of {' or '.join(origin.give)}" if origin.give else ""
-        yield from (f"usb {_text(pattern)}{kinds}" for pattern in origin.usb)
-        for pattern in origin.pci:
+    if all(map(machine.matches, device_set.companions)):
+        kinds = f" with a node of {' or '.join(device_set.give)}" if device_set.give else ""
+        yield from (f"usb {_describe(pattern)}{kinds}" for pattern in device_set.usb)
+        for pattern in device_set.pci:
             limit = "" if pattern.is_exact else " other than a disk or an input device"
-            yield f"pci {_text(pattern)} with a device node{limit}"
-    yield from filter(None, [origin.cdi])
+            yield f"pci {_describe(pattern)} with a device node{limit}"
+    if device_set.cdi:
+        yield device_set.cdi
 
 
-def _text(pattern: UsbPattern | PciPattern) -> str:
+def _describe(pattern: UsbPattern | PciPattern) -> str:
     values = {item.name: getattr(pattern, item.name) for item in fields(pattern)}
     return " ".join(f"{key}={value}" for key, value in values.items() if value != "*") or "*"

@@ -14,26 +14,27 @@ class OtherDrivers:
         self._name = context.driver_name
         self._find = context.watch_other_drivers()
 
-    def check(self, found: Sequence[HostDevice]) -> tuple[set[str], dict[str, str]]:
+    def check(self, devices: Sequence[HostDevice]) -> tuple[set[str], dict[str, str]]:
         """Returns the names of the devices to withhold, and a message for each set concerned."""
-        yielding = [device for device in found if device.origin.yields]
+        yielding = [device for device in devices if device.device_set.yields]
         others = self._find({name for device in yielding for name in device.hardware_names})
-        taken: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        withheld_by_set: defaultdict[str, dict[str, str]] = defaultdict(dict)
         for device in yielding:
-            rivals = [
-                str(key)
+            other_ids = [
+                str(device_id)
                 for name in device.hardware_names
-                for key, other in others.get(name, {}).items()
+                for device_id, other in others.get(name, {}).items()
                 # Of two drivers with this profile only one yields, or both would take turns.
-                if "set" not in other.attributes or key.driver < self._name
+                if "set" not in other.attributes or device_id.driver < self._name
             ]
-            if rivals:
-                taken[device.origin.name][device.name] = min(rivals)
-        problems = {
-            f"hardware of set {name}": f"withheld, because another DRA driver has them: "
-            f"{len(rivals)} of its devices, e.g. {min(rivals)} as {rivals[min(rivals)]}; remove "
-            "that driver or the set from this node, or set yieldToOtherDrivers: false to let two "
-            "pods get them"
-            for name, rivals in taken.items()
-        }
-        return {name for rivals in taken.values() for name in rivals}, problems
+            if other_ids:
+                withheld_by_set[device.device_set.name][device.name] = min(other_ids)
+        problems = {}
+        for set_name, duplicates in withheld_by_set.items():
+            example = min(duplicates)
+            problems[f"hardware of set {set_name}"] = (
+                f"withheld, because another DRA driver has them: {len(duplicates)} of its devices, "
+                f"e.g. {example} as {duplicates[example]}; remove that driver or the set from this "
+                "node, or set yieldToOtherDrivers: false to let two pods get them"
+            )
+        return {name for duplicates in withheld_by_set.values() for name in duplicates}, problems

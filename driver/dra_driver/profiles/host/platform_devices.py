@@ -17,7 +17,7 @@ _BUSES: Final = ("platform", "amba")
 #: A device of the device tree that has registers is named after their address.
 _WITH_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}\.[a-z].*")
 #: An ID that the kernel assigns in the order of discovery, as in hdmi-audio-codec.3.auto.
-_COUNTED: Final = re.compile(r"\.\d+\.auto$")
+_AUTO_ID: Final = re.compile(r"\.\d+\.auto$")
 #: The parent of legacy serial ports that no other device has claimed. Their names are fixed.
 _LEGACY_PORTS: Final = "serial8250"
 #: A chip on I2C (10-0036) or SPI (spi0.1). Its address is fixed; the number of its bus is not.
@@ -40,7 +40,7 @@ def position(node: Node) -> str:
         if folder.name in ("devices", _LEGACY_PORTS):
             break
         if _is_platform_device(folder):
-            return "/".join((_COUNTED.sub("", folder.name), *parts))
+            return "/".join((_AUTO_ID.sub("", folder.name), *parts))
         if address := _address(folder):
             parts.insert(0, address)
     return ""
@@ -62,7 +62,7 @@ def device_of(position: str) -> str:
 def _is_platform_device(folder: Path) -> bool:
     if folder.parent.name == "platform" or _WITH_ADDRESS.fullmatch(folder.name):
         return True
-    return sysfs.link_name(folder / "subsystem") in _BUSES and not _COUNTED.search(folder.name)
+    return sysfs.link_name(folder / "subsystem") in _BUSES and not _AUTO_ID.search(folder.name)
 
 
 def _address(folder: Path) -> str:

@@ -14,10 +14,13 @@ from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.hardware_identity import Owner
 from dra_driver.profiles.host.machine import Machine, Node, Number
 
-#: The nodes of a new USB device come one by one. Seconds for which they must stay the same; and
-#: after plugging, the seconds to wait at most for a driver of each interface, and for a disk.
-_QUIET, _FOR_DRIVERS, _FOR_DISK = 1.0, 5.0, 15.0
-_STORAGE: Final = {"usb-storage", "uas"}
+#: The nodes of a new USB device appear one by one. They must stay the same for this many seconds.
+_QUIET_PERIOD = 1.0
+#: Seconds after plugging in to wait at most until each USB interface has a driver.
+_DRIVERS_TIMEOUT = 5.0
+#: Seconds after plugging in to wait at most for a storage device's disk.
+_DISK_TIMEOUT = 15.0
+_STORAGE_DRIVERS: Final = {"usb-storage", "uas"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,27 +77,31 @@ class Scans:
     def after(self, outdated: Scan | None) -> Scan:
         """Returns a newer scan. Of the threads that ask at the same time, only one makes it."""
         with self._lock:
-            return self._last if self._last and self._last is not outdated else self._scan()
+            if self._last and self._last is not outdated:
+                return self._last
+            return self._scan()
 
     def is_current(self, scan: Scan, device: HostDevice) -> bool:
         """Returns whether the paths of one device still lead to its hardware."""
         for node in device.nodes:
-            now = [n.number for _, more in self._machine.matches(escape(node.path)) for n in more]
-            if now != [node.number]:
+            matches = self._machine.matches(escape(node.path))
+            numbers = [match.number for _, nodes in matches for match in nodes]
+            if numbers != [node.number]:
                 return False
             if hardware_identity.of_number(self._machine, node.number) != scan.owners[node.number]:
                 return False
         return True
 
     def _scan(self) -> Scan:
-        began, found = self._clock(), self._find()
-        nodes = {node.number: node for device in found for node in device.nodes}
-        usb = {(d.name, d.hardware.bus_address): d for d in found if _gets_more_nodes(d)}
+        began = self._clock()
+        devices = self._find()
+        nodes = {node.number: node for device in devices for node in device.nodes}
+        usb = {(d.name, d.hardware.bus_address): d for d in devices if _gets_more_nodes(d)}
         self._seen = {key: seen for key, seen in self._seen.items() if key in usb}
         self._settled = {k for k, d in usb.items() if k in self._settled or self._has_settled(k, d)}
         self._last = Scan(
             began,
-            {device.name: device for device in found},
+            {device.name: device for device in devices},
             {number: hardware_identity.of(self._machine, node) for number, node in nodes.items()},
             frozenset(name for name, _ in usb.keys() - self._settled),
         )
@@ -102,25 +109,28 @@ class Scans:
 
     def _has_settled(self, key: tuple[str, str], device: HostDevice) -> bool:
         """Returns whether a newly plugged USB device seems to have all its nodes."""
-        now, folder = self._clock(), self._machine.usb_folder(device.hardware.port)
-        first, nodes, since = self._seen.get(key, (now, (), now))
-        since = since if nodes == device.nodes else now
-        self._seen[key] = first, device.nodes, since
+        now = self._clock()
+        folder = self._machine.usb_folder(device.hardware.port)
+        first_seen, previous_nodes, unchanged_since = self._seen.get(key, (now, (), now))
+        if previous_nodes != device.nodes:
+            unchanged_since = now
+        self._seen[key] = first_seen, device.nodes, unchanged_since
         milliseconds = sysfs.text(folder / "power/connected_duration")
-        age = int(milliseconds) / 1000 if milliseconds.isdecimal() else now - first
-        if age >= _FOR_DISK:
+        age = int(milliseconds) / 1000 if milliseconds.isdecimal() else now - first_seen
+        if age >= _DISK_TIMEOUT:
             return True
         drivers = sysfs.interface_drivers(folder)
         kinds = {node.number: sysfs.subsystem(node) for node in sysfs.nodes_below(folder)}
-        if _STORAGE.intersection(drivers) and "block" not in kinds.values():
+        if _STORAGE_DRIVERS.intersection(drivers) and "block" not in kinds.values():
             return False
-        give = device.origin.give
+        give = device.device_set.give
         wanted = {number for number, kind in kinds.items() if not give or kind in give}
-        if not wanted <= {node.number for node in device.nodes}:  # one has come during the scan
+        if not wanted <= {node.number for node in device.nodes}:  # a node appeared during the scan
             return False
         if not milliseconds:  # a kernel without power management
             return True
-        return now >= since + _QUIET and (age >= _FOR_DRIVERS or all(drivers or [""]))
+        all_bound = bool(drivers) and all(drivers)
+        return now >= unchanged_since + _QUIET_PERIOD and (age >= _DRIVERS_TIMEOUT or all_bound)
 
 
 def _gets_more_nodes(device: HostDevice) -> bool:
@@ -128,5 +138,5 @@ def _gets_more_nodes(device: HostDevice) -> bool:
 
     The raw USB node comes first, so a set that gives only that node need not wait.
     """
-    whole = bool(device.origin.usb and device.hardware.port and not device.wish.identity.role)
-    return whole and set(device.origin.give) != {"usb"}
+    whole = bool(device.device_set.usb and device.hardware.port and not device.naming.identity.role)
+    return whole and set(device.device_set.give) != {"usb"}

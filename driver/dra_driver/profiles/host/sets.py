@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from dra_driver import api
 from dra_driver.profiles.host import fields, generic_device_plugin, yaml_text
-from dra_driver.profiles.host.fields import UNTIL_EVICTION, GroupPath, PciPattern, UsbPattern
+from dra_driver.profiles.host.fields import DEFAULT_EVICT_AFTER, GroupPath, PciPattern, UsbPattern
 
 #: The sets that apply without a configuration. None of them gives access to data of the host.
 DEFAULTS: Final = """\
@@ -33,7 +33,7 @@ _MESSAGE_END: Final = 300
 _SELECTORS: Final = ("nodes", "usb", "pci", "together", "cdi")
 _NOT_WITH_CDI: Final = {"nodes", "optional", "usb", "pci", "together", "with", "give", "alias"}
 #: Keys of generic-device-plugin; only the first two concern devices.
-_OF_THE_PLUGIN: Final = ("devices", "device", "listen", "log-level", "plugin-directory")
+_PLUGIN_KEYS: Final = ("devices", "device", "listen", "log-level", "plugin-directory")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class DeviceSet:
     alias: str = ""
     env: Mapping[str, str] = field(default_factory=dict)
     shares: int | None = 1
-    evict_after: float = UNTIL_EVICTION
+    evict_after: float = DEFAULT_EVICT_AFTER
     pci: tuple[PciPattern, ...] = ()
     together: tuple[str, ...] = ()
     companions: tuple[str, ...] = ()
@@ -86,7 +86,7 @@ class Sets:
 
     @property
     def use_cdi(self) -> bool:
-        return any(found.cdi for found in self.sets)
+        return any(device_set.cdi for device_set in self.sets)
 
 
 def read(path: Path | None) -> Sets:
@@ -101,11 +101,11 @@ def read(path: Path | None) -> Sets:
         return parse("")
     except OSError as error:
         raise api.InvalidValue(f"cannot read {path}: {error}") from error
-    found = _merged_with_defaults(content)
+    merged = _merged_with_defaults(content)
     if all(value is None for value in content.values()):
         note = f"{path} is empty, so the default sets apply; if that is meant, write sets: {{}}"
-        return replace(found, notes={"device sets": note})
-    return found
+        return replace(merged, notes={"device sets": note})
+    return merged
 
 
 def parse(text: str) -> Sets:
@@ -118,11 +118,11 @@ def parse(text: str) -> Sets:
 
 def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
     """Parse the configured sets, and add the default sets that they do not replace."""
-    given = _given(content)
-    replaced = {name for name, _ in given}
-    found = [
+    configured = _set_entries(content)
+    replaced = {name for name, _ in configured}
+    device_sets = [
         replace(_device_set(name, value), is_default=True)
-        for name, value in _given(_content(DEFAULTS))
+        for name, value in _set_entries(_content(DEFAULTS))
         if name not in replaced
     ]
     try:
@@ -130,12 +130,12 @@ def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
     except ValueError as error:
         raise api.InvalidValue(f"domain: {error}") from error
     problems = {}
-    for name, value in given:
+    for name, value in configured:
         try:
             if isinstance(value, ValueError):
                 raise value
             if value is not None:
-                found.append(_device_set(name, value))
+                device_sets.append(_device_set(name, value))
             elif name not in DEFAULT_NAMES:
                 problems[f"set {name}"] = (
                     f"is empty, which turns off one of {', '.join(DEFAULT_NAMES)}; correct the "
@@ -143,16 +143,22 @@ def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
                 )
         except ValueError as error:
             problems[f"set {name}"] = _shortened(str(error))
+    # Each extended resource name can belong to only one set.
     owners = {
-        f"{d}/{s.name}": s.name for s in found if not s.resource_name for d in (DOMAIN, domain)
+        f"{prefix}/{device_set.name}": device_set.name
+        for device_set in device_sets
+        if not device_set.resource_name
+        for prefix in (DOMAIN, domain)
     }
-    for item in [s for s in found if s.resource_name]:
-        if (owner := owners.setdefault(item.resource_name, item.name)) != item.name:
-            found.remove(item)
-            problems[f"set {item.name}"] = (
-                f"resourceName: {item.resource_name} is also that of set {owner}; choose another"
+    for device_set in [s for s in device_sets if s.resource_name]:
+        owner = owners.setdefault(device_set.resource_name, device_set.name)
+        if owner != device_set.name:
+            device_sets.remove(device_set)
+            problems[f"set {device_set.name}"] = (
+                f"resourceName: {device_set.resource_name} is also that of set {owner}; "
+                "choose another"
             )
-    return Sets(tuple(found), problems, domain)
+    return Sets(tuple(device_sets), problems, domain)
 
 
 def _shortened(message: str) -> str:
@@ -169,26 +175,26 @@ def _content(text: str) -> dict[str, Any]:
         return {}
     if not isinstance(content, dict):
         raise api.InvalidValue("the file must be a YAML mapping with the key 'sets'")
-    if unknown := set(content) - {"sets", "domain", *_OF_THE_PLUGIN}:
+    if unknown := set(content) - {"sets", "domain", *_PLUGIN_KEYS}:
         raise api.InvalidValue(
             f"key {min(map(str, unknown))!r} is not known; use 'sets' and 'domain'"
         )
     return content
 
 
-def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
+def _set_entries(content: Mapping[str, Any]) -> list[tuple[str, object]]:
     """Returns the name and unparsed value of each device set in the file. Names may repeat."""
     sets = {} if content.get("sets") is None else content["sets"]
     if not isinstance(sets, dict):
         raise api.InvalidValue(_shortened(f"'sets' must map names to device sets, but is {sets!r}"))
-    found = list(_switched(sets))
+    entries = list(_apply_enabled(sets))
     for key in ("devices", "device"):
         if content.get(key) is not None:
-            found += generic_device_plugin.sets(content[key])
-    return found
+            entries += generic_device_plugin.sets(content[key])
+    return entries
 
 
-def _switched(sets: Mapping[object, object]) -> Iterator[tuple[str, object]]:
+def _apply_enabled(sets: Mapping[object, object]) -> Iterator[tuple[str, object]]:
     """Yields each set's name and settings, after applying ``enabled`` as the chart does.
 
     So one file serves both. The settings are None for a disabled default set, and a ValueError if
@@ -226,9 +232,11 @@ def _device_set(name: str, value: object) -> DeviceSet:
             "a device set needs 'nodes', 'usb' or 'cdi', or else 'pci' or 'together', "
             "e.g. nodes: [/dev/fuse]"
         )
-    if "cdi" in values and isinstance(value, dict) and (others := _NOT_WITH_CDI & value.keys()):
+    others = _NOT_WITH_CDI & value.keys() if isinstance(value, dict) else set()
+    if "cdi" in values and others:
         raise ValueError(
             f"cdi cannot be used with {min(others)}, because the CDI spec already defines how the "
             "device appears in a container; remove one of the two"
         )
-    return DeviceSet(name, **{"yields": bool(values.get("cdi") or values.get("pci")), **values})
+    values.setdefault("yields", bool(values.get("cdi") or values.get("pci")))
+    return DeviceSet(name, **values)

@@ -16,15 +16,15 @@ DATABASE: Final = api.Mount("/run/udev/data", "/run/udev/data")
 #: Folders to skip: indexes by device number, and file systems that users of the host can fill.
 _IGNORED: Final = {f"/dev/{n}" for n in ("char", "block", "shm", "mqueue", "hugepages", "pts")}
 #: The container runtime creates these paths in each container.
-_OF_RUNTIME: Final = {f"/dev/{n}" for n in ("console", "ptmx", "stdin", "stdout", "stderr")}
+_RUNTIME_PATHS: Final = {f"/dev/{n}" for n in ("console", "ptmx", "stdin", "stdout", "stderr")}
 
 
 def links(dev: Path) -> Mapping[str, Sequence[str]]:
     """Returns the links in the host's /dev, which is mounted at ``dev``, by their targets."""
-    found = defaultdict(list)
+    by_target = defaultdict(list)
     for link, target in sorted(_links_in(str(dev), "/dev")):
-        found[target].append(link)
-    return dict(found)
+        by_target[target].append(link)
+    return dict(by_target)
 
 
 def _links_in(folder: str, on_host: str) -> Iterator[tuple[str, str]]:
@@ -36,7 +36,7 @@ def _links_in(folder: str, on_host: str) -> Iterator[tuple[str, str]]:
     for entry in entries:
         path = f"{on_host}/{entry.name}"
         is_temporary = entry.name.startswith(".")
-        if path in _IGNORED or path in _OF_RUNTIME or is_temporary or not path.isprintable():
+        if path in _IGNORED or path in _RUNTIME_PATHS or is_temporary or not path.isprintable():
             continue
         with contextlib.suppress(OSError):
             if entry.is_symlink():

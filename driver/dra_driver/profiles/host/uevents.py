@@ -9,8 +9,10 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-#: ``linux/netlink.h``; the kernel sends its messages to this multicast group.
-_NETLINK_KOBJECT_UEVENT, _KERNEL_GROUP = 15, 1
+#: From ``linux/netlink.h``.
+_NETLINK_KOBJECT_UEVENT = 15
+#: The multicast group to which the kernel sends its messages.
+_KERNEL_GROUP = 1
 _MESSAGE_MAX: Final = 8192
 #: Seconds from the last event to a second report: udev creates its symbolic links later. Also the
 #: interval at which files are checked.
@@ -27,13 +29,15 @@ def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
         events.bind((0, _KERNEL_GROUP))
         events.settimeout(_QUIET)
-        known, recent = _states(files()), False
+        file_states = _states(files())
+        had_event = False
         while True:
-            happened = _concerns_nodes(events)
-            before, known = known, _states(files())
-            if happened or recent or before != known:
+            has_event = _concerns_nodes(events)
+            previous_states = file_states
+            file_states = _states(files())
+            if has_event or had_event or previous_states != file_states:
                 changed()
-            recent = happened
+            had_event = has_event
 
 
 def _concerns_nodes(events: socket.socket) -> bool:
@@ -49,9 +53,9 @@ def _concerns_nodes(events: socket.socket) -> bool:
 
 def _states(files: Iterable[Path]) -> dict[Path, tuple[int, int]]:
     """Returns each file's inode and mtime. The inode changes when a ConfigMap is updated."""
-    found = {}
+    states = {}
     for file in files:
         with contextlib.suppress(OSError):
             status = file.stat()
-            found[file] = status.st_ino, status.st_mtime_ns
-    return found
+            states[file] = status.st_ino, status.st_mtime_ns
+    return states

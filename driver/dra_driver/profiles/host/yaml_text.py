@@ -16,7 +16,7 @@ from dra_driver import api
 #: The largest file of device sets in bytes, which is what a ConfigMap can hold.
 _MAX_SIZE: Final = 2**20
 #: Mistakes that come from pasting YAML from a web page or a chat, each with its hint.
-_STRAY: Final = {
+_PASTE_MISTAKES: Final = {
     r"^```": "is a code fence of Markdown; remove it",
     r"^ *\t": "is indented with a tab; use spaces",
     r"^[ -]*\xa0|:\xa0": "has a no-break space (U+00A0); use ordinary spaces",
@@ -55,20 +55,22 @@ for _tag in ("int", "float", "timestamp"):
 def load_all(text: str) -> list[Any]:
     """Returns the documents that are not empty. Raises InvalidValue."""
     if "\xa0" in text and re.search(r"^[ -]*\xa0", text, re.MULTILINE):  # it would parse, as keys
-        raise api.InvalidValue(f"the file is not valid YAML{_stray(text)}")
+        raise api.InvalidValue(f"the file is not valid YAML{_paste_hint(text)}")
     try:
         return [document for document in yaml.load_all(text, _Loader) if document is not None]
     except (yaml.YAMLError, RecursionError) as error:
-        place = " ".join(str(error).split())
-        raise api.InvalidValue(f"the file is not valid YAML: {place}{_stray(text)}") from error
+        detail = " ".join(str(error).split())
+        raise api.InvalidValue(
+            f"the file is not valid YAML: {detail}{_paste_hint(text)}"
+        ) from error
 
 
-def _stray(text: str) -> str:
+def _paste_hint(text: str) -> str:
     """Returns a hint about the first copy-and-paste mistake, to append to an error; or ""."""
     for number, line in enumerate(text.splitlines(), start=1):
-        for pattern, what in _STRAY.items():
+        for pattern, hint in _PASTE_MISTAKES.items():
             if re.search(pattern, line):
-                return f"; line {number} {what}"
+                return f"; line {number} {hint}"
     return ""
 
 

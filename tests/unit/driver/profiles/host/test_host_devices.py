@@ -156,7 +156,10 @@ def test_links_are_resolved_and_remain_as_additional_names(tree: HostTree) -> No
         tree, '  zigbee: {nodes: ["/dev/serial/by-id/*Sonoff*", /dev/zigbee, /dev/outside]}'
     ).values()
     assert paths(device) == ["/dev/ttyUSB0"]
-    assert tuple(device.names) == ("/dev/serial/by-id/usb-ITead_Sonoff-if00-port0", "/dev/zigbee")
+    assert tuple(device.extra_paths) == (
+        "/dev/serial/by-id/usb-ITead_Sonoff-if00-port0",
+        "/dev/zigbee",
+    )
 
 
 def test_a_folder_is_one_device_and_optional_nodes_are_added(tree: HostTree) -> None:
