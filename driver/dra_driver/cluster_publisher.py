@@ -44,13 +44,14 @@ class ClusterPublisher:
 
     def run(self) -> int:
         """Create the vendor's driver, and publish until the stop. Returns the exit status."""
-        s, lifetime = self._settings, self._lifetime
-        api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
-        context = Context(s.driver_name, None, None, lifetime.options, lifetime.refresh)
+        settings = self._settings
+        lifetime = self._lifetime
+        api = ApiClient.connect(settings.kubeconfig, "dragoman-driver")
+        context = Context(settings.driver_name, None, None, lifetime.options, lifetime.refresh)
         lock = self._lock(api)
-        events = EventSender(api, s.driver_name, self._identity, self._pod())
+        events = EventSender(api, settings.driver_name, self._identity, self._pod())
         controller = SliceController(
-            s,
+            settings,
             None,
             lifetime.create_driver(context),
             api,
@@ -75,13 +76,13 @@ class ClusterPublisher:
             )
             _log.info(
                 "cluster publisher started",
-                driver=s.driver_name,
-                profile=s.profile,
+                driver=settings.driver_name,
+                profile=settings.profile,
                 identity=self._identity,
                 lease=self._instance.lease_name,
             )
             lifetime.wait(self._metrics.calls.log_slow)
-            if s.on_stop == "withdraw" and not lifetime.failed:
+            if settings.on_stop == "withdraw" and not lifetime.failed:
                 controller.withdraw()
         return lifetime.end()
 
@@ -99,7 +100,8 @@ class ClusterPublisher:
 
     def _pod(self) -> Mapping[str, str] | None:
         """Returns a reference to this instance's pod for Events, or None if it is unknown."""
-        namespace, uid = self._instance.namespace, self._settings.pod_uid
+        namespace = self._instance.namespace
+        uid = self._settings.pod_uid
         if namespace is None or uid is None:
             return None
         name = self._identity

@@ -12,7 +12,7 @@ import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import structlog
 
@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 
 _VERSION: Final = 1
 #: Seconds for which a recovered or vanished device is remembered.
-_MEMORY: Final = 3600.0
+_FORGET_AFTER: Final = 3600.0
 _DOUBLINGS_MAX: Final = 6
 #: Seconds between two changes of a taint's value. A new slice leads to a new check, so a value that
 #: differs in each check would be published in a loop.
@@ -45,6 +45,14 @@ class _Fault:
     seen_at: float | None = None
     healthy_since: float | None = None
     value_changed_at: float = -math.inf
+
+
+def _parse_fault(entry: Mapping[str, Any]) -> tuple[Key, _Fault]:
+    key = str(entry["pool"]), str(entry["device"])
+    cause = None
+    if entry.get("effect"):
+        cause, _ = corrected(Health(UNHEALTHY, "", entry["effect"], entry["value"]))
+    return key, _Fault(cause, int(entry["relapses"]))
 
 
 class Faults:
@@ -70,7 +78,7 @@ class Faults:
         """
         for key, health in reports.items():
             if health.state == UNHEALTHY and health.effect:
-                self._fail(key, health, now)
+                self._taint(key, health, now)
         for key, fault in list(self._faults.items()):
             if fault.seen_at is None or (fault.cause and key in devices):
                 fault.seen_at = now
@@ -78,12 +86,13 @@ class Faults:
                 fault.healthy_since = None
             elif fault.healthy_since is None:
                 fault.healthy_since = now
-            needed = self._recovery * 2 ** min(fault.relapses, _DOUBLINGS_MAX)
+            recovery_time = self._recovery * 2 ** min(fault.relapses, _DOUBLINGS_MAX)
             if fault.cause and fault.healthy_since is not None:
-                if now >= fault.healthy_since + needed:
+                if now >= fault.healthy_since + recovery_time:
                     fault.cause = None
-                    _log.info("device recovered, taint lifted", pool=key[0], device=key[1])
-            elif now >= fault.seen_at + _MEMORY:
+                    pool, device = key
+                    _log.info("device recovered, taint lifted", pool=pool, device=device)
+            elif now >= fault.seen_at + _FORGET_AFTER:
                 del self._faults[key]
         self._write()
 
@@ -92,7 +101,7 @@ class Faults:
         for fault in self._faults.values():
             fault.healthy_since = None
 
-    def _fail(self, key: Key, health: Health, now: float) -> None:
+    def _taint(self, key: Key, health: Health, now: float) -> None:
         """Taint a device, or update its taint.
 
         The taint's value follows the current fault, but its effect never gets weaker.
@@ -101,22 +110,25 @@ class Faults:
         if fault.cause is None:
             fault.relapses += 1
         elif EFFECTS.index(str(health.effect)) <= EFFECTS.index(str(fault.cause.effect)):
-            is_remark = health.effect == "None" != fault.cause.effect
+            is_informational = health.effect == "None" and fault.cause.effect != "None"
             is_early = now < fault.value_changed_at + _VALUE_PAUSE
-            if is_remark or is_early or health.value == fault.cause.value:
+            if is_informational or is_early or health.value == fault.cause.value:
                 return
-            health, fault.value_changed_at = replace(health, effect=fault.cause.effect), now
+            health = replace(health, effect=fault.cause.effect)
+            fault.value_changed_at = now
         fault.cause = health
+        pool, device = key
         _log.warning(
-            "device tainted", pool=key[0], device=key[1], effect=health.effect, value=health.value
+            "device tainted", pool=pool, device=device, effect=health.effect, value=health.value
         )
 
     def _content(self) -> bytes:
-        faults = [
-            {"pool": pool, "device": device, "relapses": fault.relapses}
-            | ({"effect": fault.cause.effect, "value": fault.cause.value} if fault.cause else {})
-            for (pool, device), fault in self._faults.items()
-        ]
+        faults = []
+        for (pool, device), fault in self._faults.items():
+            entry = {"pool": pool, "device": device, "relapses": fault.relapses}
+            if fault.cause:
+                entry |= {"effect": fault.cause.effect, "value": fault.cause.value}
+            faults.append(entry)
         return json.dumps({"version": _VERSION, "faults": faults}).encode()
 
     def _write(self) -> None:
@@ -140,15 +152,7 @@ class Faults:
             content = json.loads(files.read_regular(self._path))
             if content["version"] != _VERSION:
                 raise ValueError(f"unknown file version {content['version']!r}")  # noqa: TRY301
-            return {
-                (str(item["pool"]), str(item["device"])): _Fault(
-                    corrected(Health(UNHEALTHY, "", item["effect"], item["value"]))[0]
-                    if item.get("effect")
-                    else None,
-                    int(item["relapses"]),
-                )
-                for item in content["faults"]
-            }
+            return dict(_parse_fault(entry) for entry in content["faults"])
         except FileNotFoundError:
             return {}
         except (OSError, DraError, ValueError, LookupError, TypeError, AttributeError) as error:

@@ -28,7 +28,7 @@ from dra_driver.publishing.rules import forms
 _log = structlog.get_logger(__name__)
 
 #: The most seconds between messages to the kubelet, which forgets a state after 30 seconds.
-_REPEAT: Final = 10.0
+_RESEND_INTERVAL: Final = 10.0
 #: Seconds that the first pools wait for ``health()``.
 _START: Final = 3.0
 #: The fewest seconds between two calls of ``health()``.
@@ -59,7 +59,7 @@ class HealthMonitor:
         self._faults = faults
         self._interval = interval
         #: Seconds after which a call counts as hanging.
-        self._patience = min(max(2 * interval, 2.0), 20.0)
+        self._hang_timeout = min(max(2 * interval, 2.0), 20.0)
         self._prepared = prepared
         self._pools_changed = pools_changed
         self._report = report
@@ -69,11 +69,13 @@ class HealthMonitor:
         #: Whether ``pools()`` has succeeded. A check that began before knows no devices.
         self._discovered = False
         self._tainted = faults.tainted()
-        self._has_pools, self._has_health = threading.Event(), threading.Event()
-        self._wake, self._stopping = threading.Event(), threading.Event()
+        self._has_pools = threading.Event()
+        self._has_health = threading.Event()
+        self._wake = threading.Event()
+        self._stopping = threading.Event()
         self._watchers: set[Callable[[], object]] = set()
         self._states: Mapping[Key, Health] = {}
-        self._began: float | None = None
+        self._check_began: float | None = None
         #: Why the last call failed, or None if it did not.
         self._error: str | None = None
         #: The names that were reported as unhealthy, but are in no pool.
@@ -89,7 +91,8 @@ class HealthMonitor:
         """Returns the driver's pools. The first success waits briefly for a health check."""
         try:
             self._pools = list(self._driver.pools())
-            first, self._discovered = not self._discovered, True
+            first = not self._discovered
+            self._discovered = True
             self.refresh()
         finally:
             self._has_pools.set()
@@ -136,7 +139,8 @@ class HealthMonitor:
 
     async def watch(self) -> AsyncIterator[Mapping[Key, Health]]:
         """Yields the health of all devices: at once, after each change, and periodically."""
-        loop, changed = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        changed = asyncio.Event()
         notify = partial(loop.call_soon_threadsafe, changed.set)
         self._watchers.add(notify)
         try:
@@ -144,7 +148,7 @@ class HealthMonitor:
                 changed.clear()
                 yield self._current()
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(min(_REPEAT, self._patience / 2)):
+                    async with asyncio.timeout(min(_RESEND_INTERVAL, self._hang_timeout / 2)):
                         await changed.wait()
         finally:
             self._watchers.discard(notify)
@@ -156,10 +160,10 @@ class HealthMonitor:
 
     def _current(self) -> Mapping[Key, Health]:
         """Returns the last check's result, or Unknown for all devices while a check hangs."""
-        began = self._began
-        if began is None or time.monotonic() < began + self._patience:
+        began = self._check_began
+        if began is None or time.monotonic() < began + self._hang_timeout:
             return self._states
-        hanging = Health(UNKNOWN, f"the driver's health check takes over {self._patience:g} s")
+        hanging = Health(UNKNOWN, f"the driver's health check takes over {self._hang_timeout:g} s")
         return dict.fromkeys(self._states or self._keys(), hanging)
 
     def _count(self, state: str) -> int:
@@ -168,14 +172,18 @@ class HealthMonitor:
 
     def _keys(self) -> list[Key]:
         """Returns the pool and name of each device that is in a pool or in a prepared claim."""
-        return list(dict.fromkeys([*_keys(self._pools), *(d[1:] for d in self._prepared())]))
+        keys = _keys(self._pools)
+        keys += [(pool, device) for _, pool, device in self._prepared()]
+        return list(dict.fromkeys(keys))
 
     def _check(self) -> None:
         """Run one health check, and pass changes on to the publisher and the kubelet."""
-        self._began = began = time.monotonic()
-        states = self._ask()
-        now, self._began = time.monotonic(), None
-        if now > began + self._patience:
+        self._check_began = began = time.monotonic()
+        states = self._call_driver()
+        now = time.monotonic()
+        self._check_began = None
+        was_hanging = now > began + self._hang_timeout
+        if was_hanging:
             self._faults.interrupt()
         self._faults.update(set(_keys(self._pools)), states, now)
         tainted = self._faults.tainted()
@@ -183,22 +191,22 @@ class HealthMonitor:
         if tainted != self._tainted:
             self._tainted = tainted
             self._pools_changed()
-        if new_faults or states != self._states or now > began + self._patience:
+        if new_faults or states != self._states or was_hanging:
             self._announce(states, new_faults)
             self._states = states
             self._notify()
 
-    def _ask(self) -> dict[Key, Health]:
+    def _call_driver(self) -> dict[Key, Health]:
         """Call the driver's ``health()``. If it fails, all devices are Unknown."""
         try:
             with self._calls.track("health"):
                 states = self._resolve(self._driver.health())
         # A vendor's code must not end the checks, neither by SystemExit nor by CancelledError.
         except BaseException as error:  # noqa: BLE001
-            known = isinstance(error, DraError)
-            text = printable(error) if known else f"{type(error).__name__}, see the driver's log"
+            expected = isinstance(error, DraError)
+            text = printable(error) if expected else f"{type(error).__name__}, see the driver's log"
             if text != self._error:
-                _log.error("health check failed", error=text, exc_info=not known)
+                _log.error("health check failed", error=text, exc_info=not expected)
             self._error = text
             return dict.fromkeys(self._keys(), Health(UNKNOWN, f"health check failed: {text}"))
         self._error = None
@@ -210,39 +218,61 @@ class HealthMonitor:
             raise InvalidValue(
                 f"health() must return a dict of device names and Health, not {answer!r:.40}"
             )
-        given = {key: corrected(item) for key, item in dict(answer).items() if item is not None}
+        reports = {key: corrected(item) for key, item in dict(answer).items() if item is not None}
         discovered = self._discovered
-        strays = {key for key, (health, _) in given.items() if health.state == UNHEALTHY}
+        strays = {key for key, (health, _) in reports.items() if health.state == UNHEALTHY}
         mistakes: dict[Key, str] = {}
 
         def find(pool: str, name: str) -> Health | None:
             strays.difference_update(((pool, name), name))
-            health, mistake = given.get((pool, name)) or given.get(name) or (None, "")
+            health, mistake = reports.get((pool, name)) or reports.get(name) or (None, "")
             if mistake:
                 mistakes[pool, name] = mistake
             return health
 
         states = {key: find(*key) for key in self._keys()}
-        for pool in filter(lambda pool: isinstance(pool, Pool), self._pools):
-            others = [DeviceName(n) for (p, n), h in states.items() if p == pool.name and not h]
-            for name, origin in forms.origins(pool, others).items():
+        for pool in self._pools:
+            if not isinstance(pool, Pool):
+                continue
+            unreported = [
+                DeviceName(name)
+                for (pool_name, name), health in states.items()
+                if pool_name == pool.name and not health
+            ]
+            for name, origin in forms.origins(pool, unreported).items():
                 states[pool.name, name] = find(pool.name, origin.device.name)
-        if discovered and (names := sorted(map(printable, strays))) != self._strays:
-            self._strays = names
-            if names:
-                _log.warning("unhealthy devices are in no pool, and ignored", names=names[:10])
-            if untainted := sorted(printable(key) for key in strays if given[key][0].effect):
-                note = f"device {listed(untainted)} is unhealthy, but no pool has that name"
-                self._report("DeviceUnhealthy", f"{note}, so nothing is tainted")
+        if discovered:
+            self._report_strays(
+                {key: health for key, (health, _) in reports.items() if key in strays}
+            )
         self._report_mistakes(mistakes)
         return {key: health or _NOT_REPORTED for key, health in states.items()}
 
+    def _report_strays(self, strays: Mapping[object, Health]) -> None:
+        """Warn about unhealthy devices that are in no pool, whenever their names change."""
+        names = sorted(map(printable, strays))
+        if names == self._strays:
+            return
+        self._strays = names
+        if names:
+            _log.warning("unhealthy devices are in no pool, and ignored", names=names[:10])
+        untainted = sorted(printable(key) for key, health in strays.items() if health.effect)
+        if untainted:
+            note = f"device {listed(untainted)} is unhealthy, but no pool has that name"
+            self._report("DeviceUnhealthy", f"{note}, so nothing is tainted")
+
     def _report_mistakes(self, mistakes: Mapping[Key, str]) -> None:
-        new = [f"{'/'.join(key)}: {t}" for key, t in mistakes.items() if key not in self._mistaken]
+        messages = [
+            f"{'/'.join(key)}: {mistake}"
+            for key, mistake in mistakes.items()
+            if key not in self._mistaken
+        ]
         self._mistaken = set(mistakes)
-        if new:
-            _log.error("health not valid", errors=new[:10])
-            self._report("InvalidHealth", f"health() has a mistake for device {listed(new, 1)}")
+        if messages:
+            _log.error("health not valid", errors=messages[:10])
+            self._report(
+                "InvalidHealth", f"health() has a mistake for device {listed(messages, 1)}"
+            )
 
     def _announce(self, states: Mapping[Key, Health], new_faults: Collection[Key]) -> None:
         """Log and record an Event for each device that has become unhealthy or has a new fault."""

@@ -71,7 +71,8 @@ def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
             _kill_group(process)
             raise
     if process.returncode:
-        last = (errors.decode(errors="replace").strip().splitlines() or [""])[-1]
+        lines = errors.decode(errors="replace").strip().splitlines()
+        last = lines[-1] if lines else ""
         if len(last) > _ERROR_LENGTH:  # the cause is often at the end
             last = f"{last[: _ERROR_LENGTH // 2]} [...] {last[-_ERROR_LENGTH // 2 :]}"
         raise PreparationFailed(f"{program!r} failed with status {process.returncode}: {last}")
@@ -83,16 +84,17 @@ def _communicate(
 ) -> tuple[bytes, bytes]:
     """Send ``stdin`` to the process, and return its standard output and error, up to 16 MiB."""
     assert process.stdin and process.stdout and process.stderr  # noqa: S101, PT018 - for mypy
-    end, unsent = time.monotonic() + timeout, memoryview(stdin)
+    deadline = time.monotonic() + timeout
+    unsent = memoryview(stdin)
     output, errors = bytearray(), bytearray()
     with selectors.PollSelector() as pipes:
         pipes.register(process.stdin, selectors.EVENT_WRITE)
         pipes.register(process.stdout, selectors.EVENT_READ, output)
         pipes.register(process.stderr, selectors.EVENT_READ, errors)
         while pipes.get_map():
-            if time.monotonic() >= end:
+            if time.monotonic() >= deadline:
                 raise subprocess.TimeoutExpired(program, timeout)
-            for pipe, _ in pipes.select(end - time.monotonic()):
+            for pipe, _ in pipes.select(deadline - time.monotonic()):
                 if pipe.data is None:
                     unsent = _send(pipe.fd, unsent)
                     if not unsent:
@@ -106,7 +108,7 @@ def _communicate(
                 raise PreparationFailed(
                     f"{program!r} wrote more than {_OUTPUT_MAX} MiB and was killed"
                 )
-    process.wait(end - time.monotonic())
+    process.wait(deadline - time.monotonic())
     return bytes(output), bytes(errors)
 
 

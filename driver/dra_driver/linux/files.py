@@ -27,20 +27,20 @@ Stamp = tuple[int, int, int]
 def stamp(path: str | Path) -> Stamp | None:
     """Returns a file's inode, size and ctime, or None if it does not exist. Raises OSError."""
     try:
-        found = os.lstat(path)
+        status = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    return found.st_ino, found.st_size, found.st_ctime_ns
+    return status.st_ino, status.st_size, status.st_ctime_ns
 
 
 def read_regular(path: str | Path) -> bytes:
     """Read a regular file. Raises OSError, with EISDIR for anything else: a FIFO would block."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        found = os.fstat(descriptor)
-        if not stat.S_ISREG(found.st_mode):
+        status = os.fstat(descriptor)
+        if not stat.S_ISREG(status.st_mode):
             raise OSError(errno.EISDIR, "not a regular file")
-        return os.read(descriptor, found.st_size)
+        return os.read(descriptor, status.st_size)
     finally:
         os.close(descriptor)
 
@@ -73,7 +73,8 @@ def write_atomically(
         descriptor = _create_locked(temporary, mode)
         try:
             while content:
-                content = content[os.write(descriptor, content) :]
+                written = os.write(descriptor, content)
+                content = content[written:]
             if durable:
                 os.fsync(descriptor)
             os.replace(temporary, path)
@@ -142,8 +143,8 @@ def boot_id(file: Path = BOOT_ID) -> str:
 
 def machine_identity(folder: Path) -> str:
     """Returns an ID of this machine, derived from the inode of ``folder`` and the boot ID."""
-    found = folder.stat()
-    text = f"{found.st_dev} {found.st_ino} {boot_id()}"
+    status = folder.stat()
+    text = f"{status.st_dev} {status.st_ino} {boot_id()}"
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
@@ -174,7 +175,8 @@ class FileLock:
         return self._descriptor is not None
 
     def release(self) -> None:
-        held, self._descriptor = self._descriptor, None
+        held = self._descriptor
+        self._descriptor = None
         if held is None:
             return
         if self._is_current(held):

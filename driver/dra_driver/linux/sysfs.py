@@ -68,13 +68,13 @@ class Sysfs:
                 "00000000:04:1F.0, with a domain of at most ffff"
             )
         bus_id = match[1]
-        found: dict[str, AttributeValue] = {PCI_BUS_ID: bus_id}
+        attributes: dict[str, AttributeValue] = {PCI_BUS_ID: bus_id}
         if root := self._pcie_root(bus_id, required=require_root):
-            found[PCIE_ROOT] = root
+            attributes[PCIE_ROOT] = root
         node = self._number(f"bus/pci/devices/{bus_id}/numa_node")
         if node is not None and node >= 0:
-            found |= self.numa_attribute(node, lists=lists)
-        return found
+            attributes |= self.numa_attribute(node, lists=lists)
+        return attributes
 
     def _pcie_root(self, bus_id: str, *, required: bool) -> str | None:
         link = self._root / "bus" / "pci" / "devices" / bus_id
@@ -120,13 +120,13 @@ class Sysfs:
 
     def numa_nodes(self) -> list[NumaNode]:
         """Returns the NUMA nodes that have CPUs. A machine without NUMA counts as one node."""
-        found = []
+        nodes = []
         for number in parse_ranges(self._text("devices/system/node/online")):
             cpus = self._cpus_of_node(number)
             if cpus:
-                found.append(NumaNode(number, cpus, self._socket(cpus[0])))
-        if found:
-            return found
+                nodes.append(NumaNode(number, cpus, self._socket(cpus[0])))
+        if nodes:
+            return nodes
         cpus = tuple(parse_ranges(self._text("devices/system/cpu/online")))
         return [NumaNode(0, cpus, self._socket(cpus[0]))] if cpus else []
 
@@ -138,8 +138,8 @@ class Sysfs:
         return self._socket(cpus[0]) if cpus else None
 
     def _socket(self, cpu: int) -> int | None:
-        found = self._number(f"devices/system/cpu/cpu{cpu}/topology/physical_package_id")
-        return found if found is not None and found >= 0 else None
+        socket = self._number(f"devices/system/cpu/cpu{cpu}/topology/physical_package_id")
+        return socket if socket is not None and socket >= 0 else None
 
     def _number(self, path: str) -> int | None:
         try:
@@ -156,11 +156,11 @@ class Sysfs:
 
 def parse_ranges(text: str) -> Sequence[int]:
     """Returns the numbers in a sysfs list such as ``0-3,8``; none if the list is invalid."""
-    found: list[int] = []
+    numbers: list[int] = []
     for part in text.split(","):
         match = _RANGE.fullmatch(part.strip())
         if not match:
             return []
         first, last = int(match[1]), int(match[2] or match[1])
-        found += range(first, last + 1)
-    return found
+        numbers += range(first, last + 1)
+    return numbers

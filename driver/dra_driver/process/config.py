@@ -151,22 +151,26 @@ class Profiles:
     def __init__(
         self, given: Mapping[str, Profile] | None = None, program: str = PROGRAM, version: str = ""
     ) -> None:
-        self._given = dict(given or {})
+        self._vendor_profiles = dict(given or {})
         self.program = program
         self.version = version
 
     @property
     def default(self) -> str | None:
         """Returns the default profile, or None if the vendor passed several to ``main()``."""
-        return next(iter(self._given), "gpu") if len(self._given) <= 1 else None
+        if len(self._vendor_profiles) > 1:
+            return None
+        return next(iter(self._vendor_profiles), "gpu")
 
     @property
     def is_vendor_program(self) -> bool:
-        return bool(self._given)
+        return bool(self._vendor_profiles)
 
     def names(self) -> list[str]:
         """Returns the profiles to show to users: a vendor's program shows only its own."""
-        return sorted(self._given or importlib.metadata.entry_points(group=ENTRY_POINTS).names)
+        return sorted(
+            self._vendor_profiles or importlib.metadata.entry_points(group=ENTRY_POINTS).names
+        )
 
     def get(self, name: str) -> Profile:
         """Load a profile. Raises InvalidValue if it is unknown, incomplete or fails to import."""
@@ -187,12 +191,12 @@ class Profiles:
         return profile
 
     def _load(self, name: str) -> Profile:
-        if name in self._given:
-            return self._given[name]
-        found = list(importlib.metadata.entry_points(group=ENTRY_POINTS, name=name))
+        if name in self._vendor_profiles:
+            return self._vendor_profiles[name]
+        entry_points = list(importlib.metadata.entry_points(group=ENTRY_POINTS, name=name))
         if re.fullmatch(r"[\w.]+:[\w.]+", name):
-            found.append(importlib.metadata.EntryPoint(name, name, ENTRY_POINTS))
-        for entry in found:
+            entry_points.append(importlib.metadata.EntryPoint(name, name, ENTRY_POINTS))
+        for entry in entry_points:
             try:
                 return cast("Profile", entry.load())
             except Exception as error:  # a vendor's package may raise anything
@@ -265,10 +269,12 @@ def _settings(
     on_node = {name: others.pop(name) for name in _ON_NODE}
     without_node = {name: others.pop(name) for name in _WITHOUT_NODE}
     _check_combination(no_node=no_node)
-    instance = _cluster(driver, **without_node) if no_node else _node(driver, **on_node)
+    instance = (
+        _cluster_settings(driver, **without_node) if no_node else _node_settings(driver, **on_node)
+    )
     from_file: dict[str, str] = click.get_current_context().obj or {}
-    from_environment = _pairs(os.environ.get(_OPTION_VARIABLE, "").split())
-    options = _options(profile, chosen, from_file | from_environment | _pairs(option))
+    from_environment = _parse_options(os.environ.get(_OPTION_VARIABLE, "").split())
+    options = _options(profile, chosen, from_file | from_environment | _parse_options(option))
     uid = PodUID(names.check_uid("pod UID", pod_uid)) if pod_uid else None
     return Settings(
         profile=profile,
@@ -333,7 +339,7 @@ def _node_variables(context: click.Context) -> list[str]:
     ]
 
 
-def _node(
+def _node_settings(
     driver: DriverName,
     *,
     node_name: str | None,
@@ -368,7 +374,7 @@ def _absolute(flag: str, path: Path) -> Path:
     return full
 
 
-def _cluster(
+def _cluster_settings(
     driver: DriverName,
     *,
     leader_election: bool,
@@ -389,7 +395,7 @@ def _cluster(
     )
 
 
-def _pairs(items: Sequence[str]) -> dict[str, str]:
+def _parse_options(items: Sequence[str]) -> dict[str, str]:
     pairs = {}
     for item in items:
         name, equals, value = item.partition("=")
@@ -399,17 +405,18 @@ def _pairs(items: Sequence[str]) -> dict[str, str]:
     return pairs
 
 
-def _options(name: str, profile: Profile, given: Mapping[str, str]) -> Mapping[str, str]:
+def _options(name: str, profile: Profile, configured: Mapping[str, str]) -> Mapping[str, str]:
     """Returns a validated value for each of the profile's options, with defaults filled in."""
-    known = {option.name: option for option in profile.OPTIONS}
-    for key in given:
-        if key not in known:
+    declared = {option.name: option for option in profile.OPTIONS}
+    for key in configured:
+        if key not in declared:
             raise InvalidValue(
-                f"profile {name!r} has no option {key!r}; its options: {', '.join(known) or 'none'}"
+                f"profile {name!r} has no option {key!r}; "
+                f"its options: {', '.join(declared) or 'none'}"
             )
     values = {}
-    for key, option in known.items():
-        values[key] = given.get(key, option.default)
+    for key, option in declared.items():
+        values[key] = configured.get(key, option.default)
         try:
             vendor_code.call(option.check, values[key])
         except (ValueError, DraError) as error:

@@ -16,8 +16,10 @@ from dra_service.process.backoff import TokenBucket
 
 _log = structlog.get_logger(__name__)
 
-#: Events that can be sent without a pause, and then seconds until one more can be sent.
-BURST, INTERVAL = 20.0, 60.0
+#: How many Events can be sent without a pause.
+BURST = 20.0
+#: Seconds until one more Event can be sent after a burst.
+INTERVAL = 60.0
 #: Seconds after which an Event is sent again. By default the API server deletes it after an hour.
 REPEAT = 1800.0
 
@@ -62,7 +64,7 @@ class EventRecorder:
 
         ``notes`` must contain all current problems with this ``reason``. Others count as solved.
         """
-        solved = {subject: "" for known, subject in self._recorded if known == reason}
+        solved = {subject: "" for its_reason, subject in self._recorded if its_reason == reason}
         for subject, note in {**solved, **notes}.items():
             self.record(reason, subject, note)
 
@@ -81,7 +83,8 @@ class EventRecorder:
     def keep_alive(self, reason: str) -> None:
         """Record the unsolved problems with this reason again, if their Events may soon expire."""
         for key, sent_at in self._sent_at.items():
-            if key[0] == reason and self._clock() >= sent_at + REPEAT:
+            its_reason, _ = key
+            if its_reason == reason and self._clock() >= sent_at + REPEAT:
                 self._waiting[key] = self._recorded[key]
 
     def flush(self) -> None:
@@ -94,7 +97,8 @@ class EventRecorder:
         except DraError:
             return  # publishing fails for the same reason and logs it
         for key, note in due:
-            self._send(owner, key[0], note)
+            reason, _ = key
+            self._send(owner, reason, note)
             self._sent_at[key] = self._clock()
             del self._waiting[key]
         self._limit.take(len(due))

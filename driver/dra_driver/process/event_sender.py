@@ -19,8 +19,10 @@ from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
-#: Events that can wait to be sent; attempts to send an Event, which take about a minute.
-_QUEUE, _ATTEMPTS = 32, 8
+#: How many Events can wait to be sent.
+_QUEUE = 32
+#: Attempts to send an Event. Together they take about a minute.
+_ATTEMPTS = 8
 _BACKOFF: Final = JitteredBackoff(0.5, 30.0)
 _REFERENCE: Final = ("apiVersion", "kind", "namespace", "name", "uid")
 

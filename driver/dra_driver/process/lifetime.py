@@ -26,8 +26,10 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between checks that the driver's sockets still exist, and that no call hangs.
 _REPAIR_INTERVAL: Final = 2.0
-#: Seconds for the vendor's threads to end, and then for its functions of ``at_shutdown``.
-_THREAD_GRACE, _SHUTDOWN_GRACE = 2.0, 5.0
+#: Seconds that the vendor's threads have to end.
+_THREAD_GRACE = 2.0
+#: Seconds that the functions of ``at_shutdown`` have after that.
+_SHUTDOWN_GRACE = 5.0
 
 
 class Lifetime:

@@ -134,7 +134,9 @@ class Metrics(MetricSet):
     def leave_out(self, *unused: object) -> None:
         """Do not export metrics of work that this instance never does: 0 would mislead."""
         self.declared = {
-            name: item for name, item in self.declared.items() if item[0] not in unused
+            name: (metric, labels)
+            for name, (metric, labels) in self.declared.items()
+            if metric not in unused
         }
 
     def forget_pool(self, pool: str) -> None:
