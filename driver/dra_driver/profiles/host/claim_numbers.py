@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from dra_driver import api
 from dra_driver.profiles.host import hardware_identity, names, state_files
-from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.hardware_identity import Owner
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.machine import Machine, Number
 from dra_driver.profiles.host.scans import Scan
 

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from dra_driver import api
 from dra_driver.profiles.host import udev
-from dra_driver.profiles.host.devices import HostDevice, main_node
+from dra_driver.profiles.host.host_device import HostDevice, main_node
 from dra_driver.profiles.host.machine import Node, subsystem
 from dra_driver.profiles.host.sets import DeviceSet
 

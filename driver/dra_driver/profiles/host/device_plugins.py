@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from dra_driver import api
-from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.scans import Alarm
 from dra_driver.profiles.host.sets import DOMAIN, DeviceSet, Sets
 

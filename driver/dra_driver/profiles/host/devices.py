@@ -2,9 +2,6 @@
 
 Each key of a set (``nodes``, ``usb``, ``pci``, ``together``, ``cdi``) has a search method that
 yields unnamed devices. :func:`find` adds companion nodes, drops duplicates, and assigns names.
-
-A device of a group has several parts, one for each path. It is named after one part, the "lead".
-The other parts are its "partners".
 """
 
 from __future__ import annotations
@@ -12,19 +9,19 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from glob import escape, has_magic
 from typing import Final
 
-from dra_driver.profiles.host import hardware_identity, names, platform_devices, udev
+from dra_driver.profiles.host import groups, hardware_identity, names, udev
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.fields import GroupPath
+from dra_driver.profiles.host.host_device import HostDevice, KnownNames, main_node
 from dra_driver.profiles.host.machine import (
     COMMON_NODES,
     Hardware,
     Machine,
     Node,
-    Number,
     disk_id,
     role,
     subsystem,
@@ -33,7 +30,6 @@ from dra_driver.profiles.host.names import Identity, Naming
 from dra_driver.profiles.host.sets import DeviceSet
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
-_DIGITS: Final = re.compile(r"\d+")
 _VFIO: Final = "/dev/vfio/vfio"
 #: ALSA needs this node in addition to those of a sound card.
 _TIMER: Final = "/dev/snd/timer"
@@ -52,52 +48,6 @@ _SENSITIVE_KINDS: Final = {
 }
 #: Behind one PCI function, these can be separate pieces of hardware: ports and disks.
 _SEPARATE_KINDS: Final = ("tty", "block")
-#: The kinds of node that an alias stands for, if a device has several.
-_MAIN_KINDS: Final = ("tty", "video4linux", "block")
-
-#: The hardware behind each name in the history. None marks a name that must not be used again.
-KnownNames = Mapping[str, Identity | None]
-
-
-@dataclass(frozen=True, slots=True)
-class HostDevice:
-    """A device of the host that a set has selected."""
-
-    name: str
-    device_set: DeviceSet
-    naming: Naming
-    hardware: Hardware
-    nodes: tuple[Node, ...]
-    #: Further paths of its nodes in a container: an alias, a mountPath, or a link that matched.
-    extra_paths: Mapping[str, Node] = field(default_factory=dict)
-    #: The fully qualified CDI name, if the device comes from a CDI spec.
-    cdi: str = ""
-    #: Those of ``nodes`` that other devices get as well, such as /dev/kfd.
-    companions: frozenset[Node] = frozenset()
-    #: The nodes, folders and patterns without which the device counts as unplugged.
-    needs: tuple[Node | str, ...] = ()
-    #: The addresses of its PCI functions.
-    addresses: tuple[str, ...] = ()
-    #: The path that matched, if any.
-    path: str = ""
-    #: Further names and PCI addresses of a CDI device's hardware.
-    aliases: tuple[str, ...] = ()
-    #: Nodes that it can do without, but whose hardware is part of its identity.
-    identifying_nodes: tuple[Node, ...] = ()
-    #: Why no container could use it, if there is a reason.
-    obstacle: str = ""
-    #: The further names that udev has given to its nodes on the host.
-    links: Mapping[str, Node] = field(default_factory=dict)
-
-    @property
-    def hardware_names(self) -> set[str]:
-        """The possible UUIDs and PCI addresses under which another driver may publish it."""
-        return {self.hardware.pci, *self.addresses, *self.aliases}
-
-    @property
-    def own_numbers(self) -> frozenset[Number]:
-        """The device numbers of its nodes, without the companions."""
-        return frozenset(node.number for node in self.nodes if node not in self.companions)
 
 
 def find(
@@ -207,7 +157,7 @@ class _Search:
         if functions := self._machine.vfio_functions(node.path):
             hardware = functions[0]
             naming = replace(naming, label=hardware.pci or hardware.serial)
-        naming = _with_mark(naming, mark, hardware_identity.platform(self._machine, node, hardware))
+        naming = naming.with_mark(mark, hardware_identity.platform(self._machine, node, hardware))
         links = {link: node for link in paths if link != node.path}
         return HostDevice("", device_set, naming, hardware, nodes, links, needs=nodes, path=path)
 
@@ -221,18 +171,20 @@ class _Search:
         """Yields devices that consist of one match of each path of the group."""
         matches = {}
         for path in device_set.group:
-            matches[path] = [_mounted(part, path) for part in self.by_path(device_set, [path.path])]
+            matches[path] = [
+                groups.mounted(part, path) for part in self.by_path(device_set, [path.path])
+            ]
         has_required_parts = all(matches[path] for path in matches if not path.optional)
         if not any(matches.values()) or not has_required_parts:
             return
-        lead, *others = sorted(matches, key=_lead_first)
+        lead, *others = sorted(matches, key=groups.lead_first)
         if lead.optional and others:
             yield from self._all_optional(device_set, matches)
             return
-        chooser = _PartnerChooser({p: matches[p] for p in others}, self._known)
+        chooser = groups.PartnerChooser({p: matches[p] for p in others}, self._known)
         for device, partners in chooser.choose(matches[lead]):
-            joined = _joined(device, partners)
-            swapped = _swapped_identities({lead: device, **partners})
+            joined = groups.joined(device, partners)
+            swapped = groups.swapped_identities({lead: device, **partners})
             yield replace(joined, naming=replace(joined.naming, swapped=swapped))
 
     def _all_optional(
@@ -251,16 +203,16 @@ class _Search:
         first_path = device_set.group[0].path
         identity = Identity(device_set.name, role=first_path, path=first_path)
         naming = Naming(identity, self._label(device_set, first_path, literal=True))
-        identified = [part for part in parts.values() if _is_identified(part)]
+        identified = [part for part in parts.values() if groups.is_identified(part)]
         identifying_nodes = tuple(node for part in identified for node in part.nodes)
 
         lead_path, *partner_paths = parts
         lead = replace(
             parts[lead_path],
-            naming=_identified_by(naming, identified),
+            naming=groups.identified_by(naming, identified),
             identifying_nodes=identifying_nodes,
         )
-        yield _joined(lead, {path: parts[path] for path in partner_paths})
+        yield groups.joined(lead, {path: parts[path] for path in partner_paths})
 
     def together(self, device_set: DeviceSet) -> Iterator[HostDevice]:
         """Yields one device with all nodes of the key ``together``, if each pattern matches."""
@@ -275,10 +227,12 @@ class _Search:
         hardware = self._common_hardware(nodes)
         # A wildcard or a folder stands for whatever is there, but an exact path for its hardware.
         exact = [
-            part for part in parts if part.path in device_set.together and _is_identified(part)
+            part
+            for part in parts
+            if part.path in device_set.together and groups.is_identified(part)
         ]
         needs = device_set.together + tuple(node for part in exact for node in part.nodes)
-        naming = _identified_by(naming, exact)
+        naming = groups.identified_by(naming, exact)
         yield HostDevice("", device_set, naming, hardware, nodes, links, needs=needs)
 
     def by_usb(self, device_set: DeviceSet) -> Iterator[HostDevice]:
@@ -310,15 +264,15 @@ class _Search:
         if not device_set.pci:
             return
         # The key is a function's first node, which under VFIO is that of its group.
-        groups: defaultdict[Node, list[tuple[Hardware, tuple[Node, ...]]]] = defaultdict(list)
+        by_node: defaultdict[Node, list[tuple[Hardware, tuple[Node, ...]]]] = defaultdict(list)
         for hardware, nodes in self._machine.pci_devices():
             patterns = [pattern for pattern in device_set.pci if pattern.selects(hardware)]
             if not patterns:
                 continue
             selected = _function_nodes(nodes, exact=any(pattern.is_exact for pattern in patterns))
             if selected:
-                groups[selected[0]].append((hardware, selected))
-        for first_node, functions in groups.items():
+                by_node[selected[0]].append((hardware, selected))
+        for first_node, functions in by_node.items():
             hardware, _ = functions[0]
             nodes = tuple(dict.fromkeys(node for _, its_nodes in functions for node in its_nodes))
             control = self._nodes([_VFIO] if "vfio" in hardware.driver else [])
@@ -395,17 +349,6 @@ class _Search:
         return ""
 
 
-def _lead_first(path: GroupPath) -> tuple[bool, ...]:
-    """A sort key that puts first the path after which a group's devices are named.
-
-    The choice must not depend on what is plugged in.
-    """
-    is_common = bool(COMMON_NODES.fullmatch(path.path))
-    is_shared = path.limit > 1
-    is_literal = not has_magic(path.path)
-    return path.optional, is_common, is_shared, is_literal
-
-
 def _function_nodes(nodes: Sequence[Node], *, exact: bool) -> tuple[Node, ...]:
     """Returns the nodes of a PCI function that a container gets.
 
@@ -415,200 +358,6 @@ def _function_nodes(nodes: Sequence[Node], *, exact: bool) -> tuple[Node, ...]:
     if exact:
         return tuple(n for n in nodes if subsystem(n) != "graphics") or tuple(nodes)
     return tuple(n for n in nodes if subsystem(n) not in {*_SENSITIVE_KINDS, "graphics"})
-
-
-def _with_mark(naming: Naming, mark: str, platform: str) -> Naming:
-    return replace(naming, identity=replace(naming.identity, mark=mark, platform=platform))
-
-
-def _identified_by(naming: Naming, parts: Sequence[HostDevice]) -> Naming:
-    """Returns a copy that identifies the device by the hardware of its ``parts``."""
-    return _with_mark(naming, _part_ids(parts), " ".join(sorted(_platforms(parts))))
-
-
-def _is_identified(device: HostDevice) -> bool:
-    """Returns whether more than its path identifies the device's hardware."""
-    return bool(_part_id(device) or device.naming.identity.platform)
-
-
-def _platforms(parts: Sequence[HostDevice]) -> list[str]:
-    """Returns what identifies each part, if any of them is on a board."""
-    if not any(part.naming.identity.platform for part in parts):
-        return []
-    return [part.naming.identity.platform or _part_id(part) or part.path for part in parts]
-
-
-def _part_id(device: HostDevice) -> str:
-    """Returns what identifies a part of a device; empty if only its path does."""
-    identity = device.naming.identity
-    if not (identity.place or identity.mark):
-        return ""
-    serial_or_place = identity.serial if device.naming.follows_serial else identity.place
-    return f"{identity.ids}/{serial_or_place}/{identity.mark or identity.role}"
-
-
-def _part_ids(parts: Iterable[HostDevice]) -> str:
-    return " ".join(sorted(filter(None, map(_part_id, parts))))
-
-
-def main_node(device: HostDevice) -> Node:
-    """Returns the node that an alias and ``${path}`` refer to, such as a camera's video node.
-
-    An alias that is named like one kind of node, such as /dev/dri/renderD128, selects that kind.
-    """
-    alias_without_digits = _DIGITS.sub("", device.device_set.alias)
-    for node in device.nodes:
-        if node not in device.companions and _DIGITS.sub("", node.path) == alias_without_digits:
-            return node
-    if not device.path and not device.device_set.together:
-        for kind in _MAIN_KINDS:
-            for node in device.nodes:
-                if subsystem(node) == kind:
-                    return node
-    return device.nodes[0]
-
-
-class _PartnerChooser:
-    """Chooses the partners of each lead in a group, one for each further path.
-
-    It prefers a partner on the same hardware, then the previous partner, then any that is free.
-    """
-
-    def __init__(
-        self, matches: Mapping[GroupPath, Sequence[HostDevice]], known: KnownNames
-    ) -> None:
-        self._matches = matches
-        self._uses: Counter[tuple[GroupPath, str]] = Counter()
-        #: The partners of each device, the most recent last.
-        self._previous_partners: dict[tuple[str, str], tuple[str, ...]] = {}
-        for old in filter(None, known.values()):
-            self._previous_partners.pop((old.set, old.part), None)
-            self._previous_partners[old.set, old.part] = old.partners
-        self._platforms = {
-            platform_devices.normal_form(old.platform) for old in known.values() if old
-        }
-
-    def choose(
-        self, leads: Sequence[HostDevice]
-    ) -> Iterator[tuple[HostDevice, dict[GroupPath, HostDevice]]]:
-        """Returns each lead for which all required partners exist, together with its partners."""
-        chosen: dict[int, dict[GroupPath, HostDevice]] = {}
-        recency = {key: rank for rank, key in enumerate(self._previous_partners, 1)}
-        keys = [(lead.device_set.name, lead.naming.identity.part) for lead in leads]
-        indexes = range(len(leads))
-        recent_first = sorted(indexes, key=lambda index: -recency.get(keys[index], 0))
-        # The strict round restores related and previous pairs. The second hands out the rest.
-        for strict, order in ((True, recent_first), (False, indexes)):
-            for index in order:
-                if index in chosen:
-                    continue
-                previous = self._previous_partners.get(keys[index], ())
-                partners = self._partners(leads[index], previous, strict=strict)
-                if partners is not None:
-                    chosen[index] = partners
-                    self._uses.update((path, partner.path) for path, partner in partners.items())
-        return ((leads[index], chosen[index]) for index in sorted(chosen))
-
-    def _partners(
-        self, lead: HostDevice, previous: Sequence[str], *, strict: bool
-    ) -> dict[GroupPath, HostDevice] | None:
-        """Returns a lead's partners, or None if they cannot be chosen in this round.
-
-        A ``strict`` round accepts an unrelated partner only for an optional path without wildcards.
-        """
-        partners = {}
-        for path, matches in self._matches.items():
-            free = [d for d in matches if self._uses[path, d.path] < path.limit]
-            free.sort(key=lambda d: self._uses[path, d.path])
-            candidates = [
-                *(d for d in free if _same_hardware(d, lead)),
-                *(d for d in free if self._were_joined_on_board(lead, d)),
-                *(d for d in free if d.naming.identity.part in previous),
-            ]
-            if not strict or (path.optional and not has_magic(path.path)):
-                candidates += free
-            if candidates:
-                partners[path] = candidates[0]
-            elif not path.optional or (strict and free and not previous):
-                return None
-        return partners
-
-    def _were_joined_on_board(self, lead: HostDevice, partner: HostDevice) -> bool:
-        """Returns whether the history has a platform device that consisted of both parts."""
-        parts = [platform_devices.normal_form(part) for part in _platforms([lead, partner])]
-        return bool(parts) and any(set(parts) <= set(old.split()) for old in self._platforms)
-
-
-def _same_hardware(first: HostDevice, second: HostDevice) -> bool:
-    place = first.naming.identity.place
-    return bool(place) and place == second.naming.identity.place
-
-
-def _joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostDevice:
-    """Merges a group's lead and its partners into one device."""
-    parts = [lead, *partners.values()]
-    needed = [device for path, device in partners.items() if not path.optional]
-    on_other_hardware = [part for part in needed if not _same_hardware(part, lead)]
-    identity = lead.naming.identity
-    mark = identity.mark
-    if partner_ids := _part_ids(on_other_hardware):
-        mark = f"{identity.mark or identity.role} {partner_ids}"
-    identity = replace(
-        identity,
-        partners=tuple(part.naming.identity.part for part in on_other_hardware),
-        mark=mark,
-        platform=" ".join(_platforms([lead, *needed])),
-    )
-    return replace(
-        lead,
-        naming=replace(lead.naming, identity=identity),
-        nodes=tuple(dict.fromkeys(node for part in parts for node in part.nodes)),
-        extra_paths={name: node for part in parts for name, node in part.extra_paths.items()},
-        companions=frozenset(n for p, d in partners.items() if p.limit > 1 for n in d.nodes),
-        needs=tuple(need for part in (lead, *needed) for need in part.needs),
-    )
-
-
-def _swapped_identities(parts: Mapping[GroupPath, HostDevice]) -> tuple[Identity, ...]:
-    """Returns the identity of a group with each part as its lead, if their order does not matter.
-
-    It matters if a part gets another path in the container, or other permissions than the rest.
-    """
-    needed = {path: device for path, device in parts.items() if not path.optional}
-    identified = [path for path, device in needed.items() if _is_identified(device)]
-    if len(identified) < 2 or len({path.permissions for path in identified}) > 1:
-        return ()
-    if any(path.mount_path or has_magic(path.path) for path in identified):
-        return ()
-    identities = []
-    for first, lead in needed.items():
-        partners = {path: device for path, device in needed.items() if path != first}
-        identities.append(_joined(lead, partners).naming.identity)
-    return tuple(identities)
-
-
-def _mounted(device: HostDevice, path: GroupPath) -> HostDevice:
-    """Returns the device with the permissions and the mountPath of a group's path applied."""
-    nodes = tuple(replace(node, permissions=path.permissions) for node in device.nodes)
-    paths = {
-        name: replace(n, permissions=path.permissions) for name, n in device.extra_paths.items()
-    }
-    mount_path = path.mount_path
-    if not mount_path:
-        return replace(device, nodes=nodes, extra_paths=paths)
-    if mount_path.endswith("/"):
-        mount_path += device.path.rpartition("/")[2]
-    # If the match is a folder, its links or nodes keep their relative paths below the mountPath.
-    folder = f"{device.path}/"
-    sources = {name: node for name, node in paths.items() if name.startswith(folder)}
-    if not sources:
-        sources = {node.path: node for node in nodes}
-    for name, node in sources.items():
-        if name.startswith(folder):
-            paths[mount_path + name.removeprefix(device.path)] = node
-        else:
-            paths[mount_path] = node
-    return replace(device, nodes=nodes, extra_paths=paths)
 
 
 def _without_duplicates(devices: Sequence[HostDevice]) -> list[HostDevice]:

@@ -29,8 +29,8 @@ from dra_driver.profiles.host import (
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.claim_numbers import ClaimNumbers, ClaimRecord
 from dra_driver.profiles.host.device_plugins import DevicePlugins
-from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.fields import DEFAULT_EVICT_AFTER
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.machine import Machine
 from dra_driver.profiles.host.other_drivers import OtherDrivers
 from dra_driver.profiles.host.scans import Alarm, Scan, Scans

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.machine import Hardware, Machine
 from dra_driver.profiles.host.names import Identity, is_real_serial, name_of
 

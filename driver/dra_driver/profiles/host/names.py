@@ -81,6 +81,9 @@ class Naming:
     #: For a group whose nodes may change places: its identity with each of them as the lead.
     swapped: tuple[Identity, ...] = ()
 
+    def with_mark(self, mark: str, platform: str) -> Naming:
+        return replace(self, identity=replace(self.identity, mark=mark, platform=platform))
+
 
 def is_real_serial(serial: str) -> bool:
     """Returns whether a serial number looks unique, unlike a default such as 0001."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from dra_driver.profiles.host.claim_numbers import ClaimRecord
-from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.scans import Scan
 
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, fields
 from glob import has_magic
 from pathlib import Path
 
-from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.fields import PciPattern, UsbPattern
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.machine import Machine, Node, subsystem
 from dra_driver.profiles.host.sets import DeviceSet
 

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from dra_driver import api
-from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.host_device import HostDevice
 
 
 class OtherDrivers:

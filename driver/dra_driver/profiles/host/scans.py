@@ -10,8 +10,8 @@ from typing import Final
 
 from dra_driver.profiles.host import hardware_identity
 from dra_driver.profiles.host import machine as sysfs
-from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.hardware_identity import Owner
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_driver.profiles.host.machine import Machine, Node, Number
 
 #: The nodes of a new USB device appear one by one. They must stay the same for this many seconds.

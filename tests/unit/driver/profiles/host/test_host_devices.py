@@ -8,7 +8,7 @@ import pytest
 
 from dra_driver.profiles.host import devices, sets
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
-from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.host_device import HostDevice
 from dra_testing.host_tree import HostTree
 
 USB = "/devices/pci0000:00/0000:00:14.0/usb1"
