@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
 from dra_core.allocation.allocator.search import Answer, allocate  # noqa: E402
-from dra_core.allocation.explaining import effort  # noqa: E402
+from dra_core.allocation.explaining import scheduler_timeout  # noqa: E402
 from dra_core.cluster.snapshot import ClusterSnapshot  # noqa: E402
 from dra_core.wire import claim_from_json  # noqa: E402
 from dra_testing.cel_oracle import Oracle  # noqa: E402
@@ -63,7 +63,7 @@ def measure(
         "times out" if "timedOut" in theirs else f"{theirs['seconds'] * 1000:.3f} ms",
         f"{seconds * 1000:.3f} ms",
         "" if "timedOut" in theirs else f"{ratio:.2g}",
-        "yes" if effort.is_slow(answer) else "",
+        "yes" if scheduler_timeout.is_slow(answer) else "",
     ]
     return row, (seconds < GOAL or ratio < 1) if hard else ratio <= 10
 

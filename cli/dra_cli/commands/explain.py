@@ -16,7 +16,7 @@ from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
 from dra_cli.lint.pods import has_pod_spec
 from dra_cli.outputs import explanations
-from dra_core.allocation.placement.neighbours import labels_of, selects
+from dra_core.allocation.placement.inter_pod_rules import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, DraError, InvalidValue, counted

@@ -26,7 +26,7 @@ from dra_core.simulation.outcomes import Outcome, Wanted
 from dra_core.simulation.simulation import REPLICAS_MAX, Simulation
 from dra_core.wire import JSON
 from dra_core.wire.pods import volume_claims
-from dra_core.workloads import rivals, workloads
+from dra_core.workloads import competing_pods, workloads
 from dra_service import help_pages
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
@@ -222,7 +222,7 @@ def _read(
     with cluster.valid("the objects"):
         spaces = [namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)]
     if spaces:
-        others = [*rivals.waiting(snapshot), *(snapshot.fleet().pods if moves_pods else ())]
+        others = [*competing_pods.waiting(snapshot), *(snapshot.fleet().pods if moves_pods else ())]
         spaces += (namespace_of(pod) for pod in others if volume_claims(pod))
     snapshots.read_for_new_pods(client, snapshot, spaces or [""])
     snapshots.read_driver_events(client, snapshot, rejections.REASONS)

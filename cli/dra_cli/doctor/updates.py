@@ -8,7 +8,7 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.allocation import reasons
 from dra_core.cluster.snapshot import namespace_of
-from dra_core.pending import hangs
+from dra_core.pending import stalled_rollouts
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of, node_of
 from dra_core.workloads import quotas, workloads
@@ -21,7 +21,7 @@ def hanging(view: View) -> Iterator[Finding]:
         if workloads.uses_devices(pod) and view.lasts([pod["metadata"].get("creationTimestamp")])
     ]
     reported = set()
-    for workload, hang in hangs.hanging_among(pods, view.cluster):
+    for workload, hang in stalled_rollouts.hanging_among(pods, view.cluster):
         reported.add(_subject(workload))
         yield _hang_finding(workload, hang)
     for workload in workloads.without_new_pods(view.cluster):
@@ -35,7 +35,7 @@ def _lacking_pods(workload: JSON, view: View) -> Iterator[Finding]:
     if not view.lasts([failure.get("lastTransitionTime")]):
         return
     are_scheduled = all(map(node_of, workloads.pods_of(workload, view.cluster)))
-    if are_scheduled and (hang := hangs.hanging(workload, view.cluster)):
+    if are_scheduled and (hang := stalled_rollouts.hanging(workload, view.cluster)):
         yield _hang_finding(workload, hang)
     elif failure.get("status") == "True":
         text = f"its controller cannot create pods: {quotas.in_short(str(failure.get('message')))}"

@@ -23,7 +23,7 @@ from dra_cli.lint import findings as lint
 from dra_cli.lint.pods import asks_for_devices, has_pod_spec, misnamed, pod_specs
 from dra_cli.lint.tree import Source
 from dra_core import wire
-from dra_core.allocation.placement.neighbours import selects
+from dra_core.allocation.placement.inter_pod_rules import selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidField, listed

@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 
 from dra_core.allocation.reasons import Code, Finding, cause_of
-from dra_core.pending.circumstances import codes
+from dra_core.pending.other_factors import codes
 from dra_core.wire.pods import claim_names
 
 

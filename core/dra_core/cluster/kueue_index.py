@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.wire import JSON
 
 GROUP: Final = "kueue.x-k8s.io"

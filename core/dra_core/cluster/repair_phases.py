@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.taints import DeviceTaint

@@ -14,8 +14,8 @@ from dra_core import times, wire
 from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.gates import DEFAULT_OFF
 from dra_core.allocation.allocator.node_selectors import unknown_node
+from dra_core.allocation.placement.feasible_nodes import Fleet
 from dra_core.allocation.placement.nodes import Amounts
-from dra_core.allocation.placement.places import Fleet
 from dra_core.cluster import terminating
 from dra_core.cluster.kueue_index import KueueIndex
 from dra_core.control import eviction

@@ -10,15 +10,15 @@ import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from dra_core.allocation.placement.neighbours import required_terms, selected_keys
+from dra_core.allocation.placement.inter_pod_rules import required_terms, selected_keys
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted
-from dra_core.pending import circumstances
+from dra_core.pending import other_factors
 from dra_core.wire import API_VERSION, JSON, to_v1
 from dra_core.wire.pods import claim_names, created_at, node_of, volume_claims
-from dra_core.workloads import admission, custom_workloads, evictions, rivals, workloads
+from dra_core.workloads import admission, competing_pods, custom_workloads, evictions, workloads
 from dra_core.workloads.pod_claims import pod_claims
 from dra_core.workloads.replicas import Placed, place
 from dra_core.workloads.rollouts import Rollout
@@ -61,11 +61,13 @@ class Replicated:
 
     def _judge(self, change: Finding) -> list[Finding]:
         running = max(len(list(filter(node_of, self.pods))), self.running_before)
-        others = [pod for pod in rivals.waiting(self.cluster) if key_of(pod) != key_of(self.pod)]
+        others = [
+            pod for pod in competing_pods.waiting(self.cluster) if key_of(pod) != key_of(self.pod)
+        ]
         if self.wanted <= 1 and not running and not others:
             return [change]
         with self.cluster.trial():
-            ahead = rivals.schedule(self.cluster, ahead_of=self.pod, without=self.pods)
+            ahead = competing_pods.schedule(self.cluster, ahead_of=self.pod, without=self.pods)
             fitting, winners = self._try(change, running)
         facts = {"replicas": self.wanted, "fitting": fitting}
         share = f"{fitting} of {counted(self.wanted, 'replica')}"
@@ -82,7 +84,11 @@ class Replicated:
             change = replace(change, facts={**change.facts, **facts})
         if fitting < self.wanted:
             change = replace(change, text=f"{share} {change.text}")
-        return [rivals.finding(winners, ", with the next change"), change] if winners else [change]
+        return (
+            [competing_pods.finding(winners, ", with the next change"), change]
+            if winners
+            else [change]
+        )
 
     def _try(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
         """Returns how many replicas run after the change, and the other pods that gain by it."""
@@ -124,7 +130,7 @@ class Replicated:
     def _remove_pods(self, running: int) -> list[Placed]:
         """Returns the waiting pods that take their places."""
         evictions.evict(self.pods, self.cluster, for_good=True)
-        return rivals.schedule(self.cluster, self.pods) if running else []
+        return competing_pods.schedule(self.cluster, self.pods) if running else []
 
     def _changed(self, pod: JSON, change: Finding) -> JSON:
         """Returns a new replica with the change, and adds what it refers to to the cluster.
@@ -218,7 +224,7 @@ def _roles_of(pods: Sequence[JSON]) -> list[PodSet]:
 
 def checked_for(pod: JSON, explanation: Finding, cluster: ClusterSnapshot) -> Finding:
     """Checks the changes in the explanation of a pod that exists."""
-    if {Code.CHANGE, Code.POD_CHANGE}.isdisjoint(circumstances.codes([explanation])):
+    if {Code.CHANGE, Code.POD_CHANGE}.isdisjoint(other_factors.codes([explanation])):
         return explanation
     pods = workloads.siblings(pod, cluster)
     replicated = Replicated(admission.admit(pod, cluster).pod, pods, len(pods), cluster)

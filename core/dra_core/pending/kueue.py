@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.kueue_index import GROUP, NO_WORKLOAD_EVENT, pod_group
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of

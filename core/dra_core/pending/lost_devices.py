@@ -11,14 +11,14 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.explaining import idle_nodes
-from dra_core.allocation.placement.places import Places
+from dra_core.allocation.placement.feasible_nodes import Places
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster import rejections
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.model.claims import Claim
 from dra_core.model.taints import UNREGISTERED_KEY
-from dra_core.pending import circumstances
+from dra_core.pending import other_factors
 from dra_core.workloads.claim_references import NETWORK
 
 _FAULTS: Final = (Code.DRIVER_MISSING, Code.DEVICES_REJECTED)
@@ -34,7 +34,7 @@ def before_advice(
     faults = [item for item in findings if item.code in _FAULTS]
     reported = {node for item in faults for node in item.facts["nodes"]}
     stopped = [
-        *circumstances.stopped_drivers(findings, places, cluster, with_devices=True),
+        *other_factors.stopped_drivers(findings, places, cluster, with_devices=True),
         *_vanished_pools(findings, places, cluster),
     ]
     faults += (fault for fault in stopped if not reported.issuperset(fault.facts["nodes"]))
@@ -90,7 +90,7 @@ def _vanished_pools(
     hidden_pools = {device.pool_id for device in rejections.pod_interfaces(cluster)}
     for driver, pools in nodes_by_driver.items():
         nodes = [pool for pool in pools if (driver, pool) not in hidden_pools]
-        if nodes and circumstances.may_select(findings, driver, cluster):
+        if nodes and other_factors.may_select(findings, driver, cluster):
             text = (
                 f"driver {driver} has devices in use on {listed(nodes)}, but no ResourceSlice "
                 "there, so it may have stopped; run dra doctor"

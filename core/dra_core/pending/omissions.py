@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from dra_core.allocation.placement import extended_resources, node_problems, node_resources
-from dra_core.allocation.placement.neighbours import keys_of, labels_of, required_terms
+from dra_core.allocation.placement.feasible_nodes import Fleet, places_for
+from dra_core.allocation.placement.inter_pod_rules import keys_of, labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
-from dra_core.allocation.placement.places import Fleet, places_for
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of

@@ -15,19 +15,19 @@ from typing import Final
 
 from dra_core.allocation.allocator.gates import DERIVED
 from dra_core.allocation.allocator.node_selectors import matches_node
-from dra_core.allocation.explaining import idle_nodes, pod_changes, supply
+from dra_core.allocation.explaining import idle_nodes, pod_changes, shortages
 from dra_core.allocation.explaining.explanation import explain_claims
 from dra_core.allocation.explaining.trials import Trials
 from dra_core.allocation.placement.extended_resources import dropped_name
+from dra_core.allocation.placement.feasible_nodes import Places, places_for
 from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
-from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
 from dra_core.cluster import refused_writes, terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
-from dra_core.pending import circumstances, dropped_fields, kueue, lost_devices, omissions
+from dra_core.pending import dropped_fields, kueue, lost_devices, omissions, other_factors
 from dra_core.pending.binding import explain_binding
 from dra_core.pending.starting import devices_of, explain_on_node, failed_container
 from dra_core.wire import JSON
@@ -76,7 +76,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     details = [*admitted.refusals] or _unscheduled(claims, cluster, exists=exists)
     if cause_of(details) and not admitted.refusals:
         details += admitted.changes
-    details += circumstances.autoscaler(pod, cluster)
+    details += other_factors.autoscaler(pod, cluster)
     details += omissions.of_pod(admitted.pod, cluster)
     details.sort(key=lambda item: item.code in (Code.SCHEDULER, Code.NO_CLAIMS))
     if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
@@ -181,12 +181,12 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     pod, anywhere = claims.pod, claims.places(cluster, anywhere=True)
     if not anywhere.nodes:
         yield from claims.volumes.obstacles
-        if not claims.obstacles and (apart := supply.one_per_node(claims.waiting, anywhere)):
+        if not claims.obstacles and (apart := shortages.one_per_node(claims.waiting, anywhere)):
             yield apart
             return
         yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
-        yield from circumstances.pauses(anywhere)
-        yield from circumstances.device_plugins(pod, anywhere)
+        yield from other_factors.pauses(anywhere)
+        yield from other_factors.device_plugins(pod, anywhere)
         yield from _unknown_resources(pod, anywhere, cluster)
         return
     places = claims.places(cluster) if claims.allocated else anywhere
@@ -201,8 +201,8 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
         found += _devices(claims.waiting, places, cluster, blocked=bool(found))
     yield from found
     if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in found):
-        yield from circumstances.priority(pod, found)
-        if Code.NOT_SEARCHED in circumstances.codes(found):
+        yield from other_factors.priority(pod, found)
+        if Code.NOT_SEARCHED in other_factors.codes(found):
             yield Finding(Code.SCHEDULER, _said(pod))
     else:
         yield _scheduler(pod, cluster, found)
@@ -220,7 +220,7 @@ def _devices(
     if all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found):
         yield from found
         return
-    plugins = [*circumstances.device_plugins(places.pod, places)] if places.pod else []
+    plugins = [*other_factors.device_plugins(places.pod, places)] if places.pod else []
     # For these there is a class, but no DRA driver is meant to run.
     of_plugins = [plugin.facts["resource"] for plugin in plugins]
     of_requests = [
@@ -229,8 +229,8 @@ def _devices(
         if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins
     ]
     of_drivers = [
-        *circumstances.rejected_devices(found, places, cluster),
-        *circumstances.stopped_drivers(found, places, cluster),
+        *other_factors.rejected_devices(found, places, cluster),
+        *other_factors.stopped_drivers(found, places, cluster),
     ]
     troubled = {node for item in of_drivers for node in item.facts["nodes"]}
     idle = idle_nodes.find(claims, places, troubled)
@@ -245,12 +245,12 @@ def _devices(
     ordered = lost_devices.before_advice(ordered, claims, places, cluster)
     for trace in dropped_fields.traces(claims, cluster):
         # The first finding is the cause, and only derived attributes explain an unmet constraint.
-        if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in circumstances.codes(found):
+        if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in other_factors.codes(found):
             ordered.insert(0, trace)
         else:
             ordered.append(trace)
     yield from ordered
-    yield from circumstances.pauses(places)
+    yield from other_factors.pauses(places)
 
 
 def _holds_on_any_node(finding: Finding) -> bool:

@@ -9,7 +9,7 @@ from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
 from dra_core.allocation.placement import node_problems
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster import health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin

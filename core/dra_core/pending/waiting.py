@@ -10,8 +10,8 @@ from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of, withou
 from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue, counted, listed
-from dra_core.pending import advice, hangs, kueue
-from dra_core.pending.alike import Explanations
+from dra_core.pending import advice, kueue, stalled_rollouts
+from dra_core.pending.explanation_cache import Explanations
 from dra_core.pending.progress import explain_new_pod, explain_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -34,7 +34,7 @@ def explain_one(pod: JSON, cluster: ClusterSnapshot) -> Finding:
     """Like :func:`explain_pod`, and recognises the pod of an update that hangs."""
     found = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
     for workload, hang in (
-        hangs.hanging_among([pod], cluster) if found.summary and not node_of(pod) else ()
+        stalled_rollouts.hanging_among([pod], cluster) if found.summary and not node_of(pod) else ()
     ):
         cause = f"it belongs to {workloads.title(workload)}, and {hang.summary}"
         text = f"pod {namespace_of(pod)}/{pod['metadata']['name']} is pending: {cause}"
@@ -108,7 +108,7 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     stuck = (item for group in groups for item in group.details if item.code is Code.ROLLOUT_HANGS)
     hang = next(stuck, None)
     if hang is None and not admission.is_manifest(workload):  # a quota may allow no new pod
-        hang = hangs.hanging(workload, cluster)
+        hang = stalled_rollouts.hanging(workload, cluster)
     if hang:
         text, details, cause = f"{name}: {hang.summary}", [hang, *details], hang.summary
         groups = tuple(_apart_from(hang, group) for group in groups)

@@ -8,19 +8,25 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.explaining.explanation import slow_search
-from dra_core.allocation.placement.neighbours import required_terms
+from dra_core.allocation.placement.feasible_nodes import Result
+from dra_core.allocation.placement.inter_pod_rules import required_terms
 from dra_core.allocation.placement.nodes import parts_requests
-from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, without_advice
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
-from dra_core.pending import hangs, omissions
+from dra_core.pending import omissions, stalled_rollouts
 from dra_core.pending.advice import PodSet, Replicated
 from dra_core.pending.progress import explain_new_pod
 from dra_core.simulation.outcomes import Outcome, Wanted
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of
-from dra_core.workloads import admission, evictions, revisions, rivals, stateful_sets, workloads
-from dra_core.workloads.chances import LIKELY, Chances
+from dra_core.workloads import (
+    admission,
+    competing_pods,
+    evictions,
+    revisions,
+    stateful_sets,
+    workloads,
+)
 from dra_core.workloads.pod_claims import pod_claims
 from dra_core.workloads.replicas import (
     Placed,
@@ -31,6 +37,7 @@ from dra_core.workloads.replicas import (
     placed_already,
 )
 from dra_core.workloads.rollouts import Progress, Rollout
+from dra_core.workloads.tie_breaks import LIKELY, Chances
 
 _CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
 #: So many replicas that find no node are added to the cluster, to compete with other workloads.
@@ -235,7 +242,7 @@ class Application:
         if self.is_update and not ordered.is_ordered and ordered.old:
             self._doubt("rollout", "how many pods its controller replaces while others are pending")
         if ordered.pending and ordered.winners:
-            outcome.reasons.append(rivals.finding(ordered.winners))
+            outcome.reasons.append(competing_pods.finding(ordered.winners))
         for ordinal in ordered.pending[:_PENDING_MAX]:
             own = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
             self._keep_pending(own, 1)
@@ -263,7 +270,7 @@ class Application:
         if outcome.hangs:
             outcome.reasons.append(outcome.rollout)
         elif end.winners and not end.finishes:
-            outcome.reasons.append(rivals.finding(end.winners))
+            outcome.reasons.append(competing_pods.finding(end.winners))
         self._keep_pending(pod, rollout.most_new(rollout.strategy, end) - len(outcome.placed))
 
     def _describe(self, rollout: Rollout, end: Progress) -> Finding:
@@ -278,7 +285,7 @@ class Application:
             return Finding(Code.ROLLOUT, text, facts)
         if not self._needs_explanation:
             return Finding(Code.ROLLOUT_HANGS, "its update would hang", facts)
-        return hangs.explain_hang(rollout, end, is_planned=True)
+        return stalled_rollouts.explain_hang(rollout, end, is_planned=True)
 
     def _scale_old_template(self, old: Sequence[JSON]) -> list[JSON]:
         """A Deployment that also gets more replicas first makes them from its old template."""

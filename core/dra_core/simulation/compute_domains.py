@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of, required_terms
+from dra_core.allocation.placement.inter_pod_rules import labels_of, required_terms
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import listed
 from dra_core.pending.omissions import omission

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of, selected_keys
+from dra_core.allocation.placement.inter_pod_rules import labels_of, selected_keys
 from dra_core.allocation.reasons import Finding
 from dra_core.errors import listed
 from dra_core.pending.omissions import omission

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation.placement.places import COMPARED
+from dra_core.allocation.placement.feasible_nodes import COMPARED
 from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import counted
@@ -20,9 +20,9 @@ from dra_core.simulation.applying import Application
 from dra_core.simulation.outcomes import Outcome, Wanted, combined
 from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import has_ended, is_deleting, node_of
-from dra_core.workloads import admission, evictions, quotas, revisions, rivals, workloads
-from dra_core.workloads.chances import LIKELY, OTHERS, Chances
+from dra_core.workloads import admission, competing_pods, evictions, quotas, revisions, workloads
 from dra_core.workloads.replicas import place
+from dra_core.workloads.tie_breaks import LIKELY, OTHERS, Chances
 
 #: Further replicas are counted up to this number.
 ROOM_MAX: Final = 1000
@@ -114,7 +114,7 @@ class Simulation:
         applications = [Application(part, self.cluster, LIKELY) for part in parts]
         active = [item for item in applications if not item.is_at_rest]
         fleet = self.cluster.fleet()
-        has_rivals = len(fleet.nodes) <= COMPARED and rivals.waiting(self.cluster)
+        has_rivals = len(fleet.nodes) <= COMPARED and competing_pods.waiting(self.cluster)
         if not active or not (active[1:] or active[0].depends_on_nodes or has_rivals):
             return ()
         steps = sum(item.outcome.wanted if item.is_update else 1 for item in active)
@@ -128,7 +128,7 @@ class Simulation:
             role for item in items for role in Application.of_roles(item, self.cluster, chances)
         ]
         removed = [pod for item in applications for pod in item.scale_down()]
-        rivals.schedule(self.cluster, removed, chances=chances)
+        competing_pods.schedule(self.cluster, removed, chances=chances)
         for item in reversed(applications) if chances.is_reversed else applications:
             item.start()
         for item in applications:

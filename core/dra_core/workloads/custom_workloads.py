@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dra_core.allocation.placement.neighbours import labels_of, selected_keys
+from dra_core.allocation.placement.inter_pod_rules import labels_of, selected_keys
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.errors import InvalidField, shorten
 from dra_core.model.objects import empty_map

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of, is_deleting

@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from dra_core.allocation.allocator import gates
+from dra_core.allocation.placement.feasible_nodes import Places, places_for
 from dra_core.allocation.placement.node_resources import replaces_requests, uses_of
 from dra_core.allocation.placement.nodes import pinned_nodes
-from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import PODS_MAX, Claim

@@ -11,10 +11,10 @@ from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.allocator.results import allocation_of
-from dra_core.allocation.placement.neighbours import Neighbours, own_topologies
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Attempt
+from dra_core.allocation.placement.inter_pod_rules import Neighbours, own_topologies
 from dra_core.allocation.placement.node_resources import with_statuses
 from dra_core.allocation.placement.nodes import offered, requests, shortages
-from dra_core.allocation.placement.places import COMPARED, Attempt
 from dra_core.allocation.placement.scores import Scores, node_preference
 from dra_core.allocation.reasons import Aborted, AllocatorFailed, SearchStopped
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
@@ -22,8 +22,8 @@ from dra_core.model.claims import Claim
 from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import claim_names, extended_claim_status, generated_claims
 from dra_core.workloads import quotas
-from dra_core.workloads.chances import LIKELY, Chances
 from dra_core.workloads.pod_claims import pod_claims
+from dra_core.workloads.tie_breaks import LIKELY, Chances
 
 #: The creation time of simulated pods, which are younger than all others.
 _LAST: Final = "9999-01-01T00:00:00Z"

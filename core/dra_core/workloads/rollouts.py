@@ -13,11 +13,11 @@ from typing import Final
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import JSON
 from dra_core.wire.pods import node_of
-from dra_core.workloads import revisions, rivals, workloads
-from dra_core.workloads.chances import LIKELY, OTHERS, Chances
+from dra_core.workloads import competing_pods, revisions, workloads
 from dra_core.workloads.evictions import evict
 from dra_core.workloads.replicas import Placed, place
 from dra_core.workloads.revisions import RECREATE, Strategy, is_available
+from dra_core.workloads.tie_breaks import LIKELY, OTHERS, Chances
 
 #: Each step looks at all nodes and pods. The steps of one update look at so many in all.
 _WORK: Final = 100_000
@@ -140,7 +140,7 @@ class Rollout:
         evicted = {id(pod) for pod in leaving}
         progress.old = [pod for pod in progress.old if id(pod) not in evicted]
         if any(map(node_of, leaving)):
-            progress.winners += rivals.schedule(
+            progress.winners += competing_pods.schedule(
                 self.cluster,
                 leaving,
                 # Without surge, no new pod is in the queue yet, so its priority does not count.

@@ -10,10 +10,10 @@ from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import container_states, node_of, phase_of
-from dra_core.workloads import admission, evictions, revisions, rivals, volumes, workloads
-from dra_core.workloads.chances import Chances
+from dra_core.workloads import admission, competing_pods, evictions, revisions, volumes, workloads
 from dra_core.workloads.replicas import Placed, place, placed_already
 from dra_core.workloads.rollouts import affordable_steps
+from dra_core.workloads.tie_breaks import Chances
 
 
 def ordinals(workload: JSON, wanted: int) -> range:
@@ -110,7 +110,7 @@ class StatefulSet:
             steps_left -= 1
             leaving = [self.old.pop(ordinal) for ordinal in step]
             evictions.evict(leaving, self._cluster, for_good=True)
-            self.winners += rivals.schedule(
+            self.winners += competing_pods.schedule(
                 self._cluster, leaving, without=self.old.values(), chances=self._chances
             )
             self._create(step)

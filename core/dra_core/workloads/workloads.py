@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of, selects
+from dra_core.allocation.placement.inter_pod_rules import labels_of, selects
 from dra_core.allocation.placement.nodes import check_node, container_requests
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of

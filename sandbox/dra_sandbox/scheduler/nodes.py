@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from dra_core.allocation.placement.neighbours import repels
+from dra_core.allocation.placement.feasible_nodes import Fleet
+from dra_core.allocation.placement.inter_pod_rules import repels
 from dra_core.allocation.placement.nodes import Amounts, requests
-from dra_core.allocation.placement.places import Fleet
 from dra_sandbox.client import JSON
 
 

@@ -12,7 +12,7 @@ from dra_core.allocation.allocator.requests import options
 from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.allocator.search import why_not
 from dra_core.allocation.placement.extended_resources import ExtendedClaim
-from dra_core.allocation.placement.places import COMPARED, Attempt, Places, places_for
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Attempt, Places, places_for
 from dra_core.allocation.reasons import Aborted, Unschedulable
 from dra_core.model.claims import Claim
 from dra_core.wire import model_codecs

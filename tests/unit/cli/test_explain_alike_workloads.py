@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from dra_core.pending import alike, waiting
+from dra_core.pending import explanation_cache, waiting
 from dra_testing import soak
 from dra_testing.command_line import dra
 from dra_testing.small_clusters import HOST, node, pod, pod_spec, running
@@ -42,7 +42,7 @@ def explain_separately(objects):
     def unique_shape(_, pod):
         return str(id(pod))
 
-    with mock.patch.object(alike.Explanations, "_shape_of", unique_shape):
+    with mock.patch.object(explanation_cache.Explanations, "_shape_of", unique_shape):
         return explain_all(objects)
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from dra_cli.app import main
 from dra_core.allocation.allocator.search import Answer, allocate
-from dra_core.allocation.explaining import effort
+from dra_core.allocation.explaining import scheduler_timeout
 from dra_core.allocation.reasons import SearchStopped
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import claim_from_json
@@ -41,8 +41,10 @@ def test_the_limit_of_the_search_and_that_of_the_scheduler() -> None:
     asked, _ = HARD["64 of 128 CPUs by NUMA node, two nodes free"]
     with pytest.raises(SearchStopped, match="timed out trying to allocate devices"):
         search(asked, 100)
-    assert effort.is_slow(search(asked, 20_000))
-    assert not effort.is_slow(search(HARD["8 aligned pairs, one NIC elsewhere"][0], 20_000))
+    assert scheduler_timeout.is_slow(search(asked, 20_000))
+    assert not scheduler_timeout.is_slow(
+        search(HARD["8 aligned pairs, one NIC elsewhere"][0], 20_000)
+    )
 
 
 class Simulator:

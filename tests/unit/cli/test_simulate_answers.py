@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from dra_core.allocation.placement import places
+from dra_core.allocation.placement import feasible_nodes
 from dra_core.cluster.snapshot import HEADER
 from dra_testing.command_line import Result, dra, resource, write
 from dra_testing.pods import request
@@ -330,7 +330,7 @@ def test_counting_the_room_does_not_check_all_nodes_for_each_pod(
     when: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     checked: list[object] = []
-    monkeypatch.setattr(places, "check_node", lambda *arguments: checked.append(arguments))
+    monkeypatch.setattr(feasible_nodes, "check_node", lambda *arguments: checked.append(arguments))
     spread = {"topologySpreadConstraints": [OWN | {"maxSkew": 1, "whenUnsatisfiable": when}]}
     cluster = [template(), *(item for number in range(30) for item in node(f"n{number}", 2))]
     asked = workload(pod_spec(**(spread if when else {"affinity": APART})), replicas=2)

@@ -10,8 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 
-from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.offers import Budget, Offer, Rule, Wish
+from dra_core.allocation.allocator.partial_allocation import Chosen
 
 
 @dataclass(slots=True, eq=False)

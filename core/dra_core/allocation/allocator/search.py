@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core.allocation.allocator.bounds import Need, can_fit
-from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.allocator.offers import FIRST_ONLY, KnownOptions, Offer, Problem, Wish
+from dra_core.allocation.allocator.partial_allocation import Chosen
 from dra_core.allocation.allocator.requests import Option, refusals
 from dra_core.allocation.allocator.symmetry import Symmetry
 from dra_core.allocation.reasons import (

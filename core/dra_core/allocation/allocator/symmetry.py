@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 
-from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.offers import Offer, Problem, Rule, Wish
+from dra_core.allocation.allocator.partial_allocation import Chosen
 from dra_core.allocation.reasons import Aborted
 
 

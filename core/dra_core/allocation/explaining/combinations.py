@@ -14,13 +14,13 @@ from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.offers import items
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.allocator.search import TIMED_OUT
-from dra_core.allocation.explaining import pod_changes, supply
+from dra_core.allocation.explaining import pod_changes, shortages
 from dra_core.allocation.explaining.groups import grouped
 from dra_core.allocation.explaining.request_trials import count_edit
 from dra_core.allocation.explaining.selector_reasons import value_text
 from dra_core.allocation.explaining.trials import Edit, Trials
+from dra_core.allocation.placement.feasible_nodes import Result
 from dra_core.allocation.placement.nodes import container_requests
-from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, SelectorFailed
 from dra_core.cel import CelError
 from dra_core.errors import listed
@@ -63,7 +63,7 @@ def explain_together(result: Result, trials: Trials) -> Finding:
     }
     fitting: _Fitting = {option: found for option, (found, _) in devices.items()}
     taken: _Fitting = {
-        option: [device for g in groups if g.codes <= supply.TAKEN for device in g.devices]
+        option: [device for g in groups if g.codes <= shortages.TAKEN for device in g.devices]
         for option, (_, groups) in devices.items()
     }
     details = [f for claim in trials.claims for f in _constraints(claim, fitting, taken, trials)]

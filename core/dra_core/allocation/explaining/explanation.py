@@ -13,7 +13,7 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.allocator.search import TIMED_OUT
-from dra_core.allocation.explaining import effort, pod_changes, supply
+from dra_core.allocation.explaining import pod_changes, scheduler_timeout, shortages
 from dra_core.allocation.explaining.combinations import explain_together, remedies
 from dra_core.allocation.explaining.groups import Group, grouped
 from dra_core.allocation.explaining.idle_nodes import may_select
@@ -21,7 +21,7 @@ from dra_core.allocation.explaining.request_trials import RequestTrials, similar
 from dra_core.allocation.explaining.selector_reasons import names_driver, not_of_class
 from dra_core.allocation.explaining.trials import Trials, with_devices
 from dra_core.allocation.placement.extended_resources import CLAIM_NAME
-from dra_core.allocation.placement.places import COMPARED, Places, Result
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Places, Result
 from dra_core.allocation.reasons import Code, Finding, InvalidRequest, SelectorFailed, Unschedulable
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import DEVICES_MAX, Claim
@@ -47,7 +47,7 @@ def explain_claims(
     result = places.place(claims)
     if result.node:
         return [_fits(result, places), *slow_search(result)]
-    if not result.failure and (apart := supply.one_per_node(claims, places)):
+    if not result.failure and (apart := shortages.one_per_node(claims, places)):
         return [apart]
     trials = Trials(claims, places, blocked=blocked, knows_slices=knows_slices)
     found = [
@@ -79,7 +79,7 @@ def _fits(result: Result, places: Places) -> Finding:
 def slow_search(result: Result) -> Iterator[Finding]:
     """Warns if kube-scheduler is likely to give up before it has this result."""
     for attempt in result.hard:
-        if effort.is_slow(attempt.answer):
+        if scheduler_timeout.is_slow(attempt.answer):
             minor = attempt.answer.problem.features.minor
             ends = behaviours.TIMEOUT_FAILS_ALL_NODES.applies_to(minor)
             text = (
@@ -200,7 +200,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
     }
     unpublished = tuple(_unpublished(option, [*fitting, *(g.devices[0] for g in groups)], places))
     if not total:
-        summary = supply.none_of_class(option, places, is_known=trials.knows_slices)
+        summary = shortages.none_of_class(option, places, is_known=trials.knows_slices)
         text = f"{what}: {summary if places.pinned else _no_devices(option, trials)}"
         return Finding(Code.NO_DEVICES, text, facts, unpublished, summary)
     trial = RequestTrials(option.claim, option.name, option.request, trials)
@@ -215,20 +215,20 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
         return Finding(Code.FITS, text, facts)
     if result.short:
         return Finding(Code.NODE_RESOURCES, f"{text}; {result.short}", facts)
-    most = 0 if unpublished else supply.most_ever(option, fitting, groups, places)
+    most = 0 if unpublished else shortages.most_ever(option, fitting, groups, places)
     # If no node has enough devices, it does not matter who uses them.
     shown = [
         group
         for group in groups
-        if not (most and group.codes <= supply.TAKEN - {Code.CAPACITY_LEFT})
+        if not (most and group.codes <= shortages.TAKEN - {Code.CAPACITY_LEFT})
     ]
     details = (*unpublished, *_details(option, shown, fitting, trial, total))
     found = Finding(Code.NO_DEVICE_FITS, text, facts, details)
     if not fitting:
-        found = replace(found, summary=supply.none_fits(option, groups, places))
+        found = replace(found, summary=shortages.none_fits(option, groups, places))
     elif isinstance(result.failure, SelectorFailed):
         text += ", but selector errors on other devices abort the allocation"
-        found = Finding(Code.SELECTOR_ERROR, text, facts, details, supply.selector_fails(option))
+        found = Finding(Code.SELECTOR_ERROR, text, facts, details, shortages.selector_fails(option))
     else:
         if option.needs_all:
             total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)

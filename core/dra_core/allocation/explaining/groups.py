@@ -10,7 +10,7 @@ from dra_core.allocation.allocator.devices import PublishedDevice, PublishedPool
 from dra_core.allocation.allocator.requests import Option, refusals
 from dra_core.allocation.explaining import selector_reasons
 from dra_core.allocation.explaining.changes import changes
-from dra_core.allocation.placement.places import Places
+from dra_core.allocation.placement.feasible_nodes import Places
 from dra_core.allocation.reasons import Code, Reason
 from dra_core.cel import CelError
 from dra_core.errors import listed

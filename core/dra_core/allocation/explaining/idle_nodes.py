@@ -14,8 +14,8 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.explaining.node_evidence import Evidence
+from dra_core.allocation.placement.feasible_nodes import Places
 from dra_core.allocation.placement.nodes import offered, requests
-from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.cel import CelError
 from dra_core.errors import InvalidValue, listed

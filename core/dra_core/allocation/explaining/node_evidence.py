@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.allocation.placement.node_problems import plugin_resources
 from dra_core.allocation.placement.nodes import has_affinity, offered
 from dra_core.wire import JSON

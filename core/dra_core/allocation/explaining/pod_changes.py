@@ -8,6 +8,7 @@ from typing import Final
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.explaining.changes import marks_fault
 from dra_core.allocation.explaining.trials import Edit
+from dra_core.allocation.placement.feasible_nodes import Places
 from dra_core.allocation.placement.nodes import (
     allocatable_of,
     container_requests,
@@ -16,7 +17,6 @@ from dra_core.allocation.placement.nodes import (
     shortages,
     untolerated,
 )
-from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.errors import listed
 from dra_core.quantity import Quantity

@@ -18,7 +18,7 @@ from dra_core.allocation.explaining.groups import Group
 from dra_core.allocation.explaining.selector_reasons import is_of_kind
 from dra_core.allocation.explaining.trials import Edit, Trials, request_edit, with_devices
 from dra_core.allocation.placement.extended_resources import CLAIM_NAME
-from dra_core.allocation.placement.places import COMPARED, Places, Result
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Places, Result
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest

@@ -10,7 +10,7 @@ from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.allocator.devices import PublishedDevice
-from dra_core.allocation.placement.places import COMPARED, Places
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Places
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import matches_node
-from dra_core.allocation.placement.neighbours import applies, labels_of
+from dra_core.allocation.placement.feasible_nodes import Attempt, Fleet
+from dra_core.allocation.placement.inter_pod_rules import applies, labels_of
 from dra_core.allocation.placement.node_resources import with_statuses
 from dra_core.allocation.placement.nodes import (
     Amounts,
@@ -20,7 +21,6 @@ from dra_core.allocation.placement.nodes import (
     requests,
     untolerated,
 )
-from dra_core.allocation.placement.places import Attempt, Fleet
 from dra_core.schema import behaviours
 from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import node_of

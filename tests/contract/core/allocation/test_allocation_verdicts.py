@@ -21,7 +21,7 @@ from dra_core import wire
 from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.search import search
 from dra_core.allocation.explaining.explanation import explain_claims
-from dra_core.allocation.placement.places import Places
+from dra_core.allocation.placement.feasible_nodes import Places
 from dra_core.allocation.reasons import Code, Unschedulable
 from dra_core.wire import claim_from_json
 from dra_testing.allocation_pairs import ALWAYS, FEATURES, GATES, NODE, Pair, pairs

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import labels_of, repelled_by
+from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.inter_pod_rules import labels_of, repelled_by
 from dra_core.allocation.placement.nodes import offered, requests
-from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import driver_pods, rejections, repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of

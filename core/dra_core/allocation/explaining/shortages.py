@@ -11,9 +11,9 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.explaining.groups import Group, grouped
-from dra_core.allocation.placement.neighbours import REPELLED, labels_of, own_topologies
+from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.inter_pod_rules import REPELLED, labels_of, own_topologies
 from dra_core.allocation.placement.nodes import check_node
-from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.errors import InvalidValue, counted, listed
 from dra_core.model.claims import Claim

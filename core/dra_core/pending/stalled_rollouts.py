@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator
 
-from dra_core.allocation.explaining.supply import TAKEN
+from dra_core.allocation.explaining.shortages import TAKEN
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted, listed
-from dra_core.pending import circumstances
+from dra_core.pending import other_factors
 from dra_core.pending.progress import explain_new_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of
-from dra_core.workloads import admission, revisions, rivals, stateful_sets, workloads
+from dra_core.workloads import admission, competing_pods, revisions, stateful_sets, workloads
 from dra_core.workloads.evictions import evict
 from dra_core.workloads.replicas import Placed
 from dra_core.workloads.revisions import STRATEGY, Strategy, is_available
@@ -48,7 +48,7 @@ def _awaited(rollout: Rollout) -> str:
     with rollout.cluster.trial():
         stuck = rollout.play(rollout.strategy)
         nodes = sorted(filter(None, set(map(node_of, stuck.old)))) if rollout.is_per_node else []
-        found = set(circumstances.codes(explain_new_pod(rollout.pod, rollout.cluster, nodes)))
+        found = set(other_factors.codes(explain_new_pod(rollout.pod, rollout.cluster, nodes)))
     if Code.QUOTA in found:
         return "quota"
     return "places" if found.isdisjoint({*TAKEN, Code.DEVICE_PLUGIN}) else "devices"
@@ -76,7 +76,7 @@ def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
         end = rollout.tried(strategy)
         if not end.old and rollout.updated(end) >= at_best:
             fix = _fix(rollout, strategy, end)
-            return [rivals.finding(end.winners), fix] if end.winners else [fix]
+            return [competing_pods.finding(end.winners), fix] if end.winners else [fix]
         blocking = end.winners or blocking
     if not blocking:
         return []
@@ -84,7 +84,7 @@ def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
         ", so another strategy would cost running replicas; first add devices, remove the "
         "pods that wait, or give this workload a higher priority"
     )
-    return [rivals.finding(blocking, consequence)]
+    return [competing_pods.finding(blocking, consequence)]
 
 
 def _fix(rollout: Rollout, strategy: Strategy, end: Progress) -> Finding:
@@ -126,7 +126,7 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
     pod = admission.admit(workloads.new_pod(workload), cluster).pod
     with cluster.trial():
         evict((other for other in new if not node_of(other)), cluster, for_good=True)
-        rivals.schedule(cluster, ahead_of=pod, without=old)
+        competing_pods.schedule(cluster, ahead_of=pod, without=old)
         rollout = Rollout(workload, pod, workloads.wanted(workload, cluster), old, done, cluster)
         stuck = rollout.tried(rollout.strategy)
         if stuck.placed or len(stuck.old) < len(old) or not rollout.hangs(stuck):

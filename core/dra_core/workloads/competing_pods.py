@@ -16,8 +16,8 @@ from dra_core.errors import InvalidValue, listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, is_pending, node_of
 from dra_core.workloads import admission, workloads
-from dra_core.workloads.chances import LIKELY, Chances
 from dra_core.workloads.replicas import Placed, Replicas
+from dra_core.workloads.tie_breaks import LIKELY, Chances
 
 #: Up to so many pairs of a node and a waiting pod, all are tried.
 _ATTEMPTS_MAX: Final = 1000

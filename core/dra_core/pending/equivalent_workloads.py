@@ -16,7 +16,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.pod_sizes import exact_size
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, has_ended, is_deleting, node_of, volume_claims
-from dra_core.workloads import custom_workloads, rivals, volumes, workloads
+from dra_core.workloads import competing_pods, custom_workloads, volumes, workloads
 
 
 class UnstartedWorkloads:
@@ -48,7 +48,7 @@ class UnstartedWorkloads:
     def _some_waiting_pod_fits(self) -> bool:
         """Such a pod is placed before a change is tried, and may repel only some workloads."""
         with self._cluster.trial():
-            return bool(rivals.schedule(self._cluster))
+            return bool(competing_pods.schedule(self._cluster))
 
     def _description(self, pods: Sequence[JSON]) -> str:
         # A running replica frees the devices of its own node, so the result is its workload's own.

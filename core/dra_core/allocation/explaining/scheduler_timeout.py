@@ -10,8 +10,8 @@ import random
 from collections.abc import Sequence
 from typing import Final
 
-from dra_core.allocation.allocator.chosen import Chosen
 from dra_core.allocation.allocator.offers import Offer, Wish
+from dra_core.allocation.allocator.partial_allocation import Chosen
 from dra_core.allocation.allocator.search import Answer
 from dra_core.allocation.reasons import Aborted
 from dra_core.schema import behaviours

@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation.placement.neighbours import applies, required_terms
+from dra_core.allocation.placement.inter_pod_rules import applies, required_terms
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue
-from dra_core.pending import advice, circumstances, dropped_fields, kueue, omissions
-from dra_core.pending.alike_workloads import UnstartedWorkloads
+from dra_core.pending import advice, dropped_fields, kueue, omissions, other_factors
+from dra_core.pending.equivalent_workloads import UnstartedWorkloads
 from dra_core.pending.pod_sizes import PodSizes, exact_size, without_size
 from dra_core.pending.progress import explain_pod
 from dra_core.wire import JSON
@@ -133,7 +133,7 @@ class Explanations:
 
         This saves the search for changes where workloads differ, as in their running replicas.
         """
-        codes = set(circumstances.codes([like]))
+        codes = set(other_factors.codes([like]))
         if not codes & _TRIED or codes & _QUOTING or workloads.owner_of(pod) in self._in_update:
             return None
         if Code.POD_CHANGE in codes:
@@ -151,7 +151,7 @@ class Explanations:
 
     def _particulars(self, pod: JSON, like: Finding) -> str:
         """Returns what an explanation such as ``like`` takes from the pod itself."""
-        codes = set(circumstances.codes([like]))
+        codes = set(other_factors.codes([like]))
         text = ""
         if codes & _OF_SCHEDULER:
             text += _without_own_names(str(condition_of(pod, "PodScheduled").get("message")), pod)
@@ -174,7 +174,7 @@ class Explanations:
         if shape not in self._of_any_size:
             found = self._explain(without_size(pod))
             details = tuple(d for d in found.details if d.code is not Code.NODE_WITHOUT_DEVICES)
-            is_general = (_TRIED | _OF_SCHEDULER).isdisjoint(circumstances.codes(details))
+            is_general = (_TRIED | _OF_SCHEDULER).isdisjoint(other_factors.codes(details))
             self._of_any_size[shape] = None
             if is_general and found.summary and found.summary == cause_of(details):
                 self._of_any_size[shape] = self._with_reasons(replace(found, details=details), pod)
@@ -294,7 +294,7 @@ def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: Cluste
     if has_own_claims and not _depends_on_namespace(pod, cluster):
         namespace = ""
     remarks = (
-        *circumstances.autoscaler(pod, cluster),
+        *other_factors.autoscaler(pod, cluster),
         *kueue.admission(pod, cluster),
         *omissions.of_pod(pod, cluster),
     )

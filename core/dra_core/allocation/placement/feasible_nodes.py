@@ -19,7 +19,7 @@ from dra_core.allocation.placement.extended_resources import (
     backed_resources,
     extended_claim,
 )
-from dra_core.allocation.placement.neighbours import Neighbours, repels
+from dra_core.allocation.placement.inter_pod_rules import Neighbours, repels
 from dra_core.allocation.placement.node_resources import Use
 from dra_core.allocation.placement.nodes import Amounts, check_node, offered, requests
 from dra_core.allocation.reasons import (
