@@ -231,9 +231,8 @@ class HealthMonitor:
             return health
 
         states = {key: find(*key) for key in self._keys()}
-        for pool in self._pools:
-            if not isinstance(pool, Pool):
-                continue
+        valid_pools = (pool for pool in self._pools if isinstance(pool, Pool))
+        for pool in valid_pools:
             unreported = [
                 DeviceName(name)
                 for (pool_name, name), health in states.items()
