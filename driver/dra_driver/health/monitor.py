@@ -231,8 +231,10 @@ class HealthMonitor:
             return health
 
         states = {key: find(*key) for key in self._keys()}
-        valid_pools = (pool for pool in self._pools if isinstance(pool, Pool))
-        for pool in valid_pools:
+        pools: Sequence[object] = self._pools  # a vendor's pools() may return anything
+        for pool in pools:
+            if not isinstance(pool, Pool):
+                continue
             unreported = [
                 DeviceName(name)
                 for (pool_name, name), health in states.items()
