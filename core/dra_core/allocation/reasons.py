@@ -341,7 +341,7 @@ REMARKS: Final = frozenset(
 
 
 def cause_of(findings: Iterable[Finding]) -> str:
-    """Returns a sentence about the first finding that is in the way of a pod, or ""."""
+    """Returns a sentence about the first finding that blocks a pod, or ""."""
     return next((item.summary or item.text for item in findings if item.code not in REMARKS), "")
 
 

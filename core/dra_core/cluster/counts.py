@@ -39,9 +39,12 @@ class Counts:
 def count_devices(objects: PoolObjects) -> Counts:
     devices = Devices()
     # A deleted slice can still be there beside its successor of the same name.
-    by_name = {item.name: item for item in sorted(objects.slices, key=lambda s: s.generation)}
-    for item in by_name.values():
-        devices.add_slice(_as_slice(item))
+    by_name = {
+        reduced_slice.name: reduced_slice
+        for reduced_slice in sorted(objects.slices, key=lambda s: s.generation)
+    }
+    for reduced_slice in by_name.values():
+        devices.add_slice(_as_slice(reduced_slice))
     for rule in objects.rules:
         devices.rules.add(rule.metadata.uid, rule)
     users: dict[tuple[str, str, str], set[tuple[str, str]]] = {}
@@ -62,6 +65,7 @@ def count_devices(objects: PoolObjects) -> Counts:
 
 
 def _as_slice(item: SliceTaints) -> ResourceSlice:
+    """Rebuilds a ResourceSlice from the reduced form that the operator keeps."""
     devices = {name: item.details.get(name) or Device(name) for name in item.devices}
     for name, taints in item.taints.items():
         devices[name] = replace(devices[name], taints=taints)

@@ -17,11 +17,12 @@ from dra_core.wire.pods import (
     phase_of,
 )
 
-#: ``dra snapshot`` leaves out mounts and images. Here it keeps the result of :func:`named_drivers`.
+#: The key under which ``dra snapshot`` stores the result of :func:`named_drivers` in a pod, because
+#: it omits mounts and images.
 MARK: Final = "draDrivers"
 _PLUGIN_FOLDER: Final = re.compile(r"/plugins/([a-z0-9-]+(?:\.[a-z0-9-]+)+)$")
 _RUNTIME: Final = re.compile(r"/(cdi|nri)\b")
-#: The others that register with the kubelet.
+#: Matches other programs that register with the kubelet: CSI drivers and device plugins.
 _OTHERS: Final = re.compile(r"csi|registrar|device-?plugin")
 
 
@@ -37,7 +38,10 @@ def programs(pod: JSON) -> str:
 
 
 def is_driver(pod: JSON) -> bool:
-    """A driver mounts the kubelet's folder for registration, and mostly one for CDI or NRI."""
+    """Returns whether the pod seems to run a DRA driver.
+
+    A driver mounts the kubelet's registration directory, and usually one for CDI or NRI.
+    """
     if MARK in pod:
         return True
     if not (pod.get("spec") or {}).get("volumes"):
@@ -49,7 +53,11 @@ def is_driver(pod: JSON) -> bool:
 
 
 def named_drivers(pod: JSON, known: Collection[str]) -> frozenset[str]:
-    """Returns the drivers that a pod names in its folders or settings, or by their vendor."""
+    """Guesses which drivers a pod runs.
+
+    The best sign is the name of a plugin directory that it mounts. Next comes a ``known`` driver
+    name in its containers' settings, and last a driver's or vendor's name in their names or images.
+    """
     if MARK in pod:
         return frozenset(pod[MARK])
     folders = map(_PLUGIN_FOLDER.search, host_paths(pod))
@@ -83,9 +91,11 @@ def failure(pod: JSON) -> str:
         return str(condition_of(pod, "PodScheduled").get("message") or "not scheduled")
     for container in container_statuses(pod):
         state = container.get("state") or {}
-        which = f" (container {container.get('name')})" if len(containers_of(pod)) > 1 else ""
+        in_container = (
+            f" (container {container.get('name')})" if len(containers_of(pod)) > 1 else ""
+        )
         if "waiting" in state:
-            return str(state["waiting"].get("reason") or "a container waits") + which
+            return str(state["waiting"].get("reason") or "a container waits") + in_container
         if code := (state.get("terminated") or {}).get("exitCode"):
-            return f"a container has exited with status {code}{which}"
+            return f"a container has exited with status {code}{in_container}"
     return "" if is_running(pod) else phase_of(pod)

@@ -1,4 +1,4 @@
-"""Finds claims that a driver could not prepare again. Only its Events say so."""
+"""Reads the Events with which drivers report claims that they failed to recover."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ _UID: Final = re.compile(r"\(UID ([^)]+)\)")
 
 
 def last_events(cluster: ClusterSnapshot) -> dict[str, JSON]:
-    """Returns the newest Event for each UID of a claim. An Event outlives its cause."""
+    """Returns the newest such Event for each claim UID. The failure may have ended since."""
     events = [e for e in cluster.objects.get("Event", {}).values() if e.get("reason") == REASON]
-    found = {}
+    by_uid = {}
     for event in sorted(events, key=lambda event: str(event.get("eventTime"))):
         if uid := _UID.search(str(event.get("message"))):
-            found[uid[1]] = event
-    return found
+            by_uid[uid[1]] = event
+    return by_uid

@@ -24,9 +24,9 @@ _MESSAGE: Final = re.compile(r"endpoint not found in cache for a registered reso
 
 
 def blocked_resource(pod: JSON) -> str | None:
-    """Returns the extended resource for which a container of the pod waits in this way."""
-    waits = ((state.get("waiting") or {}).get("message") for state in container_states(pod))
-    match = next(filter(None, (_MESSAGE.search(text or "") for text in waits)), None)
+    """Returns the extended resource whose removed device plugin blocks a container, or None."""
+    messages = ((state.get("waiting") or {}).get("message") for state in container_states(pod))
+    match = next(filter(None, (_MESSAGE.search(text or "") for text in messages)), None)
     return match[1] if match else None
 
 
@@ -54,6 +54,7 @@ def blocked_by_former_plugin(pod: JSON, cluster: ClusterSnapshot) -> str | None:
 
 
 def _has_from_plugin(pod: JSON, resource: str) -> bool:
+    """Returns whether a pod that has not ended got the resource from a device plugin."""
     mappings = extended_claim_status(pod).get("requestMappings") or ()
     limits = ((item.get("resources") or {}).get("limits") or {} for item in containers_of(pod))
     return (

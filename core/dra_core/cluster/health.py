@@ -14,7 +14,10 @@ from dra_core.wire.model_codecs import ALLOCATION
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """One of ``devices`` is unhealthy. There is none if the claim is not known."""
+    """A pod's report that one of ``devices`` is unhealthy.
+
+    ``devices`` is empty if the claim is not known.
+    """
 
     pod: str
     devices: tuple[DeviceId, ...]
@@ -34,12 +37,12 @@ class Report:
 
 def of_pod(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Report]:
     namespace = pod["metadata"].get("namespace") or "default"
-    for item in reduced.unhealthy(pod):
-        claim = cluster.find("ResourceClaim", namespace, item.claim) or {}
+    for entry in reduced.unhealthy(pod):
+        claim = cluster.find("ResourceClaim", namespace, entry.claim) or {}
         allocation = (claim.get("status") or {}).get("allocation") or {}
         results = ALLOCATION.read(allocation, "status.allocation").devices.results
         name = f"{namespace}/{pod['metadata']['name']}"
-        yield Report(name, tuple(item.candidates(results)), item.resource_id, item.message)
+        yield Report(name, tuple(entry.candidates(results)), entry.resource_id, entry.message)
 
 
 def reports(cluster: ClusterSnapshot) -> Iterator[Report]:

@@ -53,7 +53,8 @@ class ListedDevice:
     notes: tuple[str, ...]
     #: Whether the status of a pod says that it is, or may be, Unhealthy.
     unhealthy: bool = False
-    #: What its taints make of it, whatever its ``state`` is: MAINTENANCE, TAINTED or both.
+    #: The states that follow from its taints, in addition to ``state``: MAINTENANCE, TAINTED or
+    #: both.
     marks: tuple[State, ...] = ()
     #: All its taints, also those of effect None.
     taints: tuple[DeviceTaint, ...] = ()
@@ -90,7 +91,7 @@ def _attribute(published: PublishedDevice, name: str) -> str:
 
 
 def is_noted(pod: JSON) -> bool:
-    """Returns whether the list of devices says more about the pod than its claims tell."""
+    """Returns whether the list of devices needs this pod, and not just its claims."""
     if reduced.unhealthy(pod):
         return True
     return (has_ended(pod) or bool(pod_group_of(pod))) and reduced.needs_devices(pod)
@@ -98,26 +99,26 @@ def is_noted(pod: JSON) -> bool:
 
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     unhealthy, phases = health.notes(cluster), repair_phases.by_maintenance(cluster)
-    is_sure = cluster.knows("ResourceClaim") and cluster.has_all_claims
+    knows_all_claims = cluster.knows("ResourceClaim") and cluster.has_all_claims
     for pool in cluster.devices.pools():
-        plugin = _device_plugin(pool, cluster)
-        closed = _closed_node(pool, cluster)
+        plugin_notes = _device_plugin(pool, cluster)
+        node_note = _closed_node(pool, cluster)
         for published in pool.devices:
-            found = describe(published, pool, cluster.devices)
-            if claims := found.claims:
+            row = describe(published, pool, cluster.devices)
+            if claims := row.claims:
                 pods = dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster))
                 holders = _holder_notes(claims, cluster)
-                notes = (*_attachment(published, claims[0], cluster), *found.notes, *holders)
-                found = replace(found, pods=tuple(pods), notes=notes)
-            if found.state is State.FREE and (plugin or not is_sure):
-                found = replace(found, state=State.UNKNOWN, notes=plugin)
-            if closed and found.has_room:
-                found = replace(found, notes=(*found.notes, closed))
-            if found.taints:
-                found = _with_taint_notes(found, repair_phases.of_device(found.taints, phases))
+                notes = (*_attachment(published, claims[0], cluster), *row.notes, *holders)
+                row = replace(row, pods=tuple(pods), notes=notes)
+            if row.state is State.FREE and (plugin_notes or not knows_all_claims):
+                row = replace(row, state=State.UNKNOWN, notes=plugin_notes)
+            if node_note and row.has_room:
+                row = replace(row, notes=(*row.notes, node_note))
+            if row.taints:
+                row = _with_taint_notes(row, repair_phases.of_device(row.taints, phases))
             if note := unhealthy.get(published.id):
-                found = replace(found, notes=(note, *found.notes), unhealthy=True)
-            yield found
+                row = replace(row, notes=(note, *row.notes), unhealthy=True)
+            yield row
 
 
 def list_unpublished(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
@@ -167,13 +168,17 @@ def _device_plugin(pool: PublishedPool, cluster: ClusterSnapshot) -> tuple[str, 
 
 
 def _with_taint_notes(found: ListedDevice, phase: str) -> ListedDevice:
+    """Adds notes on the repair phase and on taints with the effect None."""
     harmless = (str(taint) for taint in found.taints if taint.known_effect is Effect.NONE)
     notes = (*([f"repair: {phase}"] if phase else ()), *found.notes, *harmless)
     return replace(found, notes=notes, repair_phase=phase)
 
 
 def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
-    """Returns one entry for a device and its copies, which stand for its shares."""
+    """Merges the copies of each shared device into one row.
+
+    A driver publishes copies in place of shares where the cluster has no consumable capacity.
+    """
     names = [cards.shared_name(item.published.id.driver, item.published.device) for item in found]
     if names == [item.published.id.device for item in found]:
         return list(found)
@@ -184,29 +189,30 @@ def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
 
 
 def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
+    """Merges a device's copies into one row. Rows with different attributes stay separate."""
     first = group[0].published
     name = cards.shared_name(first.id.driver, first.device)
     if len(group) == 1 and name == first.id.device:
         return group
-    copies = [item for item in group if item.published.id.device != name]
-    hardware = [_without_mark(item.published.device.attributes) for item in group]
+    copies = [row for row in group if row.published.id.device != name]
+    hardware = [_without_mark(row.published.device.attributes) for row in group]
     if not copies or any(attributes != hardware[0] for attributes in hardware):
         return group
     claims, pods, notes = (
-        tuple(dict.fromkeys(text for item in group for text in getattr(item, part)))
+        tuple(dict.fromkeys(text for row in group for text in getattr(row, part)))
         for part in ("claims", "pods", "notes")
     )
-    free = sum(item.state is State.FREE for item in copies)
-    has_room = any(item.state in (State.FREE, State.SHARED) for item in group)
+    free = sum(row.state is State.FREE for row in copies)
+    has_room = any(row.state in (State.FREE, State.SHARED) for row in group)
     if has_room:
         state = State.SHARED if claims else State.FREE
     else:
         state = State.USED if claims else group[0].state
     published = replace(first, id=first.id._replace(device=name))
-    unknown = any(item.state is State.UNKNOWN for item in copies)
+    unknown = any(row.state is State.UNKNOWN for row in copies)
     notes = (f"{len(copies)} copies" if unknown else f"{free} of {len(copies)} copies free", *notes)
-    unhealthy = any(item.unhealthy for item in group)
-    marks = () if free else tuple(dict.fromkeys(mark for item in group for mark in item.marks))
+    unhealthy = any(row.unhealthy for row in group)
+    marks = () if free else tuple(dict.fromkeys(mark for row in group for mark in row.marks))
     return [ListedDevice(published, state, claims, pods, notes, unhealthy, marks)]
 
 
@@ -215,13 +221,13 @@ def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
 
 
 def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) -> ListedDevice:
-    """Returns a device's state and claims, without what only pods and a claim's status tell."""
+    """Returns a device's state and claims, without details from pods or the claims' status."""
     claims = tuple(devices.claims(published.id))
-    every = [taint for taint, _ in devices.taints_of(published)]
+    all_taints = [taint for taint, _ in devices.taints_of(published)]
     removed = published.device.attributes.get(REMOVED_ATTRIBUTE) is True
-    if not (claims or every or removed or pool.problems or published.device.consumes_counters):
+    if not (claims or all_taints or removed or pool.problems or published.device.consumes_counters):
         return ListedDevice(published, State.FREE, (), (), ())
-    active = [taint for taint in every if taint.known_effect is not Effect.NONE]
+    active = [taint for taint in all_taints if taint.known_effect is not Effect.NONE]
     taints = tuple(map(str, active))
     if removed:
         taints = ("removed from its node, but the cluster has no device taints", *taints)
@@ -230,9 +236,9 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
     if removed or not all(drained):
         marks += (State.TAINTED,)
     if claims:
-        left = _capacity_left(published, devices)
-        shared = devices.has_shares(published) and all(amount for _, amount in left)
-        notes = tuple(f"{text} left" for text, _ in left)
+        remaining = _capacity_left(published, devices)
+        shared = devices.has_shares(published) and all(amount for _, amount in remaining)
+        notes = tuple(f"{text} left" for text, _ in remaining)
         state = State.SHARED if shared else State.USED
     elif State.MAINTENANCE in marks:
         state, notes = State.MAINTENANCE, ()
@@ -241,7 +247,7 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
     else:
         state = State.TAINTED if taints else State.FREE
     notes = (*notes, *taints)
-    return ListedDevice(published, state, claims, (), notes, marks=marks, taints=tuple(every))
+    return ListedDevice(published, state, claims, (), notes, marks=marks, taints=tuple(all_taints))
 
 
 def _pods(claim: str, cluster: ClusterSnapshot) -> list[str]:
@@ -259,6 +265,7 @@ def _holder_notes(claims: tuple[str, ...], cluster: ClusterSnapshot) -> Iterator
 
 
 def _attachment(published: PublishedDevice, claim: str, cluster: ClusterSnapshot) -> Iterator[str]:
+    """Yields a note on whether a device with binding conditions is attached."""
     if needed := published.device.binding_conditions:
         namespace, _, name = claim.partition("/")
         met = {
@@ -276,11 +283,11 @@ def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[s
     """Returns what is left of each capacity of a shared device: a text, and the amount * 10^9."""
     if not devices.has_shares(published):
         return []
-    consumed, found = devices.consumed(published), []
+    consumed, remaining = devices.consumed(published), []
     for name, capacity in published.device.capacity.items():
-        left = max(0, capacity.value.nanos - consumed[name])
-        found.append((f"{name} {of_nanos(left, capacity.value)} of {capacity.value}", left))
-    return found
+        free = max(0, capacity.value.nanos - consumed[name])
+        remaining.append((f"{name} {of_nanos(free, capacity.value)} of {capacity.value}", free))
+    return remaining
 
 
 def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
@@ -291,14 +298,14 @@ def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
     counters = devices.counters(devices.pool(pool))
     if short := counters.shortage(published.counters):
         users = ", ".join(devices.counter_users(pool, *short))
-        left = counters.left[short]
+        free = counters.left[short]
         needed = published.counters[short]
         state = "is used up by"
-        if left > 0:
+        if free > 0:
             sets = published.device.consumes_counters
             like = next(s.counters[short[1]].value for s in sets if s.counter_set == short[0])
             state = (
-                f"has {of_nanos(left, like)} left, and it needs {of_nanos(needed, like)}; used by"
+                f"has {of_nanos(free, like)} left, and it needs {of_nanos(needed, like)}; used by"
             )
         yield f"{short[1]} of {short[0]} {state} {users or 'other devices'}"
     elif name := incompatible(published.device, counters.consumers):

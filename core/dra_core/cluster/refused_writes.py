@@ -1,4 +1,4 @@
-"""Finds out that the API server has refused a write of a claim's status. Only Events say so."""
+"""Reads the Events which report that the API server has refused to update a claim's status."""
 
 from __future__ import annotations
 
@@ -19,17 +19,20 @@ REASONS: Final = (OF_OPERATOR, OF_DRIVER)
 
 def namespaces_with_conditions(cluster: ClusterSnapshot) -> set[str]:
     """Returns the namespaces in which a claim has a device with binding conditions."""
-    found = set()
+    namespaces = set()
     for (namespace, _), claim in cluster.objects.get("ResourceClaim", {}).items():
         allocation = (claim.get("status") or {}).get("allocation") or {}
         results = (allocation.get("devices") or {}).get("results") or ()
         if any(result.get("bindingConditions") for result in results):
-            found.add(namespace)
-    return found
+            namespaces.add(namespace)
+    return namespaces
 
 
 def last_refusal(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
-    """An Event outlives its cause, so ask only while the claim waits for a condition."""
+    """Quotes the latest refused write of the claim's status, if there is one.
+
+    An Event outlives its cause, so call this only while the claim waits for a condition.
+    """
     return _last(claim, _events(claim, cluster))
 
 

@@ -1,4 +1,4 @@
-"""Finds drivers that leave out devices because of an error. Only their Events say so."""
+"""Reads the Events with which drivers report that an error keeps devices unpublished."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ERRORS: Final = (
 NOT_REGISTERED: Final = "NotRegistered"
 #: The Events with which a driver says why devices are missing.
 REASONS: Final = (*_ERRORS, NOT_REGISTERED)
-#: The Events with which it says that the API server does not store all that it publishes.
+#: The Events with which a driver says that the API server drops a part of what it publishes.
 DROPPED_FIELDS: Final = ("FeatureUnavailable", "FieldsDropped")
 #: How these Events name a pool, and ``DevicesRejected`` one of its devices.
 _POOL: Final = re.compile(r"pool '([^']+)'")
@@ -34,7 +34,11 @@ _EXAMPLE: Final = re.compile(r"""cannot be published, e\.g\. (['"])(.*?)\1: """)
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """An Event whose cause still holds. ``node`` is "" for a driver that has none."""
+    """An Event whose cause still holds.
+
+    ``node`` is "" if the Event is not about a node. ``offers_others`` says whether the driver still
+    publishes some devices there.
+    """
 
     driver: str
     node: str
@@ -43,10 +47,10 @@ class Report:
 
 
 def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
-    """Returns a text that quotes the last Event."""
-    found = reports(cluster, _ERRORS)
-    drivers = dict.fromkeys(item.driver for item in found)
-    return {name: text([item for item in found if item.driver == name]) for name in drivers}
+    """Returns a description of each driver's errors, which quotes its latest Event."""
+    current = reports(cluster, _ERRORS)
+    drivers = dict.fromkeys(report.driver for report in current)
+    return {name: text([report for report in current if report.driver == name]) for name in drivers}
 
 
 def unwritable(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
@@ -55,16 +59,19 @@ def unwritable(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
 
 
 def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
-    """The newest comes first. An Event outlives its cause, so the slices must bear it out."""
+    """Returns the Events with these reasons that still hold, the newest first.
+
+    An Event outlives its cause, so it counts only if the slices confirm it.
+    """
     events = [e for e in cluster.objects.get("Event", {}).values() if _is_error(e, reasons)]
     if not events:
         return []
     offering = offering_nodes(cluster)
     published = _published(cluster)
-    found = []
+    current = []
     for event in sorted(events, key=lambda event: str(event.get("eventTime")), reverse=True):
-        about, driver = event.get("involvedObject") or {}, str(event.get("reportingComponent"))
-        node = str(about.get("name")) if about.get("kind") == "Node" else ""
+        involved, driver = event.get("involvedObject") or {}, str(event.get("reportingComponent"))
+        node = str(involved.get("name")) if involved.get("kind") == "Node" else ""
         if node and cluster.knows_nodes and not cluster.find("Node", "default", node):
             continue
         message = str(event.get("message"))
@@ -73,8 +80,10 @@ def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
         if event["reason"] != "PoolNameConflict":  # a node can publish a pool for others, too
             pools = published.get((driver, ""), {})
         if not offers_others or _names_missing(event, pools):
-            found.append(Report(driver, node, f"Event {event['reason']}: {message}", offers_others))
-    return found
+            current.append(
+                Report(driver, node, f"Event {event['reason']}: {message}", offers_others)
+            )
+    return current
 
 
 def text(own: Sequence[Report]) -> str:
@@ -94,6 +103,7 @@ def text(own: Sequence[Report]) -> str:
 
 
 def _is_error(event: JSON, reasons: Collection[str]) -> bool:
+    """Returns whether the Event has one of the reasons, and can be from a DRA driver."""
     reason = event.get("reason")
     if reason not in reasons:
         return False
@@ -115,19 +125,21 @@ def _names_missing(event: JSON, pools: dict[str, set[str]]) -> bool:
 
 
 def _published(cluster: ClusterSnapshot) -> dict[tuple[str, str], dict[str, set[str]]]:
-    """By driver and node, also "" for any node: the names of the devices of each pool."""
-    found: dict[tuple[str, str], dict[str, set[str]]] = {}
+    """Returns the device names of each pool, by driver and node. The node "" has all pools."""
+    by_node: dict[tuple[str, str], dict[str, set[str]]] = {}
     for pool in cluster.devices.pools():
         driver, name = pool.id
-        offered = [item for item in pool.devices if not is_removed(item.device, driver)]
+        offered = [
+            published for published in pool.devices if not is_removed(published.device, driver)
+        ]
         names = {form for d in offered for form in (d.id.device, original_name(d.id.device))}
-        for node in {"", *(item.node_selection[0] or name for item in offered)}:
-            found.setdefault((driver, node), {})[name] = set(names)
-    return found
+        for node in {"", *(published.node_selection[0] or name for published in offered)}:
+            by_node.setdefault((driver, node), {})[name] = set(names)
+    return by_node
 
 
 def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
-    """Returns each driver with each node on which it has devices, and with "" for any node."""
+    """Returns the (driver, node) pairs that have devices. The node "" stands for any node."""
     return {
         (published.id.driver, node)
         for pool in cluster.devices.pools()
@@ -138,7 +150,7 @@ def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
 
 
 def is_removed(device: Device, driver: str) -> bool:
-    """Whether it is published only because a claim still has it."""
+    """Returns whether a device is still published only because a claim has it."""
     keys = [taint.key for taint in device.taints]
     if UNREGISTERED_KEY in keys:
         return True

@@ -16,7 +16,7 @@ from dra_core.repair.repair_progress import Repair
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, node_of
 
-#: For a latched fault whose repair has not begun.
+#: The phase shown for a recorded fault whose repair has not begun.
 _WAITING: Final = "Waiting"
 
 
@@ -31,14 +31,18 @@ def by_maintenance(cluster: ClusterSnapshot) -> dict[str, str]:
 
 
 def of_device(taints: Iterable[DeviceTaint], phases: Mapping[str, str]) -> str:
-    """The taint follows the card under any name. A further maintenance of a repair has a suffix."""
+    """Returns the phase of the repair that has tainted a device, or "".
+
+    The taint identifies the repair even if the device is renamed. Its value names a
+    DeviceMaintenance, with a suffix if that is not the repair's first.
+    """
     names = [taint.value for taint in taints if taint.key == TAINT_KEY]
-    found = [phases.get(name) or phases.get(name.rpartition("-")[0]) for name in names]
-    return min(filter(None, found), key=lambda phase: phase == _WAITING, default="")
+    matches = [phases.get(name) or phases.get(name.rpartition("-")[0]) for name in names]
+    return min(filter(None, matches), key=lambda phase: phase == _WAITING, default="")
 
 
 def out_of_service(cluster: ClusterSnapshot) -> Iterator[Repair]:
-    """Yields the repairs that hold a card. Files can have incomplete ones, which are left out."""
+    """Yields the repairs that keep a card out of service. Incomplete records are skipped."""
     yield from _of_policies(cluster)
     yield from (repair for repair, _ in without_policy(cluster))
 

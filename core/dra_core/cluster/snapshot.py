@@ -118,20 +118,21 @@ class ClusterSnapshot:
         elif kind == "DeviceClass" and deleted:
             self.classes.pop(metadata["name"], None)
         elif kind == "DeviceClass":
-            found = wire.read(item)
-            assert isinstance(found, DeviceClass)  # noqa: S101 - for the type checker
-            self.classes[found.metadata.name] = found
+            device_class = wire.read(item)
+            assert isinstance(device_class, DeviceClass)  # noqa: S101 - for the type checker
+            self.classes[device_class.metadata.name] = device_class
         else:
             self._store(kind, item, deleted=deleted)
 
     def _store(self, kind: str, item: JSON, *, deleted: bool) -> None:
+        """Stores or deletes an object, and updates the indexes that depend on it."""
         key = key_of(item)
         if kind == "Pod":
             self._set_group(key, "" if deleted else pod_group_of(item))
         if kind == "Pod" and self._fleet:
-            before = self.find(kind, *key)
-            if before and node_of(before) and not has_ended(before):
-                self._fleet.remove(before)
+            previous = self.find(kind, *key)
+            if previous and node_of(previous) and not has_ended(previous):
+                self._fleet.remove(previous)
             if not deleted:
                 self._add_pod(self._fleet, item)
         elif kind == "Node":
@@ -149,9 +150,10 @@ class ClusterSnapshot:
             self.devices.set_allocation("/".join(key), status.get("allocation") or {})
 
     def _set_group(self, pod: Key, group: str) -> None:
+        """Records the PodGroup to which a pod belongs. "" means none."""
         namespace, name = pod
-        if before := self.find("Pod", namespace, name):
-            self._members.get((namespace, pod_group_of(before)), set()).discard(name)
+        if previous := self.find("Pod", namespace, name):
+            self._members.get((namespace, pod_group_of(previous)), set()).discard(name)
         if group:
             self._members.setdefault((namespace, group), set()).add(name)
 
@@ -180,13 +182,19 @@ class ClusterSnapshot:
         return kind in self._kinds or (self.whole and kind not in self.unlisted)
 
     def has_all(self, kind: str) -> bool:
-        """Like :meth:`knows`, but a manifest beside a snapshot is not all of its kind."""
+        """Returns whether all objects of this kind were loaded.
+
+        Unlike for :meth:`knows`, a manifest that is passed along with a snapshot does not count.
+        """
         if self.whole or self.header:
             return kind not in self.unlisted if self.whole else kind in self.header["kinds"]
         return kind in self._kinds
 
     def has_listed(self, kind: str, namespace: str) -> bool:
-        """Like :meth:`has_all`, for kinds that are read on demand. Manifests are not a list."""
+        """Returns whether a kind that is read on demand was listed for the namespace.
+
+        Plain files count as a list only if they have such an object with a UID.
+        """
         if self.whole or self.header:
             return (kind, "") in self.listed or (kind, namespace) in self.listed
         return any(item["metadata"].get("uid") for item in self.objects.get(kind, {}).values())
@@ -196,7 +204,7 @@ class ClusterSnapshot:
         return f"00000000-0000-4000-8000-{next(self._numbers):012d}"
 
     def generated_name(self, kind: str, namespace: str, prefix: str) -> str:
-        """Returns a name for an object with ``generateName``. The first one gets just that."""
+        """Returns a name for an object with ``generateName``: the prefix, numbered from 2 on."""
         self._generated[kind, namespace, prefix] += 1
         count = self._generated[kind, namespace, prefix]
         return prefix if count == 1 else f"{prefix}({count})"
@@ -227,7 +235,10 @@ class ClusterSnapshot:
 
     @property
     def knows_nodes(self) -> bool:
-        """A cluster whose list of Nodes is empty has none; files without any may omit them."""
+        """Returns whether the Nodes were loaded.
+
+        An empty list from a cluster means that it has none, but files may just omit them.
+        """
         return "Node" in self.objects or ("Node", "") in self.listed
 
     def nodes(self) -> list[JSON]:
@@ -275,13 +286,19 @@ class ClusterSnapshot:
         if self._events is None:
             self._events = {}
             for (namespace, _), event in self.objects.get("Event", {}).items():
-                about = event.get("involvedObject") or {}
-                if (about.get("kind") or "Pod") == "Pod":
-                    self._events.setdefault((namespace, str(about.get("name"))), []).append(event)
+                involved = event.get("involvedObject") or {}
+                if (involved.get("kind") or "Pod") == "Pod":
+                    self._events.setdefault((namespace, str(involved.get("name"))), []).append(
+                        event
+                    )
         uid = pod["metadata"].get("uid")
         named = self._events.get((namespace_of(pod), pod["metadata"]["name"]), ())
-        found = [event for event in named if (event["involvedObject"].get("uid") or uid) == uid]
-        return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
+        pod_events = [
+            event for event in named if (event["involvedObject"].get("uid") or uid) == uid
+        ]
+        return sorted(
+            pod_events, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or "")
+        )
 
     def kueue(self) -> KueueIndex:
         if self._kueue is None:
@@ -291,8 +308,8 @@ class ClusterSnapshot:
     def pods_of_claim(self, claim: str) -> list[str]:
         """Returns the names of the pods for which ``namespace/name`` is reserved.
 
-        A pod that the claim names counts even if it was not read, or has ended. Of a PodGroup,
-        the pods count that use the claim by the rule of evictions and drains.
+        A pod that the claim names counts even if it was not read, or has ended. The members of a
+        PodGroup count if they use the claim, by the same rule as in evictions and drains.
         """
         namespace, _, name = claim.partition("/")
         stored = self.find("ResourceClaim", namespace, name) or {}
@@ -327,14 +344,14 @@ class ClusterSnapshot:
         """
         namespace, _, name = claim.partition("/")
         stored = self.find("ResourceClaim", namespace, name) or {"metadata": {}}
-        is_sure = self.has_all_pods or (
+        missing_means_gone = self.has_all_pods or (
             is_deleting(stored) and not self.whole and self.knows("Pod")
         )
 
         def is_gone(user: JSON) -> bool:
             pod = self.find("Pod", namespace, user["name"])
             if pod is None:
-                return is_sure
+                return missing_means_gone
             return has_ended(pod) or pod["metadata"].get("uid", user.get("uid")) != user.get("uid")
 
         users = status_of(stored).get("reservedFor") or []
@@ -363,6 +380,7 @@ class ClusterSnapshot:
         return f"claim {claim} ({counted(len(users), 'pod') if users else 'no pods'})"
 
     def _terminating(self, claim: str) -> str:
+        """Says what the claim's first pod waits for if all its pods are being deleted, or ""."""
         if self.groups_of_claim(claim):
             return ""  # the end of its pods frees nothing
         pods = [
@@ -374,6 +392,7 @@ class ClusterSnapshot:
         return f"pod {'/'.join(key_of(leaving[0]))} {terminating.describe(leaving[0], self)}"
 
     def _left_over(self, claim: str) -> str:
+        """Explains a claim that keeps its devices although its pods are gone, or returns ""."""
         metadata, users, gone = self._claim(claim)
         if not gone:
             return ""

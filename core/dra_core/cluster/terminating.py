@@ -49,7 +49,7 @@ def _seconds_late(pod: JSON, cluster: Cluster) -> float:
 
 
 def describe(pod: JSON, cluster: Cluster) -> str:
-    """Completes a sentence that begins with the name of a deleted pod."""
+    """Says what a deleted pod waits for, as the rest of a sentence that starts with its name."""
     if is_overdue(pod, cluster):
         state = f"should have ended {_ago(_seconds_late(pod, cluster))}"
     else:
@@ -68,6 +68,7 @@ def _ago(seconds: float) -> str:
 
 
 def _awaited(pod: JSON, cluster: Cluster) -> str:
+    """Names the kubelet or driver that has to act before the pod can go."""
     name = node_of(pod)
     node = cluster.find("Node", "default", name)
     text = f"it waits for the kubelet of {name} to stop it"

@@ -1,4 +1,4 @@
-"""Counts devices by node, pool, model and namespace. Partitions count as the device they are of."""
+"""Counts devices by node, pool, driver, model or namespace. A partitioned card counts once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 from dra_core.cluster.inventory import ListedDevice, State, without_copies
 from dra_core.pools import cards
 
-#: The keys of a device, for each way to group.
+#: For each way of grouping, a function that returns the groups to which a device belongs.
 GROUPS: Final[Mapping[str, Callable[[ListedDevice], Iterable[str]]]] = {
     "node": lambda found: [found.published.node_selection[0] or ""],
     "pool": lambda found: [found.published.id.pool],
@@ -22,9 +22,10 @@ GROUPS: Final[Mapping[str, Callable[[ListedDevice], Iterable[str]]]] = {
 
 @dataclass(slots=True)
 class Total:
-    """The devices of one driver in a group. One that is in use and tainted is in both ``states``.
+    """The numbers of one driver's devices in one group.
 
-    ``partitions`` is the number of published entries for those devices that have several.
+    A device that is in use and tainted counts in both ``states``. ``partitions`` is the number of
+    published entries of the cards that have several.
     """
 
     key: str
@@ -38,7 +39,10 @@ class Total:
 def totals(
     found: Sequence[ListedDevice], by: str, wanted: Callable[[ListedDevice], bool]
 ) -> list[Total]:
-    """Counts the devices of which a part is ``wanted``. All parts decide about the state."""
+    """Counts the cards that have a ``wanted`` partition, grouped ``by`` a key of ``GROUPS``.
+
+    A card's state depends on all its partitions, wanted or not.
+    """
     rows: dict[tuple[str, str], Total] = {}
     for parts in by_card(without_copies(found)):
         driver, states = parts[0].published.id.driver, _states(parts)
@@ -56,12 +60,13 @@ def totals(
 
 
 def _states(parts: Sequence[ListedDevice]) -> set[State]:
-    found = {part.state for part in parts}
+    """Returns the states of a card, given its partitions."""
+    part_states = {part.state for part in parts}
     has_room = any(part.has_room for part in parts)
-    if len(parts) > 1 and found & {State.USED, State.SHARED}:
+    if len(parts) > 1 and part_states & {State.USED, State.SHARED}:
         state = State.SHARED if has_room else State.USED
     else:
-        state = next(state for state in State if state in found)
+        state = next(state for state in State if state in part_states)
     marks = {mark for part in parts for mark in part.states} & {State.TAINTED, State.MAINTENANCE}
     return {state, *marks}
 

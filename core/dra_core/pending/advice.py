@@ -1,4 +1,4 @@
-"""Tries the changes with which one pod would fit on its whole workload, among the pods that wait.
+"""Checks that a change which lets one pod fit also helps its whole workload.
 
 A change to a template replaces the replicas that run, too. They may not fit with it, or lose their
 devices to other pods.
@@ -34,7 +34,10 @@ class PodSet:
 
 @dataclass(frozen=True, slots=True)
 class Replicated:
-    """``pod`` does not fit. It is one of ``wanted`` replicas, of which ``pods`` exist."""
+    """A workload on which the changes suggested for one of its pods are tried.
+
+    ``pod`` does not fit. It is one of ``wanted`` replicas, of which ``pods`` exist.
+    """
 
     pod: JSON
     pods: Sequence[JSON]
@@ -50,16 +53,20 @@ class Replicated:
     roles: Sequence[PodSet] = ()
 
     def checked(self, findings: Iterable[Finding]) -> tuple[Finding, ...]:
-        """Returns the findings with only those changes called "tried" that let more pods run."""
-        found = []
-        for item in findings:
-            if item.code in (Code.CHANGE, Code.POD_CHANGE):
-                found += self._judge(item)
+        """Returns the findings, with each suggested change checked against the whole workload.
+
+        A change with which no more replicas would run becomes a "no gain" finding.
+        """
+        results = []
+        for finding in findings:
+            if finding.code in (Code.CHANGE, Code.POD_CHANGE):
+                results += self._judge(finding)
             else:
-                found.append(replace(item, details=self.checked(item.details)))
-        return tuple(found)
+                results.append(replace(finding, details=self.checked(finding.details)))
+        return tuple(results)
 
     def _judge(self, change: Finding) -> list[Finding]:
+        """Tries one change on all replicas, and returns the findings that replace it."""
         running = max(len(list(filter(node_of, self.pods))), self.running_before)
         others = [
             pod for pod in competing_pods.waiting(self.cluster) if key_of(pod) != key_of(self.pod)
@@ -72,10 +79,10 @@ class Replicated:
         facts = {"replicas": self.wanted, "fitting": fitting}
         share = f"{fitting} of {counted(self.wanted, 'replica')}"
         if fitting < running or (fitting == running and fitting < self.wanted):
-            what = change.text.removeprefix("would fit ").removesuffix(" (tried)")
-            text = f"no gain {what}: {share} would run instead of {running}"
+            description = change.text.removeprefix("would fit ").removesuffix(" (tried)")
+            text = f"no gain {description}: {share} would run instead of {running}"
             if fitting == running:
-                text = f"no gain {what}: still {share} would run"
+                text = f"no gain {description}: still {share} would run"
             if winners or ahead:
                 first = "/".join(key_of((winners or ahead)[0].pod))
                 text += f"; pod {first} waits, too, and comes first"
@@ -101,12 +108,14 @@ class Replicated:
             most = rollout.running(rollout.tried(rollout.strategy))
         winners = self._remove_pods(running)
         # The pods of a StatefulSet each have their own volumes.
-        tied = [other for other in self.pods if volume_claims(other) != volume_claims(pod)]
+        with_own_volumes = [
+            other for other in self.pods if volume_claims(other) != volume_claims(pod)
+        ]
         placed = []
-        for other in tied:
+        for other in with_own_volumes:
             spec = pod["spec"] | {"volumes": other["spec"].get("volumes")}
             placed += place(pod | {"spec": spec}, 1, self.cluster, nodes=self.nodes)
-        placed += place(pod, self.wanted - len(tied), self.cluster, nodes=self.nodes)
+        placed += place(pod, self.wanted - len(with_own_volumes), self.cluster, nodes=self.nodes)
         return min(len(placed), most), winners
 
     def _try_on_roles(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
@@ -116,6 +125,7 @@ class Replicated:
         return min(self._fitting(roles), self._fitting(roles[::-1])), winners
 
     def _fitting(self, roles: Sequence[PodSet]) -> int:
+        """Counts the pods that get a node if the roles are scheduled in this order."""
         total = 0
         followers = []
         with self.cluster.trial():
@@ -128,7 +138,7 @@ class Replicated:
             return total + sum(len(place(role.pod, role.count, self.cluster)) for role in followers)
 
     def _remove_pods(self, running: int) -> list[Placed]:
-        """Returns the waiting pods that take their places."""
+        """Removes the workload's pods. Returns the waiting pods that get a node as a result."""
         evictions.evict(self.pods, self.cluster, for_good=True)
         return competing_pods.schedule(self.cluster, self.pods) if running else []
 
@@ -165,7 +175,7 @@ class Replicated:
         return claim_names(pod_claims(pod, self.cluster, planned=True).pod)
 
     def _by_source(self, devices: JSON) -> dict[str, JSON]:
-        """Takes requests by the name of a claim; returns them by the object that a user edits."""
+        """Rekeys changed requests from claim names to the claim or template that a user edits."""
         names = self._claim_names(self.pod)
         return {
             _source(entry): devices[names[entry["name"]]]
@@ -174,6 +184,7 @@ class Replicated:
         }
 
     def _entry(self, entry: JSON, claim_name: str, devices: JSON) -> JSON:
+        """Stores the changed claim or a new template, and returns the pod's entry for it."""
         namespace = namespace_of(self.pod)
         claim = self.cluster.find("ResourceClaim", namespace, claim_name)
         if claim_name in devices:
@@ -197,29 +208,31 @@ class Replicated:
 
 
 def _source(entry: JSON) -> str:
+    """Names the claim or template to which an entry of ``resourceClaims`` refers."""
     if name := entry.get("resourceClaimName"):
         return f"claim/{name}"
     return f"template/{entry.get('resourceClaimTemplateName')}"
 
 
 def _with_resources(containers: list[JSON], before: list[JSON], after: list[JSON]) -> list[JSON]:
+    """Gives the resources in ``after`` to the containers that have those in ``before``."""
     changed = list(containers)
-    for index, (own, old, new) in enumerate(zip(containers, before, after, strict=False)):
-        if own.get("resources") == old.get("resources"):
-            changed[index] = own | workloads.only(new, ["resources"])
+    for index, (container, old, new) in enumerate(zip(containers, before, after, strict=False)):
+        if container.get("resources") == old.get("resources"):
+            changed[index] = container | workloads.only(new, ["resources"])
     return changed
 
 
 def _roles_of(pods: Sequence[JSON]) -> list[PodSet]:
     """Groups the pods that the scheduler cannot tell apart."""
     keys = sorted({key for pod in pods for key in selected_keys(pod)})
-    alike: dict[str, list[JSON]] = {}
+    by_shape: dict[str, list[JSON]] = {}
     for pod in sorted(pods, key=created_at):
         unbound = pod | {"spec": workloads.only(pod["spec"], pod["spec"].keys() - {"nodeName"})}
         labels = workloads.only(pod["metadata"].get("labels"), keys)
         shape = json.dumps([workloads.reduced_pod(unbound)["spec"], labels], sort_keys=True)
-        alike.setdefault(shape, []).append(unbound)
-    return [PodSet(group[0], len(group)) for group in alike.values()]
+        by_shape.setdefault(shape, []).append(unbound)
+    return [PodSet(group[0], len(group)) for group in by_shape.values()]
 
 
 def checked_for(pod: JSON, explanation: Finding, cluster: ClusterSnapshot) -> Finding:

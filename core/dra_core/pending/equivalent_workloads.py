@@ -1,4 +1,4 @@
-"""Tells for which workloads a tried change has the same result, whatever their names.
+"""Recognises workloads that differ only in name, so that a change is tried on just one.
 
 A change is tried on all pods of a workload, so its description has to cover everything that
 :func:`dra_core.pending.advice.checked_for` reads.
@@ -38,6 +38,7 @@ class UnstartedWorkloads:
 
     @functools.cached_property
     def _members(self) -> dict[object, list[JSON]]:
+        """Returns the pods of each workload, except those that have ended or are being deleted."""
         members: dict[object, list[JSON]] = defaultdict(list)
         for pod in self._cluster.objects.get("Pod", {}).values():
             if not has_ended(pod) and not is_deleting(pod):
@@ -46,12 +47,16 @@ class UnstartedWorkloads:
 
     @functools.cached_property
     def _some_waiting_pod_fits(self) -> bool:
-        """Such a pod is placed before a change is tried, and may repel only some workloads."""
+        """Returns whether any pending pod would get a node.
+
+        Such a pod is placed before a change is tried, and may repel only some workloads.
+        """
         with self._cluster.trial():
             return bool(competing_pods.schedule(self._cluster))
 
     def _description(self, pods: Sequence[JSON]) -> str:
-        # A running replica frees the devices of its own node, so the result is its workload's own.
+        """Returns a hash of all that decides a change's result, or "" if a pod has a node."""
+        # A running replica frees devices on its own node, so no other workload has the same result.
         if not pods or any(map(node_of, pods)):
             return ""
         owner = workloads.owner_of(pods[0])
@@ -72,7 +77,10 @@ class UnstartedWorkloads:
 
 
 def _workload_key(pod: JSON) -> tuple[str, str, str] | None:
-    """Returns None for the kinds, such as Jobs, whose changes depend on their pods alone."""
+    """Identifies the pod's Deployment, StatefulSet or custom workload.
+
+    Returns None for other kinds, such as Jobs, where a change's result depends on the pods alone.
+    """
     if custom := custom_workloads.workload_of(pod):
         return custom
     owner = workloads.owner_of(pod)
@@ -80,6 +88,7 @@ def _workload_key(pod: JSON) -> tuple[str, str, str] | None:
 
 
 def _references(pod: JSON) -> list[str]:
+    """Returns the names of the pod's claim templates and PersistentVolumeClaims."""
     entries = pod["spec"].get("resourceClaims") or ()
     templates = [f"template/{entry.get('resourceClaimTemplateName')}" for entry in entries]
     return [*templates, *volume_claims(pod)]

@@ -1,8 +1,9 @@
-"""Gives a waiting pod the explanation of another wherever that holds.
+"""Reuses the explanation of one waiting pod for others to which it applies.
 
-An explanation goes through all nodes, so one for each pod would take quadratic time. Pods of one
-*shape* differ at most in their size, their workload and what the scheduler has said of them. The
-first explanation for a shape and size tells which of the rest matters.
+An explanation looks at all nodes, so one for each pod would take quadratic time. A pod's *size* is
+its requests for cpu, memory and storage. Pods of one *shape* differ at most in their size, their
+workload and the scheduler's message. The first explanation for a shape and size shows which of the
+other differences matter.
 """
 
 from __future__ import annotations
@@ -39,9 +40,9 @@ from dra_core.workloads import (
     workloads,
 )
 
-#: Their facts differ from pod to pod, though the reason is the same.
+#: Findings whose facts differ from pod to pod, although the reason is the same.
 _OWN: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
-#: Their texts can quote the scheduler, or another program, which their facts do not tell.
+#: Findings whose text can quote the scheduler or another program. Their facts lack the quote.
 _OF_SCHEDULER: Final = frozenset({Code.SCHEDULER, Code.NO_CLAIMS, Code.VOLUME})
 _QUOTING: Final = _OF_SCHEDULER | {Code.AUTOSCALER, Code.QUEUED, Code.CONTAINER_FAILED}
 #: Facts with the names of a pod's claims or containers.
@@ -50,11 +51,13 @@ _TRIED: Final = frozenset({Code.CHANGE, Code.POD_CHANGE, Code.NO_GAIN})
 #: Of pods that differ only in size, so many are explained before one without a size is tried.
 _SIZES_MAX: Final = 5
 
-#: An explanation, and what it has in common with those of the same reason.
+#: An explanation, and a key that is equal for explanations with the same reason.
 _Explained = tuple[Finding, str]
 
 
 class Explanations:
+    """A cache around ``explain``, for the waiting ``pods`` of one cluster."""
+
     def __init__(
         self, pods: Sequence[JSON], cluster: ClusterSnapshot, explain: Callable[[JSON], Finding]
     ) -> None:
@@ -83,6 +86,7 @@ class Explanations:
         self._unchecked: dict[tuple[str, str], tuple[JSON, Finding]] = {}
 
     def of(self, pod: JSON) -> _Explained:
+        """Returns the pod's explanation, possibly that of an equal pod, and its grouping key."""
         if not node_of(pod):
             with contextlib.suppress(InvalidValue):  # its own explanation names the value
                 _check_workload(pod, self._cluster)
@@ -90,9 +94,12 @@ class Explanations:
         return self._with_reasons(self._explain(pod), pod)
 
     def _shape_of(self, pod: JSON) -> str:
+        """Returns the pod's shape, including which pods repel it and whether it is in an update."""
         claims = [*claim_names(pod).values()]
-        own = [c for c in claims if _is_own((namespace_of(pod), c), self._users, self._cluster)]
-        shape = _shape(pod, claims, own, self._cluster)
+        own_claims = [
+            c for c in claims if _is_own((namespace_of(pod), c), self._users, self._cluster)
+        ]
+        shape = _shape(pod, claims, own_claims, self._cluster)
         shape += str([applies(term, other, pod) for term, other in self._anti_affinities])
         owner = workloads.owner_of(pod)
         if owner in self._in_update:  # which may hang
@@ -102,23 +109,24 @@ class Explanations:
         return shape
 
     def _shared(self, pod: JSON, shape: str) -> _Explained:
+        """Returns a cached explanation that applies to the pod, or computes and caches one."""
         admitted = admission.admit(pod, self._cluster).pod
         size = self._sizes.size_of(admitted)
-        known = self._known[shape]
+        cached = self._known[shape]
         if first := self._first.get((shape, size)):
             key = size + self._particulars(pod, first)
-            if key in known:
-                return known[key]
+            if key in cached:
+                return cached[key]
             if same := self._with_same_result(pod, shape, first):
-                known[key] = same
+                cached[key] = same
                 return same
         if self._is_one_of_many(admitted, shape) and (general := self._for_any_size(pod, shape)):
             return general
-        found = self._explain(pod)
-        first = self._first.setdefault((shape, size), found)
+        explanation = self._explain(pod)
+        first = self._first.setdefault((shape, size), explanation)
         key = size + self._particulars(pod, first)
-        known[key] = self._with_reasons(found, pod)
-        return known[key]
+        cached[key] = self._with_reasons(explanation, pod)
+        return cached[key]
 
     def _is_one_of_many(self, pod: JSON, shape: str) -> bool:
         """Tells whether the pod may get the shorter explanation that holds for any size."""
@@ -150,7 +158,7 @@ class Explanations:
         return next((item for item in self._known[shape].values() if item[1] == reasons), None)
 
     def _particulars(self, pod: JSON, like: Finding) -> str:
-        """Returns what an explanation such as ``like`` takes from the pod itself."""
+        """Returns a key for the details of the pod that matter to such an explanation."""
         codes = set(other_factors.codes([like]))
         text = ""
         if codes & _OF_SCHEDULER:
@@ -170,17 +178,25 @@ class Explanations:
         return owner is not None and self._nodes_of[owner].total() > 1
 
     def _for_any_size(self, pod: JSON, shape: str) -> _Explained | None:
-        """What keeps a pod without requests from its devices keeps a larger one, too."""
+        """Returns an explanation that holds for all sizes of this shape, or None.
+
+        What keeps a pod without requests from its devices keeps a larger one, too.
+        """
         if shape not in self._of_any_size:
-            found = self._explain(without_size(pod))
-            details = tuple(d for d in found.details if d.code is not Code.NODE_WITHOUT_DEVICES)
+            explanation = self._explain(without_size(pod))
+            details = tuple(
+                d for d in explanation.details if d.code is not Code.NODE_WITHOUT_DEVICES
+            )
             is_general = (_TRIED | _OF_SCHEDULER).isdisjoint(other_factors.codes(details))
             self._of_any_size[shape] = None
-            if is_general and found.summary and found.summary == cause_of(details):
-                self._of_any_size[shape] = self._with_reasons(replace(found, details=details), pod)
+            if is_general and explanation.summary and explanation.summary == cause_of(details):
+                self._of_any_size[shape] = self._with_reasons(
+                    replace(explanation, details=details), pod
+                )
         return self._of_any_size[shape]
 
     def _with_reasons(self, found: Finding, pod: JSON) -> _Explained:
+        """Pairs an explanation with its grouping key."""
         claims = _stored(pod, [*claim_names(pod).values()], self._cluster)
         asked = [claim["spec"] for claim in claims if claim]
         return found, json.dumps([asked, *_reasons(found, pod)], default=str)
@@ -212,7 +228,7 @@ def _for_claims(finding: Finding, names: Mapping[str, str]) -> Finding:
 
 
 def _may_hang(owner: tuple[str, str, str], cluster: ClusterSnapshot) -> bool:
-    """Rules out the StatefulSets that have no old pods, and so are not in an update."""
+    """Returns False for a StatefulSet without old pods, which is not in an update."""
     workload = cluster.find(*owner)
     if workload is None or workload["kind"] != "StatefulSet":
         return True
@@ -223,6 +239,7 @@ def _may_hang(owner: tuple[str, str, str], cluster: ClusterSnapshot) -> bool:
 
 
 def _has_several_parts(pod: JSON) -> bool:
+    """Returns whether the pod has several containers, or pod-level resources."""
     spec = pod["spec"]
     return bool(spec["containers"][1:] or spec.get("initContainers") or spec.get("resources"))
 
@@ -247,11 +264,12 @@ def _stored(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> list[
 
 
 def _is_own(claim: Key, users: Counter[Key], cluster: ClusterSnapshot) -> bool:
+    """Returns whether the claim exists, and only one pod refers to it."""
     return users[claim] == 1 and cluster.find("ResourceClaim", *claim) is not None
 
 
 def _without_claim_names(spec: JSON, names: Mapping[str, str], own: Sequence[str]) -> None:
-    """Numbers the entries of ``resourceClaims``, and the claims that the pod alone has."""
+    """Replaces the names of claim entries and of unshared claims in ``spec`` with numbers."""
     entries = spec.get("resourceClaims") or []
     numbers = {entry["name"]: number for number, entry in enumerate(entries)}
     spec["resourceClaims"] = []
@@ -289,7 +307,7 @@ def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: Cluste
     labels = metadata.get("labels") if _selects_pods(spec) else None
     made = extended_claim_status(pod)
     namespace = namespace_of(pod)
-    # Otherwise a template decides, or other pods share a claim.
+    # The namespace matters if a claim is yet to be made from a template, or is shared.
     has_own_claims = len(own) == len(spec["resourceClaims"])
     if has_own_claims and not _depends_on_namespace(pod, cluster):
         namespace = ""
@@ -318,6 +336,7 @@ def _depends_on_namespace(pod: JSON, cluster: ClusterSnapshot) -> bool:
 
 
 def _has_limits(pod: JSON, cluster: ClusterSnapshot) -> bool:
+    """Returns whether the pod's namespace has a ResourceQuota or a LimitRange."""
     return any(cluster.names(kind, namespace_of(pod)) for kind in ("ResourceQuota", "LimitRange"))
 
 
@@ -333,7 +352,7 @@ def _reasons(finding: Finding, pod: JSON) -> Iterator[object]:
 
 def _without_own_names(text: str, pod: JSON) -> str:
     """Drops the names of the pod, its volumes, claims and Kueue Workload, so equal pods compare."""
-    own = {f"{namespace_of(pod)}/{pod['metadata']['name']}", *volume_claims(pod)}
-    own.update(claim_names(pod).values())
+    own_names = {f"{namespace_of(pod)}/{pod['metadata']['name']}", *volume_claims(pod)}
+    own_names.update(claim_names(pod).values())
     words = re.findall(r"[\w./-]+", re.sub(r"Workload \S+ says", "", text))
-    return " ".join(word for word in words if word.rstrip(".") not in own)
+    return " ".join(word for word in words if word.rstrip(".") not in own_names)

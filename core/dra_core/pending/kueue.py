@@ -25,7 +25,7 @@ def is_queued(item: JSON) -> bool:
 
 
 def may_be_queued(item: JSON) -> bool:
-    """Returns whether the Workloads can tell something about an object.
+    """Returns whether Kueue may be holding back the object, so that its Workloads matter.
 
     Kueue can manage a job that names no queue, and the kinds of other projects are not read.
     """
@@ -102,6 +102,7 @@ def _condition_quote(waiting: Sequence[JSON]) -> str:
 
 
 def _event_quote(item: JSON, cluster: ClusterSnapshot) -> str:
+    """Quotes the Event on why Kueue has created no Workload for a pod or its group, or ""."""
     if item.get("kind") != "Pod":
         return ""
     for pod in (item, *cluster.kueue().warned_pods(namespace_of(item), pod_group(item))):

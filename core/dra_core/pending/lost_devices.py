@@ -1,4 +1,6 @@
-"""Names lost devices and stopped drivers ahead of advice that would cost somebody a device.
+"""Reports lost devices and stopped drivers before any advice to give up devices.
+
+Such advice, to delete a pod or to request fewer devices, is called a *sacrifice*.
 
 A cluster with a broken node looks like a full one, but deleting a pod is the wrong remedy for it.
 """
@@ -53,7 +55,7 @@ def _has_sacrifice(finding: Finding) -> bool:
 
 
 def _suggesting_doctor(findings: Sequence[Finding]) -> list[Finding]:
-    """Adds the suggestion to the first such advice, or to the line above a tried change."""
+    """Suggests ``dra doctor`` at the first sacrifice: in the advice, or above a tried change."""
     changed = list(findings)
     index = next(index for index, item in enumerate(findings) if _has_sacrifice(item))
     finding = findings[index]
@@ -77,7 +79,10 @@ def _with_suggestion(finding: Finding) -> Finding:
 def _vanished_pools(
     findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
-    """Finds nodes with devices in use and no slices, which the kubelet deletes after a driver."""
+    """Finds nodes that have devices in use, but no slices of their driver.
+
+    The kubelet deletes the slices of a driver that has stopped.
+    """
     nodes_by_driver: dict[str, list[str]] = defaultdict(list)
     for driver, pool in sorted({device.pool_id for device in places.devices.allocated()}):
         # A network interface leaves its node while a pod has it.

@@ -1,4 +1,4 @@
-"""Names what decides about a pod in a real cluster, applies to this pod, and is not modelled."""
+"""Builds the "not modelled" caveats: what could affect a pod, but is not simulated."""
 
 from __future__ import annotations
 
@@ -24,10 +24,12 @@ _NAME: Final = "kubernetes.io/metadata.name"
 
 
 def omission(topic: str, text: str, **facts: Any) -> Finding:
+    """Returns a caveat. ``topic`` identifies its kind in the JSON output."""
     return Finding(Code.NOT_MODELLED, f"not modelled: {text}", {"topic": topic, **facts})
 
 
 def of_pod(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields the caveats that apply to a pod whether or not it fits."""
     if unknown := list(dict.fromkeys(volumes.of_pod(pod, cluster).unknown)):
         text = (
             "volumes that are not bound or were not read, which may be missing or tie the pod to "
@@ -69,14 +71,17 @@ def _of_namespace(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 
 
 def shared_volumes(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """``pods`` are on their nodes at the same time."""
+    """Warns if pods that run at the same time use a ReadWriteOnce volume on several nodes."""
     if names := volumes.attached_twice(pods, cluster):
         text = f"volume {listed(names)} is ReadWriteOnce, so pods on a second node may not start"
         yield omission("volumes", text, volumes=names)
 
 
 def refused_binding(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """``pods`` have been placed. This is no verdict, since a patch release may have the fix."""
+    """Warns that a bug before Kubernetes 1.38 may keep these placed pods from being bound.
+
+    This is only a caveat, since a patch release may have the fix.
+    """
     if behaviours.BINDS_MAPPED_EXTENDED_RESOURCES.applies_to(cluster.minor):
         return
     claims = {name for pod in pods for name in node_resources.claims_in_statuses(pod)}
@@ -106,23 +111,25 @@ def of_unschedulable(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Fi
 
 
 def _may_share_claims(pod: JSON) -> bool:
+    """Returns whether a new pod may get its PodGroup's claim instead of one of its own."""
     entries = pod["spec"].get("resourceClaims") or []
     has_template = any(entry.get("resourceClaimTemplateName") for entry in entries)
     return has_template and "schedulingGroup" in pod["spec"] and admission.is_manifest(pod)
 
 
 def _group(pod: JSON) -> str:
-    spec, marks = pod["spec"], {**labels_of(pod), **(pod["metadata"].get("annotations") or {})}
+    """Returns the name of the group with which the pod is scheduled, or ""."""
+    spec, metadata = pod["spec"], {**labels_of(pod), **(pod["metadata"].get("annotations") or {})}
     names = (
         (spec.get("schedulingGroup") or {}).get("podGroupName"),
         (spec.get("workloadRef") or {}).get("name"),
-        *map(marks.get, workloads.POD_GROUP_KEYS),
+        *map(metadata.get, workloads.POD_GROUP_KEYS),
     )
     return next(filter(None, names), "")
 
 
 def before_scheduling(workload: JSON, pod: JSON) -> Iterator[Finding]:
-    """A simulation places pods that a real cluster would hold back."""
+    """Warns of scheduling gates, Kueue and ``suspend``, which a simulation ignores."""
     if gates := [gate["name"] for gate in pod["spec"].get("schedulingGates") or []]:
         text = f"the pod is not scheduled until its scheduling gates are removed: {listed(gates)}"
         yield omission("gates", text, gates=gates)
@@ -133,6 +140,7 @@ def before_scheduling(workload: JSON, pod: JSON) -> Iterator[Finding]:
 
 
 def overdue_pods(workload: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Warns of the workload's deleted pods that have outlasted their grace period."""
     pods = [p for p in workloads.pods_of(workload, cluster) if terminating.is_overdue(p, cluster)]
     if pods:
         names = ["/".join(key_of(pod)) for pod in pods]
@@ -144,17 +152,22 @@ def overdue_pods(workload: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 
 
 def on_nodes(used: Iterable[tuple[str, str]], cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """``used`` has the node and the driver of each device that pods would get."""
-    old, shared = set(), dict[str, set[str]]()
+    """Warns of old kubelets, and of device plugins for the same hardware, on the chosen nodes.
+
+    ``used`` has the node and the driver of each device that pods would get.
+    """
+    outdated, plugin_nodes = set(), dict[str, set[str]]()
     for name, driver in set(used):
         node = cluster.find("Node", "default", name) or {}
-        old.update([name] if node_problems.old_kubelet(node) else [])
+        outdated.update([name] if node_problems.old_kubelet(node) else [])
         for resource in node_problems.plugin_resources(node, driver):
-            shared.setdefault(resource, set()).add(name)
-    if old:
-        text = f"a kubelet older than 1.34 may not prepare the devices, on {listed(sorted(old))}"
-        yield omission("kubelet", text, nodes=sorted(old))
-    for resource, names in sorted(shared.items()):
+            plugin_nodes.setdefault(resource, set()).add(name)
+    if outdated:
+        text = (
+            f"a kubelet older than 1.34 may not prepare the devices, on {listed(sorted(outdated))}"
+        )
+        yield omission("kubelet", text, nodes=sorted(outdated))
+    for resource, names in sorted(plugin_nodes.items()):
         text = (
             f"a device plugin also offers {resource} on {listed(sorted(names))}, so its pods may "
             "have the same devices"
@@ -163,18 +176,18 @@ def on_nodes(used: Iterable[tuple[str, str]], cluster: ClusterSnapshot) -> Itera
 
 
 def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """For a pod that does not fit: says so if it would without the pods of a lower priority.
+    """Warns if a pod that does not fit would fit without the pods of a lower priority.
 
     Their devices stay in use, since the scheduler does not preempt pods to free devices.
     """
     pod, fleet = claims.pod, cluster.fleet()
-    own = admission.priority_of(pod, cluster)
+    priority = admission.priority_of(pod, cluster)
     if claims.obstacles or pod["spec"].get("preemptionPolicy") == "Never":
         return
     kept, lower = Fleet(fleet.nodes, fleet.known), []
     for other in fleet.pods:
-        theirs = admission.priority_of(other, cluster)
-        if theirs is not None and (own is None or theirs < own):
+        other_priority = admission.priority_of(other, cluster)
+        if other_priority is not None and (priority is None or other_priority < priority):
             lower.append(other)
     if not lower:
         return
@@ -191,8 +204,8 @@ def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding
         volumes=claims.volumes.selectors,
     )
     if node := places.find_node(claims.waiting, places.nodes.values(), whole=True).node:
-        there = [other for other in lower if other["spec"]["nodeName"] == node] or lower
-        names = [f"{namespace_of(other)}/{other['metadata']['name']}" for other in there]
+        victims = [other for other in lower if other["spec"]["nodeName"] == node] or lower
+        names = [f"{namespace_of(other)}/{other['metadata']['name']}" for other in victims]
         text = (
             f"the scheduler may make room on {node} by preempting pods of a lower priority: "
             f"{listed(names)}"

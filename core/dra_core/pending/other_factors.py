@@ -1,4 +1,4 @@
-"""What else decides about a pod that waits for devices: plugins, priority, autoscaler."""
+"""Reports what else affects a pending pod: drivers, repairs, plugins, priority, autoscalers."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ _TAKEN: Final = frozenset({Code.IN_USE, Code.CAPACITY_LEFT, Code.COUNTERS_LEFT})
 
 
 def codes(findings: Iterable[Finding]) -> Iterator[Code]:
+    """Yields the codes of the findings and of all their details."""
     for finding in findings:
         yield finding.code
         yield from codes(finding.details)
@@ -30,19 +31,25 @@ def codes(findings: Iterable[Finding]) -> Iterator[Code]:
 def rejected_devices(
     findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
-    """Quotes the drivers that the classes in ``findings`` may select, and that lack devices.
+    """Quotes the errors for which drivers of the classes in ``findings`` leave out devices.
 
-    Nodes on which the pod cannot run are named only if there are no others, and they have nothing.
+    A node on which the pod cannot run is named only if the driver publishes nothing there, and has
+    no such error on a node that could take the pod.
     """
     reports = rejections.reports(cluster, rejections.REASONS)
-    for driver in dict.fromkeys(item.driver for item in reports):
+    for driver in dict.fromkeys(report.driver for report in reports):
         if not may_select(findings, driver, cluster):
             continue
-        own = [item for item in reports if item.driver == driver]
-        with_room = [item for item in own if item.node not in places.refused]
-        if own := with_room or [item for item in own if not item.offers_others]:
-            facts = {"driver": driver, "nodes": sorted({item.node for item in own} - {""})}
-            yield Finding(Code.DEVICES_REJECTED, f"driver {driver} {rejections.text(own)}", facts)
+        of_driver = [report for report in reports if report.driver == driver]
+        with_room = [report for report in of_driver if report.node not in places.refused]
+        if of_driver := with_room or [report for report in of_driver if not report.offers_others]:
+            facts = {
+                "driver": driver,
+                "nodes": sorted({report.node for report in of_driver} - {""}),
+            }
+            yield Finding(
+                Code.DEVICES_REJECTED, f"driver {driver} {rejections.text(of_driver)}", facts
+            )
 
 
 def stopped_drivers(
@@ -60,28 +67,28 @@ def stopped_drivers(
     failing = [pod for pod in all_pods if node_of(pod) in places.nodes and driver_pods.failure(pod)]
     if not failing:
         return
-    known = cluster.drivers()
+    known_drivers = cluster.drivers()
     offering = rejections.offering_nodes(cluster)
     samples = {driver_pods.installation_of(pod): pod for pod in all_pods}
-    missed = []
+    relevant_pods = []
     for pod in failing:
-        drivers = driver_pods.named_drivers(pod, known)
+        drivers = driver_pods.named_drivers(pod, known_drivers)
         if not drivers and with_devices:
             continue  # the node's devices may be those of another driver
-        if not drivers and known:
-            drivers = frozenset(known) - _drivers_of_others(pod, samples, known)
+        if not drivers and known_drivers:
+            drivers = frozenset(known_drivers) - _drivers_of_others(pod, samples, known_drivers)
             if not drivers:
                 continue
         present = {driver for driver in drivers if (driver, node_of(pod)) in offering}
         concerned = present if with_devices else drivers - present
         if not drivers or any(may_select(findings, driver, cluster) for driver in concerned):
-            missed.append(pod)
-    if missed:
-        nodes = sorted(set(map(node_of, missed)))
+            relevant_pods.append(pod)
+    if relevant_pods:
+        nodes = sorted(set(map(node_of, relevant_pods)))
         effect = "" if with_devices else ", and publishes no devices there"
         text = (
             f"the DRA driver does not run on {listed(nodes)}{effect}: pod "
-            f"{'/'.join(key_of(missed[0]))}: {driver_pods.failure(missed[0])}"
+            f"{'/'.join(key_of(relevant_pods[0]))}: {driver_pods.failure(relevant_pods[0])}"
         )
         yield Finding(Code.DRIVER_MISSING, text, {"nodes": nodes})
 
@@ -106,9 +113,12 @@ def pauses(places: Places) -> Iterator[Finding]:
 
 
 def may_select(findings: Sequence[Finding], driver: str, cluster: ClusterSnapshot) -> bool:
+    """Returns whether a DeviceClass in ``findings`` may select devices of the driver."""
     classes = filter(None, map(cluster.classes.get, set(_class_names(findings))))
     selectors = [" ".join(s.expression or "" for s in item.spec.selectors) for item in classes]
-    return any(driver in words or "device.driver" not in words for words in selectors)
+    return any(
+        driver in expression or "device.driver" not in expression for expression in selectors
+    )
 
 
 def _class_names(findings: Iterable[Finding]) -> Iterator[str]:
@@ -127,20 +137,25 @@ def device_plugins(pod: JSON, places: Places) -> Iterator[Finding]:
         if not nodes:
             continue
         names = [node["metadata"]["name"] for node in nodes]
-        left = max(offered(node, resource) - places.fleet.used_on(node)[resource] for node in nodes)
+        most_free = max(
+            offered(node, resource) - places.fleet.used_on(node)[resource] for node in nodes
+        )
         users = [
             f"pod {namespace_of(other)}/{other['metadata']['name']}"
             for other in places.fleet.pods
             if other["spec"]["nodeName"] in names and requests(other)[resource]
         ]
-        have = f"at most {left // 10**9} left on one node" if left > 0 else "none left"
-        text = f"a device plugin offers {resource} on {listed(names)}: {have}"
+        remaining = (
+            f"at most {most_free // 10**9} left on one node" if most_free > 0 else "none left"
+        )
+        text = f"a device plugin offers {resource} on {listed(names)}: {remaining}"
         text += f", requested {amount // 10**9}"
         text += f"; in use by {listed(users)}" if users else ""
         yield Finding(Code.DEVICE_PLUGIN, text, {"resource": resource, "nodes": len(names)})
 
 
 def priority(pod: JSON, found: Sequence[Finding]) -> Iterator[Finding]:
+    """Points out that a high priority does not help a pod whose devices are in use."""
     spec = pod["spec"]
     named = spec.get("priorityClassName")
     is_high = spec["priority"] > 0 if "priority" in spec else bool(named)
@@ -153,6 +168,7 @@ def priority(pod: JSON, found: Sequence[Finding]) -> Iterator[Finding]:
 
 
 def autoscaler(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Quotes the latest Event of Cluster Autoscaler or Karpenter about the pod."""
     for event in reversed(cluster.events(pod)):
         source = event.get("reportingComponent") or (event.get("source") or {}).get("component")
         if event.get("reason") in AUTOSCALER_EVENTS or source in (

@@ -84,23 +84,26 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
             f"{name} has scheduling gates: {', '.join(gates)}; it is not scheduled until they "
             "are removed"
         )
-        later = [d for d in details if d.code not in REMARKS]
-        text += f", and it would not fit then either: {cause_of(later)}" if later else ""
+        obstacles = [d for d in details if d.code not in REMARKS]
+        text += f", and it would not fit then either: {cause_of(obstacles)}" if obstacles else ""
         queued = kueue.admission(pod, cluster)
-        return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *later))
+        return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *obstacles))
     cause = cause_of(details)
     text = f"{name} is pending: {cause}" if cause else f"{name} is pending"
     return Finding(Code.POD_PENDING, text, details=tuple(details), summary=cause)
 
 
 def _why_ended(pod: JSON) -> str:
-    """A pod that the kubelet rejects or evicts has the cause in its status, not in a container."""
+    """Returns the end of a sentence on why the pod has ended, or "".
+
+    A pod that the kubelet rejects or evicts has the cause in its status, not in a container.
+    """
     status = status_of(pod)
     text = ""
     if failure := failed_container(pod):
         text += f", since {failure}"
-    if said := [str(status[field]) for field in ("reason", "message") if status.get(field)]:
-        text += f"; its status says: {': '.join(said).strip().removesuffix('.')}"
+    if reported := [str(status[field]) for field in ("reason", "message") if status.get(field)]:
+        text += f"; its status says: {': '.join(reported).strip().removesuffix('.')}"
     return text
 
 
@@ -142,22 +145,25 @@ def explain_new_pod(
 
 
 def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> list[Finding]:
+    """Explains a pod without a node: first by quotas, then by nodes and devices."""
     room = claims.quota_room(cluster, exists=exists)
     if room and not room[0]:
         return [room[1]]
-    found = list(_pending(claims, cluster))
-    if not cause_of(found) and (full := claims.quota_refusal_of_devices(cluster, exists=exists)):
+    findings = list(_pending(claims, cluster))
+    if not cause_of(findings) and (full := claims.quota_refusal_of_devices(cluster, exists=exists)):
         return [full]
     if any(
-        item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME) for item in found
+        item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME)
+        for item in findings
     ):
-        found += omissions.of_unschedulable(claims, cluster)
-    if any(item.facts.get("topic") == "preemption" for item in found):
-        found = [item for item in found if item.code is not Code.NO_PREEMPTION]
-    return found
+        findings += omissions.of_unschedulable(claims, cluster)
+    if any(item.facts.get("topic") == "preemption" for item in findings):
+        findings = [item for item in findings if item.code is not Code.NO_PREEMPTION]
+    return findings
 
 
 def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
+    """Explains a pod that is being deleted or evicted."""
     code = Code.POD_DELETED
     removal = "deleted"
     condition = condition_of(pod, "DisruptionTarget")
@@ -178,11 +184,14 @@ def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
 
 
 def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields what keeps the pod off the nodes, or else what the scheduler says about it."""
     pod, anywhere = claims.pod, claims.places(cluster, anywhere=True)
     if not anywhere.nodes:
         yield from claims.volumes.obstacles
-        if not claims.obstacles and (apart := shortages.one_per_node(claims.waiting, anywhere)):
-            yield apart
+        if not claims.obstacles and (
+            anti_affinity := shortages.one_per_node(claims.waiting, anywhere)
+        ):
+            yield anti_affinity
             return
         yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
         yield from other_factors.pauses(anywhere)
@@ -190,53 +199,53 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
         yield from _unknown_resources(pod, anywhere, cluster)
         return
     places = claims.places(cluster) if claims.allocated else anywhere
-    found = [*claims.obstacles]
-    found += filter(None, (_not_usable(claim, anywhere, cluster) for claim in claims.allocated))
+    findings = [*claims.obstacles]
+    findings += filter(None, (_not_usable(claim, anywhere, cluster) for claim in claims.allocated))
     if not places.nodes:
         names = listed(claim.metadata.name for claim in claims.allocated)
         text = f"the devices of the claims {names} are on different nodes; use other claims"
-        yield from found or [Finding(Code.OTHER_NODES, text)]
+        yield from findings or [Finding(Code.OTHER_NODES, text)]
         return
-    if claims.waiting or places.backed or (claims.allocated and not found):
-        found += _devices(claims.waiting, places, cluster, blocked=bool(found))
-    yield from found
-    if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in found):
-        yield from other_factors.priority(pod, found)
-        if Code.NOT_SEARCHED in other_factors.codes(found):
+    if claims.waiting or places.backed or (claims.allocated and not findings):
+        findings += _devices(claims.waiting, places, cluster, blocked=bool(findings))
+    yield from findings
+    if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in findings):
+        yield from other_factors.priority(pod, findings)
+        if Code.NOT_SEARCHED in other_factors.codes(findings):
             yield Finding(Code.SCHEDULER, _said(pod))
     else:
-        yield _scheduler(pod, cluster, found)
+        yield _scheduler(pod, cluster, findings)
 
 
 def _devices(
     claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot, *, blocked: bool = False
 ) -> Iterator[Finding]:
-    """Yields what :func:`explain_claims` finds, as far as the objects that are known tell it."""
+    """Explains the claims, and adds findings on drivers and nodes. The main cause comes first."""
     if claims and not cluster.whole and not cluster.knows("DeviceClass"):
         yield unknown("DeviceClass", "devices cannot be matched to the request")
         return
     knows_slices = cluster.whole or cluster.knows("ResourceSlice")
-    found = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)
-    if all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found):
-        yield from found
+    findings = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)
+    if all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in findings):
+        yield from findings
         return
     plugins = [*other_factors.device_plugins(places.pod, places)] if places.pod else []
-    # For these there is a class, but no DRA driver is meant to run.
+    # A resource of a device plugin can have a class although no DRA driver is meant to run.
     of_plugins = [plugin.facts["resource"] for plugin in plugins]
     of_requests = [
         item
-        for item in found
+        for item in findings
         if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins
     ]
     of_drivers = [
-        *other_factors.rejected_devices(found, places, cluster),
-        *other_factors.stopped_drivers(found, places, cluster),
+        *other_factors.rejected_devices(findings, places, cluster),
+        *other_factors.stopped_drivers(findings, places, cluster),
     ]
     troubled = {node for item in of_drivers for node in item.facts["nodes"]}
     idle = idle_nodes.find(claims, places, troubled)
-    others = () if found[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
-    of_claims = [item for item in found if item.facts.get("request") not in places.backed]
-    if idle.suspect and not any(map(_holds_on_any_node, found)):
+    others = () if findings[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
+    of_claims = [item for item in findings if item.facts.get("request") not in places.backed]
+    if idle.suspect and not any(map(_holds_on_any_node, findings)):
         ordered = [*idle.suspect, *of_drivers, *plugins, *of_requests, *others]
     elif cause_of(of_claims):  # it holds on the nodes with room, too
         ordered = [*of_requests, *idle.suspect, *others, *of_drivers, *plugins]
@@ -245,7 +254,7 @@ def _devices(
     ordered = lost_devices.before_advice(ordered, claims, places, cluster)
     for trace in dropped_fields.traces(claims, cluster):
         # The first finding is the cause, and only derived attributes explain an unmet constraint.
-        if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in other_factors.codes(found):
+        if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in other_factors.codes(findings):
             ordered.insert(0, trace)
         else:
             ordered.append(trace)
@@ -259,55 +268,58 @@ def _holds_on_any_node(finding: Finding) -> bool:
 
 
 def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    known = set(places.backed)
-    known.update(*map(allocatable_of, cluster.nodes()))
-    known.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
-    for name in sorted(name for name in requests(pod).keys() - known if "/" in name):
-        if found := dropped_name(
+    """Explains the pod's extended resources that neither a class nor a device plugin provides."""
+    provided = set(places.backed)
+    provided.update(*map(allocatable_of, cluster.nodes()))
+    provided.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
+    for name in sorted(name for name in requests(pod).keys() - provided if "/" in name):
+        if dropped := dropped_name(
             name, pod, cluster.classes, drops=cluster.drops_extended_resources
         ):
-            yield found
+            yield dropped
             continue
         if not cluster.whole and not cluster.knows("DeviceClass"):
             yield unknown("DeviceClass", f"it cannot be told whether one provides {name}")
             continue
-        near = difflib.get_close_matches(name, known, 1, cutoff=0.85)
-        hint = f"did you mean {near[0]}?" if near else "create such a class"
+        similar = difflib.get_close_matches(name, provided, 1, cutoff=0.85)
+        hint = f"did you mean {similar[0]}?" if similar else "create such a class"
         text = f"no DeviceClass has extendedResourceName {name}, and no device plugin offers it"
         yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
 
 
 def _said(pod: JSON) -> str:
+    """Quotes the scheduler's message in the pod's PodScheduled condition."""
     name = other_scheduler(pod)
-    who = f"scheduler {name}" if name else "the scheduler"
-    if said := condition_of(pod, "PodScheduled").get("message"):
-        return f"{who} says: {said}"
+    scheduler = f"scheduler {name}" if name else "the scheduler"
+    if message := condition_of(pod, "PodScheduled").get("message"):
+        return f"{scheduler} says: {message}"
     doubt = "; does it run, and does it support DRA?" if name else ""
-    return f"{who} has not reported a reason{doubt}"
+    return f"{scheduler} has not reported a reason{doubt}"
 
 
 def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
-    said = _said(pod)
+    """Quotes the scheduler about a pod for which we have found no obstacle."""
+    quote = _said(pod)
     if not devices:
-        return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
+        return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {quote}")
     if devices[-1].code is Code.SLOW_SEARCH:
-        return Finding(Code.SCHEDULER, said)
+        return Finding(Code.SCHEDULER, quote)
     volumes = volume_claims(pod)
     if "volume" in str(condition_of(pod, "PodScheduled").get("message")).lower():
-        summary = _volume_problem(said, volumes)
-        return Finding(Code.VOLUME, said, {"volumes": volumes}, summary=summary)
+        summary = _volume_problem(quote, volumes)
+        return Finding(Code.VOLUME, quote, {"volumes": volumes}, summary=summary)
     if other_scheduler(pod):
-        return Finding(Code.SCHEDULER, said)
-    if not any(text in said for text in _NO_DEVICES):
-        return Finding(Code.SCHEDULER, f"devices do not block scheduling; {said}")
+        return Finding(Code.SCHEDULER, quote)
+    if not any(text in quote for text in _NO_DEVICES):
+        return Finding(Code.SCHEDULER, f"devices do not block scheduling; {quote}")
     doubt = "it may not have tried again yet, or have a feature gate off (--feature-gates)"
     if not cluster.knows("DeviceTaintRule"):
         doubt = "DeviceTaintRules are not known here, and one may taint these devices"
-    return Finding(Code.SCHEDULER, f"but {said.rstrip('. ')}; {doubt}")
+    return Finding(Code.SCHEDULER, f"but {quote.rstrip('. ')}; {doubt}")
 
 
 def _volume_problem(said: str, volumes: Sequence[str]) -> str:
-    """``said`` is the message of the scheduler."""
+    """Summarizes the scheduler's message about a volume."""
     if named := re.search(r'persistentvolumeclaim "(\S+)" (not found|is being deleted)', said):
         problem = "does not exist; create it" if named[2] == "not found" else named[2]
         return f"PersistentVolumeClaim {named[1]} {problem}"
@@ -318,6 +330,7 @@ def _volume_problem(said: str, volumes: Sequence[str]) -> str:
 
 
 def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Finding:
+    """Explains a pod that no node can run, by the most common reasons."""
     trials = Trials(claims.waiting, replace(places, allocated=claims.allocated))
     with_devices = set(places.devices.node_names())
     details = []
@@ -325,13 +338,15 @@ def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Findin
         nodes = [name for name, why in places.refused.items() if why == reason]
         nodes.sort(key=lambda name: name not in with_devices)
         edits = (pod_changes.for_node(places, name) for name in nodes[:10])
-        tried = (trials.tried(found) for found in edits if found and not claims.obstacles)
+        tried = (
+            trials.tried(node_edits) for node_edits in edits if node_edits and not claims.obstacles
+        )
         text = f"{count} of {counted(len(places.refused), 'node')}: {reason}"
-        more = (*pod_changes.largest_users(places, nodes[0]), *next(filter(None, tried), ()))
-        details.append(Finding(Code.NODE, text, {"nodes": count, "reason": reason}, more))
+        suggestions = (*pod_changes.largest_users(places, nodes[0]), *next(filter(None, tried), ()))
+        details.append(Finding(Code.NODE, text, {"nodes": count, "reason": reason}, suggestions))
     reasons = "; ".join(item.facts["reason"] for item in details)
-    who = "its node cannot" if places.pinned else "no node can"
-    summary = f"{who} take the pod ({reasons})" if places.refused else ""
+    subject = "its node cannot" if places.pinned else "no node can"
+    summary = f"{subject} take the pod ({reasons})" if places.refused else ""
     details += [Finding(Code.NODE, text) for text in labels]
     text = "no node can run the pod, whatever devices it gets"
     text = text if places.refused else "there are no nodes"
@@ -375,35 +390,35 @@ def explain_claim(
     ``explain`` is asked about a pod that waits for it. Raises InvalidObject if it is malformed.
     """
     namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
-    found = find_claim(namespace, name, cluster)
-    if isinstance(found, Finding):
-        return found
+    decoded = find_claim(namespace, name, cluster)
+    if isinstance(decoded, Finding):
+        return decoded
     users = cluster.pods_of_claim(f"{namespace}/{name}")
-    waiting = [pod for pod in _pods_of(found, namespace, cluster) if pod not in users]
-    whole = f"claim {namespace}/{name}"
-    if found.results is not None:
-        lacking = explain_binding(found, cluster) or refused_writes.missing_data(found, cluster)
-        details: Sequence[Finding] = [*filter(None, [lacking]), devices_of(found)]
+    waiting = [pod for pod in _pods_of(decoded, namespace, cluster) if pod not in users]
+    title = f"claim {namespace}/{name}"
+    if decoded.results is not None:
+        lacking = explain_binding(decoded, cluster) or refused_writes.missing_data(decoded, cluster)
+        details: Sequence[Finding] = [*filter(None, [lacking]), devices_of(decoded)]
         ended = cluster.ended_users(f"{namespace}/{name}")
         marked = [f"{user} (ended)" if user in ended else user for user in users]
-        by = f" and in use by pod {', '.join(marked)}" if users else ", but no pod uses it"
+        usage = f" and in use by pod {', '.join(marked)}" if users else ", but no pod uses it"
         if left_over := cluster.devices.left_over(f"{namespace}/{name}"):
-            by, details = (
+            usage, details = (
                 ", but no pod uses it",
                 [*details, Finding(Code.CLAIM_LEFT_OVER, left_over)],
             )
         if groups := cluster.groups_of_claim(f"{namespace}/{name}"):
-            by += f"; PodGroup {listed(groups)} holds it"
-        by += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
-        return Finding(Code.ALLOCATED, f"{whole} is allocated{by}", details=tuple(details))
+            usage += f"; PodGroup {listed(groups)} holds it"
+        usage += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
+        return Finding(Code.ALLOCATED, f"{title} is allocated{usage}", details=tuple(details))
     if waiting:
-        text = f"{whole} is not allocated; pod {waiting[0]} waits for it"
+        text = f"{title} is not allocated; pod {waiting[0]} waits for it"
         pod = cluster.objects["Pod"][namespace, waiting[0]]
         reasons = (d for d in explain(pod, cluster).details if d.code is not Code.SCHEDULER)
         return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, tuple(reasons))
     places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
-    findings = tuple(_devices([found], places, cluster))
-    text = f"{whole} is not allocated, because no pod uses it"
+    findings = tuple(_devices([decoded], places, cluster))
+    text = f"{title} is not allocated, because no pod uses it"
     return Finding(Code.CLAIM_UNUSED, text, details=findings)
 
 

@@ -1,4 +1,4 @@
-"""Explains updates that come to a stop, and recognises them in a cluster."""
+"""Recognises rolling updates that are stuck, and suggests a strategy that lets them finish."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from dra_core.workloads.rollouts import Progress, Rollout
 
 
 def explain_hang(rollout: Rollout, stuck: Progress, *, is_planned: bool) -> Finding:
-    """For an update of which :meth:`Rollout.hangs` is true."""
+    """Explains an update for which :meth:`Rollout.hangs` is true, and suggests a fix.
+
+    ``stuck`` is where it stops. ``is_planned`` means that it has not been applied yet.
+    """
     names = ["/".join(key_of(pod)) for pod in stuck.old]
     updated = rollout.updated(stuck)
     at_best = rollout.at_best()
@@ -45,13 +48,14 @@ def explain_hang(rollout: Rollout, stuck: Progress, *, is_planned: bool) -> Find
 
 
 def _awaited(rollout: Rollout) -> str:
+    """Returns what the new pods need from the old ones: "quota", "devices" or "places"."""
     with rollout.cluster.trial():
         stuck = rollout.play(rollout.strategy)
         nodes = sorted(filter(None, set(map(node_of, stuck.old)))) if rollout.is_per_node else []
-        found = set(other_factors.codes(explain_new_pod(rollout.pod, rollout.cluster, nodes)))
-    if Code.QUOTA in found:
+        codes = set(other_factors.codes(explain_new_pod(rollout.pod, rollout.cluster, nodes)))
+    if Code.QUOTA in codes:
         return "quota"
-    return "places" if found.isdisjoint({*TAKEN, Code.DEVICE_PLUGIN}) else "devices"
+    return "places" if codes.isdisjoint({*TAKEN, Code.DEVICE_PLUGIN}) else "devices"
 
 
 def _other_strategies(rollout: Rollout, at_best: int) -> Iterator[Strategy]:
@@ -67,7 +71,10 @@ def _other_strategies(rollout: Rollout, at_best: int) -> Iterator[Strategy]:
 
 
 def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
-    """Returns the mildest strategy that replaces all old pods. Pods that gain by it come first."""
+    """Suggests the mildest strategy that replaces all old pods, or says why there is none.
+
+    If waiting pods would take what the old pods free, a finding about them comes first.
+    """
     if at_best < min(rollout.running(stuck), rollout.wanted):
         text = "another strategy would cost running replicas; first make room, or request less"
         return [Finding(Code.ADVICE, text)]
@@ -88,6 +95,7 @@ def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
 
 
 def _fix(rollout: Rollout, strategy: Strategy, end: Progress) -> Finding:
+    """Describes a change of strategy, with the ``kubectl patch`` command that makes it."""
     workload = rollout.workload
     limits = {"maxUnavailable": strategy.unavailable}
     if strategy.surge != rollout.strategy.surge:
@@ -135,19 +143,22 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
 
 
 def hanging_among(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Iterator[tuple[JSON, Finding]]:
-    """Yields each workload of these pods whose update hangs. Those that are unknown are guessed."""
+    """Yields each workload of these pods whose update hangs, with the explanation.
+
+    A workload that was not read is reconstructed from its pods.
+    """
     for (kind, namespace, name), pod in workloads.in_update(pods, cluster).items():
         workload = cluster.find(kind, namespace, name) or _guessed(kind, name, pod, cluster)
-        if found := hanging(workload, cluster):
-            yield workload, found
+        if hang := hanging(workload, cluster):
+            yield workload, hang
 
 
 def _guessed(kind: str, name: str, pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """A workload that wants the pods that it has, except the new ones that are pending."""
+    """Reconstructs a workload from its pods. Pending new pods are taken to be its surge."""
     workload: JSON = {"kind": kind, "metadata": {"name": name, "namespace": namespace_of(pod)}}
-    own = workloads.pods_of(workload | {"spec": {}}, cluster)
+    pods = workloads.pods_of(workload | {"spec": {}}, cluster)
     newest = revisions.revision(pod)
-    wanted = [other for other in own if node_of(other) or revisions.revision(other) != newest]
+    wanted = [other for other in pods if node_of(other) or revisions.revision(other) != newest]
     spec = {
         "replicas": len(wanted),
         "template": {"metadata": pod["metadata"], "spec": pod["spec"]},

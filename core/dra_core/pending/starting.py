@@ -1,4 +1,4 @@
-"""Explains a pod that has a node: its devices are prepared there, and its containers start."""
+"""Explains a pod that has a node: whether its devices are prepared and its containers start."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ _STARTING: Final = (None, "ContainerCreating", "PodInitializing")
 
 
 def explain_on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> Finding:
+    """Says that the pod runs, or why it does not. ``name`` is how messages refer to it."""
     pod, claims = wanted.pod, wanted.allocated
     node = pod["spec"]["nodeName"]
     devices = tuple(map(devices_of, claims))
@@ -63,6 +64,7 @@ def explain_on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> F
 
 
 def _unused(claims: PodClaims) -> Iterator[Finding]:
+    """Names the allocated devices that no container of the pod gets."""
     results = {claim.metadata.name: claim.results for claim in claims.allocated}
     for entry, name in claim_names(claims.pod).items():
         unused = []
@@ -82,6 +84,7 @@ def _unused(claims: PodClaims) -> Iterator[Finding]:
 def _starting(
     name: str, wanted: PodClaims, details: tuple[Finding, ...], cluster: ClusterSnapshot
 ) -> Finding:
+    """Explains a pod whose containers have not started, by its claims and its last Event."""
     pod, node = wanted.pod, node_of(wanted.pod)
     if obstacles := tuple(_not_scheduled(wanted, cluster)):
         text = f"{name} is on {node}, but cannot start: {cause_of(obstacles)}"
@@ -108,6 +111,7 @@ def _starting(
 
 
 def failed_container(pod: JSON) -> str:
+    """Returns why a container of the pod fails to start, or ""."""
     name, state = container_failure(pod)
     if name:
         return f"container {name} cannot start: {state['reason']}: {state.get('message')}"
@@ -118,6 +122,7 @@ def failed_container(pod: JSON) -> str:
 
 
 def _about_edits(message: str, node: str, claims: Sequence[Claim]) -> Iterator[Finding]:
+    """Points to the driver if the runtime's error may come from its container edits."""
     drivers = sorted({result.driver for claim in claims for result in claim.results or ()})
     if drivers and _EDITS.search(message):
         text = (
@@ -143,32 +148,35 @@ def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Find
     node = cluster.find("Node", "default", name) or unknown_node(name)
     hostname = labels_of(node).get("kubernetes.io/hostname", name)  # it can differ from the name
     fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {hostname}}}"
-    why, other = (
+    why, other_node_hint = (
         f"only the scheduler allocates them; {fix}",
         "remove nodeName, or use another claim",
     )
     scheduler = spec.get("schedulerName") or "default-scheduler"
     was_scheduled = any(event.get("reason") == "Scheduled" for event in cluster.events(claims.pod))
     if was_scheduled or scheduler != "default-scheduler":
-        why = other = (
+        why = other_node_hint = (
             f"scheduler {scheduler} bound the pod without regard to its claims, so it does not "
             "support DRA or has it turned off; enable it there, or use another schedulerName"
         )
-    for found in claims.obstacles:
-        if cluster.whole and found.code is not Code.CLAIM_DELETED:
-            yield found
+    for obstacle in claims.obstacles:
+        if cluster.whole and obstacle.code is not Code.CLAIM_DELETED:
+            yield obstacle
     for claim in (*claims.waiting, *claims.allocated):
         allocation = claim.allocation
         title, facts = f"claim {claim.metadata.name}", {"claim": claim.metadata.name}
         if allocation is None:
             yield Finding(Code.NOT_ALLOCATED, f"{title} has no devices: {why}", facts)
         elif allocation.node_selector and not matches_node(allocation.node_selector, node):
-            yield Finding(Code.OTHER_NODES, f"{title} is allocated on another node; {other}", facts)
+            yield Finding(
+                Code.OTHER_NODES, f"{title} is allocated on another node; {other_node_hint}", facts
+            )
 
 
 def _advice(
     message: str, node: str, claims: Sequence[Claim], cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
+    """Yields the next steps for a pod whose devices the kubelet fails to prepare."""
     drivers = sorted({result.driver for claim in claims for result in claim.results or ()})
     # A driver that has crashed is still registered: the kubelet fails to connect to its socket.
     dialed = message.partition("dial unix ")[2]
@@ -183,8 +191,8 @@ def _advice(
         return
     text = f"driver {missing[0]} does not run on {node}; if it stays so, ask an administrator"
     yield Finding(Code.DRIVER_MISSING, text, {"driver": missing[0]})
-    wanted = [request for claim in claims for request in claim.spec.devices.requests]
-    used = {o.device_class_name for r in wanted for o in (r.exactly, *r.first_available) if o}
+    requests = [request for claim in claims for request in claim.spec.devices.requests]
+    used = {o.device_class_name for r in requests for o in (r.exactly, *r.first_available) if o}
     if others := difflib.get_close_matches(missing[0], cluster.classes.keys() - used, cutoff=0):
         text = (
             "or recreate the claim or its template, and the pod, with another deviceClassName "
@@ -194,6 +202,7 @@ def _advice(
 
 
 def devices_of(claim: Claim) -> Finding:
+    """Returns a finding that lists the claim's allocated devices."""
     results = claim.results or ()
     text = ", ".join(f"{result.request} {_device(result)}" for result in results) or "no devices"
     facts = {"claim": claim.metadata.name, "devices": [str(r.device_id) for r in results]}

@@ -31,17 +31,22 @@ _REPLICA_FAILURE: Final = ("ReplicaFailure", "True")
 
 
 def explain_one(pod: JSON, cluster: ClusterSnapshot) -> Finding:
-    """Like :func:`explain_pod`, and recognises the pod of an update that hangs."""
-    found = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
+    """Explains a pod, and checks the suggested changes against its workload.
+
+    It also recognises a pod that is pending because an update hangs.
+    """
+    explanation = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
     for workload, hang in (
-        stalled_rollouts.hanging_among([pod], cluster) if found.summary and not node_of(pod) else ()
+        stalled_rollouts.hanging_among([pod], cluster)
+        if explanation.summary and not node_of(pod)
+        else ()
     ):
         cause = f"it belongs to {workloads.title(workload)}, and {hang.summary}"
         text = f"pod {namespace_of(pod)}/{pod['metadata']['name']} is pending: {cause}"
         # Waiting does not end it, and an old pod that is deleted is made again.
-        details = (hang, *without_advice(found.details))
-        return replace(found, text=text, details=details, summary=cause)
-    return found
+        details = (hang, *without_advice(explanation.details))
+        return replace(explanation, text=text, details=details, summary=cause)
+    return explanation
 
 
 def explain_waiting(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Finding:
@@ -121,6 +126,7 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
 
 
 def _apart_from(hang: Finding, group: Finding) -> Finding:
+    """Removes a stuck update from a group's details, since it is shown for the whole workload."""
     if hang not in group.details:
         return group
     details = tuple(item for item in group.details if item != hang)
@@ -140,27 +146,32 @@ def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
     placed, lacks_quota = [], False
     if nodes:
         with cluster.trial():
-            series = Replicas(admitted, cluster, nodes)
-            placed = list(series.placed())
-        lacks_quota = series.lacks_quota
+            replicas = Replicas(admitted, cluster, nodes)
+            placed = list(replicas.placed())
+        lacks_quota = replicas.lacks_quota
     lacking = sorted((nodes or set()) - {item.node for item in placed})
     replicated = advice.Replicated(admitted, (), wanted, cluster, nodes, running_before=len(placed))
-    found = explain_new_pod(pod, cluster, lacking)
-    if lacks_quota and not found:  # only the pods on the other nodes would have used up a quota
-        found = explain_new_pod(pod, cluster)
-    return list(replicated.checked(found))
+    findings = explain_new_pod(pod, cluster, lacking)
+    if lacks_quota and not findings:  # only the pods on the other nodes would have used up a quota
+        findings = explain_new_pod(pod, cluster)
+    return list(replicated.checked(findings))
 
 
 def _failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """An Event outlives its cause, so it counts only while pods are missing."""
+    """Yields why the workload's controller cannot create pods.
+
+    An Event outlives its cause, so it counts only while pods are missing.
+    """
     conditions = (workload.get("status") or {}).get("conditions") or []
-    said = [c.get("message") for c in conditions if (c["type"], c["status"]) == _REPLICA_FAILURE]
+    messages = [
+        c.get("message") for c in conditions if (c["type"], c["status"]) == _REPLICA_FAILURE
+    ]
     is_over = has_condition(workload, "Complete") or has_condition(workload, "Failed")
-    if not said and not is_over and not workload["spec"].get("suspend"):
+    if not messages and not is_over and not workload["spec"].get("suspend"):
         events = workloads.creation_failures(workload, cluster)
         if events and pods < workloads.wanted(workload, cluster):
-            said = [events[-1].get("message")]
-    for message in said:
+            messages = [events[-1].get("message")]
+    for message in messages:
         text = f"its controller cannot create pods: {quotas.in_short(str(message))}"
         yield Finding(Code.PODS_NOT_CREATED, text, {"message": message})
 
@@ -172,23 +183,28 @@ def _pods(count: int) -> str:
 def _groups(
     pods: Sequence[JSON], cluster: ClusterSnapshot, *, devices_only: bool
 ) -> tuple[Finding, ...]:
-    """Returns the explanation of one pod for each reason, with the names of all in ``pods``."""
+    """Groups pods by their reason. Each group has one pod's explanation and the names of all."""
     explanations = Explanations(pods, cluster, lambda pod: _explained(pod, cluster))
     groups: dict[str, tuple[Finding, list[str]]] = {}
     for pod in pods:
         if devices_only and not workloads.uses_devices(pod):
             continue
         name = f"{namespace_of(pod)}/{pod['metadata']['name']}"
-        found, reasons = explanations.of(pod)
-        if not (devices_only and found.code is Code.POD_STARTING):
-            groups.setdefault(reasons, (found, []))[1].append(name)
+        explanation, reasons = explanations.of(pod)
+        if not (devices_only and explanation.code is Code.POD_STARTING):
+            groups.setdefault(reasons, (explanation, []))[1].append(name)
     return tuple(
-        replace(found, text=_for_all(found, names), facts={**found.facts, "pods": names})
-        for found, names in sorted(groups.values(), key=lambda group: -len(group[1]))
+        replace(
+            explanation,
+            text=_for_all(explanation, names),
+            facts={**explanation.facts, "pods": names},
+        )
+        for explanation, names in sorted(groups.values(), key=lambda group: -len(group[1]))
     )
 
 
 def _for_all(found: Finding, names: Sequence[str]) -> str:
+    """Rewords the first line of one pod's explanation for a group of pods."""
     if found.code is Code.POD_PENDING:
         return _pending(names, found.summary)
     return found.text + (f"; likewise {listed(names[1:])}" if names[1:] else "")
@@ -200,6 +216,7 @@ def _pending(names: Sequence[str], cause: str) -> str:
 
 
 def _explained(pod: JSON, cluster: ClusterSnapshot) -> Finding:
+    """Like :func:`explain_one`, but an invalid object becomes a finding instead of an error."""
     try:
         return explain_one(pod, cluster)
     except InvalidValue as error:

@@ -1,4 +1,4 @@
-"""Does in a snapshot what controllers and scheduler do when one workload is applied."""
+"""Simulates what the controllers and the scheduler do when one workload is applied."""
 
 from __future__ import annotations
 
@@ -48,9 +48,10 @@ _LATER_STEPS: Final = "the later steps of its update; they are taken to go as th
 
 
 class Application:
-    """Call :meth:`scale_down` for all, then :meth:`start`, :meth:`follow`, :meth:`finish`.
+    """The process of applying one workload, or one role of a custom workload.
 
-    Only with the likely chances is the outcome explained.
+    Call :meth:`scale_down` on all applications, and then likewise :meth:`start`, :meth:`follow` and
+    :meth:`finish`. The outcome is explained only in the run with the likely tie-breaks.
     """
 
     def __init__(self, item: Wanted, cluster: ClusterSnapshot, chances: Chances) -> None:
@@ -60,7 +61,8 @@ class Application:
         self._cluster = cluster
         self._chances = chances
         self._nodes = workloads.daemon_nodes(item.workload, cluster)
-        #: A new pod before admission; once one has found no node, that one.
+        #: A new pod before admission. For a StatefulSet, it later gets the volumes of the first pod
+        #: that finds no node.
         self._given = item.workload
         #: The pods that it had before.
         self._before: list[JSON] = []
@@ -86,7 +88,7 @@ class Application:
     def of_roles(
         cls, item: Wanted, cluster: ClusterSnapshot, chances: Chances
     ) -> list[Application]:
-        """Returns one for each of ``item.pod_sets``."""
+        """Returns an application for each of ``item.pod_sets``."""
         roles = [cls(part, cluster, chances) for part in item.pod_sets]
         for role in roles:
             role.roles = roles
@@ -113,8 +115,8 @@ class Application:
 
     def _existing(self, keys: Sequence[Key]) -> list[JSON]:
         """Looks pods up again, since they may have been removed or given a node meanwhile."""
-        found = (self._cluster.find("Pod", *key) for key in keys)
-        return [pod for pod in found if pod]
+        pods = (self._cluster.find("Pod", *key) for key in keys)
+        return [pod for pod in pods if pod]
 
     def _remove(self, pods: Sequence[JSON]) -> None:
         evictions.evict(pods, self._cluster, for_good=True)
@@ -166,7 +168,7 @@ class Application:
             self._keep_pending(self.admitted.pod, self._missing)
 
     def follow(self) -> None:
-        """The scheduler tries pods with an affinity again when those of another role have nodes."""
+        """Retries pending pods that have a pod affinity, now that the other roles have nodes."""
         pod = self.admitted.pod
         if len(self.roles) == 1 or not self.pending or not required_terms(pod, "podAffinity"):
             return
@@ -180,11 +182,13 @@ class Application:
         return self.outcome.wanted - len(self.outcome.placed)
 
     def _lacking_nodes(self) -> set[str] | None:
+        """Returns the nodes on which a DaemonSet still needs a pod. None for other kinds."""
         if self._nodes is None:
             return None
         return self._nodes - {placed.node for placed in self.outcome.placed}
 
     def _create(self) -> None:
+        """Places the missing replicas, as far as nodes and quotas allow."""
         pod = self.admitted.pod
         outcome = self.outcome
         if not self._missing:
@@ -194,64 +198,66 @@ class Application:
             text = "pods that get only some of their claims use up the quota, so fewer may run"
             self._doubt("quota-order", text)
         kept = len(outcome.placed)
-        series = Replicas(pod, self._cluster, self._lacking_nodes(), self._chances)
-        placed = series.placed(numbered=self._kind != "Pod", first=kept)
+        replicas = Replicas(pod, self._cluster, self._lacking_nodes(), self._chances)
+        placed = replicas.placed(numbered=self._kind != "Pod", first=kept)
         outcome.placed += itertools.islice(placed, count)
-        outcome.reasons += slow_search(Result(hard=series.hard))
-        if series.lacks_quota and len(outcome.placed) > kept and _has_resources(pod):
+        outcome.reasons += slow_search(Result(hard=replicas.hard))
+        if replicas.lacks_quota and len(outcome.placed) > kept and _has_resources(pod):
             text = "pods that wait use up quota that the devices of others need, so fewer may run"
             self._doubt("quota-order", text)
-        if series.follow_first and outcome.placed and outcome.wanted > 1 and not kept:
+        if replicas.follow_first and outcome.placed and outcome.wanted > 1 and not kept:
             text = "which node the scheduler chooses for the first replica; the others must follow"
             self._doubt("first-node", text)
 
     def _keep_pending(self, pod: JSON, count: int) -> None:
-        """The replicas that find no node are made all the same: they use quota, and are rivals."""
+        """Adds replicas that found no node as pending pods, which use quota and compete."""
         if count <= 0 or self._item.is_displaced or node_of(pod):
             return
         nodes = sorted(self._lacking_nodes() or ())
         most = max(_PENDING_MAX // len(self.roles), 1)
         for index in range(allowed_by_quota(pod, min(count, most), self._cluster)):
             number = len(self.outcome.placed) + len(self.pending) + 1
-            own = workloads.pinned(pod, [nodes[index]]) if nodes else pod
+            replica = workloads.pinned(pod, [nodes[index]]) if nodes else pod
             name = f"{pod['metadata']['name']} (replica {number})"
-            self.pending.append(key_of(add_pending(own, name, self._cluster)))
+            self.pending.append(key_of(add_pending(replica, name, self._cluster)))
 
     def _start_in_order(self, pods: Sequence[JSON]) -> None:
+        """Creates and replaces the pods of a StatefulSet."""
         outcome = self.outcome
         pod = self.admitted.pod
-        ordered = stateful_sets.StatefulSet(
+        controller = stateful_sets.StatefulSet(
             self._workload, pod, outcome.wanted, self._cluster, self._chances
         )
-        ordered.play(pods, self._item.up_to_date)
-        outcome.placed += ordered.placed
-        if ordered.blocker:
+        controller.play(pods, self._item.up_to_date)
+        outcome.placed += controller.placed
+        if controller.blocker:
             outcome.rollout = stateful_sets.hang(
-                ordered.blocker, len(ordered.placed), is_planned=True
+                controller.blocker, len(controller.placed), is_planned=True
             )
-        elif ordered.pending:
+        elif controller.pending:
             self._lacks_room = True
-            old = list(ordered.old.values())
+            old = list(controller.old.values())
             outcome.rollout = stateful_sets.stall(
-                self._workload, old, len(ordered.placed), self._cluster, is_planned=True
+                self._workload, old, len(controller.placed), self._cluster, is_planned=True
             )
         if outcome.rollout:
             outcome.reasons.append(outcome.rollout)
-        if ordered.is_cut:
+        if controller.is_cut:
             self._doubt("rollout", _LATER_STEPS)
-        if self.is_update and not ordered.is_ordered and ordered.old:
+        if self.is_update and not controller.is_ordered and controller.old:
             self._doubt("rollout", "how many pods its controller replaces while others are pending")
-        if ordered.pending and ordered.winners:
-            outcome.reasons.append(competing_pods.finding(ordered.winners))
-        for ordinal in ordered.pending[:_PENDING_MAX]:
-            own = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
-            self._keep_pending(own, 1)
-        if ordered.pending:
+        if controller.pending and controller.winners:
+            outcome.reasons.append(competing_pods.finding(controller.winners))
+        for ordinal in controller.pending[:_PENDING_MAX]:
+            replica = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
+            self._keep_pending(replica, 1)
+        if controller.pending:
             self._given = stateful_sets.with_volumes(
-                self._given, self._workload, ordered.pending[0], self._cluster
+                self._given, self._workload, controller.pending[0], self._cluster
             )
 
     def _update(self, old: list[JSON], kept: Sequence[JSON]) -> None:
+        """Simulates the update of a Deployment or DaemonSet, and records how it ends."""
         outcome = self.outcome
         if self._kind == "Deployment":
             old = old + self._scale_old_template(old)
@@ -288,20 +294,23 @@ class Application:
         return stalled_rollouts.explain_hang(rollout, end, is_planned=True)
 
     def _scale_old_template(self, old: Sequence[JSON]) -> list[JSON]:
-        """A Deployment that also gets more replicas first makes them from its old template."""
+        """Returns the pods that a Deployment adds from its old template.
+
+        It does that first if an update also raises its number of replicas.
+        """
         stored = self._item.stored
-        more = self.outcome.wanted - (workloads.replicas(stored) if stored else len(old))
+        added = self.outcome.wanted - (workloads.replicas(stored) if stored else len(old))
         if len(set(map(revisions.revision, self._before))) > 1:
-            if more and stored:
+            if added and stored:
                 self._doubt("rollout", "how its ReplicaSets share a new number of replicas")
             return []
-        if more <= 0:
+        if added <= 0:
             return []
         pod = evictions.recreated(old[0], self._cluster)
         pod["metadata"]["name"] = f"{self._workload['metadata']['name']}-old"
-        count = 0 if self._chances.is_reversed else more
+        count = 0 if self._chances.is_reversed else added
         placed = place(pod, count, self._cluster, first=len(old), chances=self._chances)
-        return [item.pod for item in placed] + [dict(pod) for _ in range(more - len(placed))]
+        return [item.pod for item in placed] + [dict(pod) for _ in range(added - len(placed))]
 
     def finish(self) -> Outcome:
         """Counts the pods that other workloads have made room for, and explains the outcome."""
@@ -317,6 +326,7 @@ class Application:
         return outcome
 
     def _explain(self) -> None:
+        """Adds the reasons and caveats to the outcome."""
         if not self._needs_explanation:
             return
         outcome = self.outcome
@@ -329,15 +339,15 @@ class Application:
         pod = self.admitted.pod
         explained = [role for role in self.roles if not role.outcome.fits][:_EXPLAINED_ROLES]
         if self not in explained or (outcome.hangs and not self._lacks_room):
-            found = list(omissions.of_pod(self._with_used_volumes(pod), self._cluster))
+            findings = list(omissions.of_pod(self._with_used_volumes(pod), self._cluster))
         else:
-            found = self._why_not()
-        if any(item.code is Code.SLOW_SEARCH for item in found):
+            findings = self._why_not()
+        if any(item.code is Code.SLOW_SEARCH for item in findings):
             outcome.reasons = [r for r in outcome.reasons if r.code is not Code.SLOW_SEARCH]
-        outcome.reasons[:0] = (item for item in found if item.code not in (Code.FITS, *_CAVEATS))
+        outcome.reasons[:0] = (item for item in findings if item.code not in (Code.FITS, *_CAVEATS))
         outcome.reasons.sort(key=lambda item: item.code is not Code.ROLLOUT_HANGS)
         outcome.reasons.sort(key=lambda item: item.code is not Code.RIVAL)
-        outcome.caveats += (item for item in found if item.code in _CAVEATS)
+        outcome.caveats += (item for item in findings if item.code in _CAVEATS)
         if outcome.hangs and not self._lacks_room:
             outcome.caveats += omissions.of_unschedulable(
                 pod_claims(pod, self._cluster, planned=True), self._cluster
@@ -345,11 +355,11 @@ class Application:
         outcome.caveats += omissions.before_scheduling(self._workload, pod)
         used = ((p.node, device["driver"]) for p in outcome.placed for device in p.devices)
         outcome.caveats += omissions.on_nodes(used, self._cluster)
-        together = [placed.pod for placed in outcome.placed]
-        outcome.caveats += omissions.refused_binding(together, self._cluster)
+        concurrent = [placed.pod for placed in outcome.placed]
+        outcome.caveats += omissions.refused_binding(concurrent, self._cluster)
         if outcome.rollout and outcome.rollout.facts["maxSurge"]:
-            together += self._before
-        outcome.caveats += omissions.shared_volumes(together, self._cluster)
+            concurrent += self._before
+        outcome.caveats += omissions.shared_volumes(concurrent, self._cluster)
         outcome.caveats += self._item.caveats
 
     def _with_used_volumes(self, pod: JSON) -> JSON:
@@ -358,12 +368,15 @@ class Application:
             return pod
         used = []
         for ordinal in stateful_sets.ordinals(self._workload, self.outcome.wanted):
-            own = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
-            used += own["spec"]["volumes"]
+            replica = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
+            used += replica["spec"]["volumes"]
         return pod | {"spec": pod["spec"] | {"volumes": used}}
 
     def _why_not(self) -> list[Finding]:
-        """Explains the next replica. The others that are pending must not use up its quota."""
+        """Explains why the next replica does not fit.
+
+        The workload's pending pods are removed meanwhile, so that they do not use up its quota.
+        """
         outcome = self.outcome
         cluster = self._cluster
         with cluster.trial():
@@ -371,17 +384,17 @@ class Application:
             self._remove([pod for pod in self._existing(pending) if not node_of(pod)])
             placed = [*outcome.placed, *self._instead_of_old_pods()]
             nodes = (self._nodes or set()) - {item.node for item in placed}
-            found = explain_new_pod(self._given, cluster, sorted(nodes))
+            findings = explain_new_pod(self._given, cluster, sorted(nodes))
             others = [role for role in self.roles if role is not self]
             placed += (item for role in others for item in role.outcome.placed)
             if placed or outcome.hangs:  # it would be advised to wait for its own replicas
-                found = list(without_advice(found))
-            if found and outcome.hangs and self._stuck:
-                found[0] = replace(found[0], text=f"without the old pods: {found[0].text}")
-            own = [*self._before, *(item.pod for item in placed)]
+                findings = list(without_advice(findings))
+            if findings and outcome.hangs and self._stuck:
+                findings[0] = replace(findings[0], text=f"without the old pods: {findings[0].text}")
+            workload_pods = [*self._before, *(item.pod for item in placed)]
             replicated = Replicated(
                 pod=admission.admit(self._given, cluster).pod,
-                pods=self._existing(list(dict.fromkeys(map(key_of, own)))),
+                pods=self._existing(list(dict.fromkeys(map(key_of, workload_pods)))),
                 wanted=outcome.wanted,
                 cluster=cluster,
                 nodes=self._nodes,
@@ -394,7 +407,7 @@ class Application:
                 admitted = (not role.admitted.refusals for role in self.roles)
                 roles = list(itertools.compress(roles, admitted))
                 replicated = replace(replicated, roles=roles, wanted=wanted)
-            return list(replicated.checked(found))
+            return list(replicated.checked(findings))
 
     def _instead_of_old_pods(self) -> list[Placed]:
         """Replaces the old pods, which would hide why not all new ones fit."""

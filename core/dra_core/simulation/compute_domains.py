@@ -21,7 +21,10 @@ _CLIQUE: Final = "nvidia.com/gpu.clique"
 
 
 def add_caveats(outcomes: Sequence[Outcome], cluster: ClusterSnapshot) -> None:
-    """Several workloads can be of one domain. Its pods are those with its claim template."""
+    """Adds a caveat to each workload whose ComputeDomain would span several racks.
+
+    A domain's pods are those that use its claim template, and can belong to several workloads.
+    """
     nodes = cluster.fleet().nodes
     cliques: defaultdict[Key, set[str]] = defaultdict(set)
     members: defaultdict[Key, dict[int, Outcome]] = defaultdict(dict)
@@ -31,22 +34,25 @@ def add_caveats(outcomes: Sequence[Outcome], cluster: ClusterSnapshot) -> None:
             for template in _templates(placed.pod) if clique else ():
                 cliques[template].add(str(clique))
                 members[template][id(outcome)] = outcome
-    for template, found in cliques.items():
-        if len(found) < 2 or not _is_of_domain(template, cluster):
+    for template, racks in cliques.items():
+        if len(racks) < 2 or not _is_of_domain(template, cluster):
             continue
         text = (
             f"NVLink does not connect racks, and the pods of the ComputeDomain with template "
-            f"{template[1]} span {len(found)} ({_CLIQUE}: {listed(sorted(found))}); a required pod "
+            f"{template[1]} span {len(racks)} ({_CLIQUE}: {listed(sorted(racks))}); a required pod "
             "affinity with this label as topologyKey keeps them in one"
         )
         for outcome in members[template].values():
             outcome.caveats.append(
-                omission("racks", text, template=template[1], cliques=sorted(found))
+                omission("racks", text, template=template[1], cliques=sorted(racks))
             )
 
 
 def _templates(pod: JSON) -> Iterator[Key]:
-    """Whoever has an affinity by the label has decided which pods share a rack."""
+    """Yields the pod's claim templates, unless it has a required affinity by clique.
+
+    With such an affinity, its author has already decided which pods share a rack.
+    """
     if any(term.get("topologyKey") == _CLIQUE for term in required_terms(pod, "podAffinity")):
         return
     for entry in pod["spec"].get("resourceClaims") or ():
@@ -55,6 +61,7 @@ def _templates(pod: JSON) -> Iterator[Key]:
 
 
 def _is_of_domain(template: Key, cluster: ClusterSnapshot) -> bool:
+    """Returns whether a claim template requests a channel of a ComputeDomain."""
     stored = cluster.find("ResourceClaimTemplate", *template)
     if stored is None:
         return False

@@ -1,4 +1,4 @@
-"""Names what the controller of a custom workload does for this manifest, and is not modelled."""
+"""Builds the caveats for features of a custom workload that the simulation does not model."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dra_core.workloads.custom_workloads import Kind
 _WAITING: Final = "pods that wait for others"
 _EXCLUSIVE: Final = "exclusive placement"
 _VOLUMES: Final = "the volumes that it creates"
-#: By the field, label or annotation that asks for a feature.
+#: The description of each feature, by the field, label or annotation that enables it.
 _FEATURES: Final = {
     "alpha.jobset.sigs.k8s.io/exclusive-topology": _EXCLUSIVE,
     "leaderworkerset.sigs.k8s.io/exclusive-topology": _EXCLUSIVE,
@@ -37,7 +37,8 @@ _IN_ORDER: Final = (
     ("startupPolicy", "LeaderReady"),
     ("launcherCreationPolicy", "WaitForWorkersReady"),
 )
-#: These controllers make pods through Jobs and StatefulSets, which add labels that begin so.
+#: Prefixes of the labels that Jobs and StatefulSets add. Custom controllers create pods through
+#: these kinds.
 _BUILT_IN_LABELS: Final = (
     "batch.kubernetes.io/", "job-name", "controller-uid", "apps.kubernetes.io/",
     "statefulset.kubernetes.io/", "controller-revision-hash",
@@ -45,6 +46,7 @@ _BUILT_IN_LABELS: Final = (
 
 
 def of_workload(item: JSON, kind: Kind, parts: Sequence[JSON]) -> Iterator[Finding]:
+    """Yields the caveats for a workload. ``parts`` are its sets of equal pods."""
     if features := list(dict.fromkeys(_features(item))):
         text = f"what its controller does besides creating the pods: {', '.join(features)}"
         yield omission("controller", text)
@@ -54,6 +56,7 @@ def of_workload(item: JSON, kind: Kind, parts: Sequence[JSON]) -> Iterator[Findi
 
 
 def _features(item: JSON) -> Iterator[str]:
+    """Yields each feature that the manifest uses and that is not modelled."""
     fields = list(_fields(workloads.only(item, ("metadata", "spec"))))
     for name, value in fields:
         if value and name in _FEATURES:
@@ -81,6 +84,7 @@ def _fields(value: object) -> Iterator[tuple[str, object]]:
 
 
 def _unknown_labels(kind: Kind, parts: Sequence[JSON]) -> list[str]:
+    """Returns the controller's labels that the pods select, but that a simulated pod lacks."""
     pods = [workloads.new_pod(part) for part in parts if workloads.replicas(part)]
     prefixes = (kind.name_label.partition("/")[0], *_BUILT_IN_LABELS)
     selected = {key for pod in pods for key in selected_keys(pod) if key.startswith(prefixes)}

@@ -1,4 +1,4 @@
-"""What a simulation is asked about a workload, and what it answers."""
+"""The input and the result of a simulation, for one workload."""
 
 from __future__ import annotations
 
@@ -76,19 +76,19 @@ def combined(item: Wanted, outcomes: Sequence[Outcome]) -> Outcome:
     """Adds up the outcomes of ``item.pod_sets``."""
     if not item.parts:
         return outcomes[0]
-    whole = Outcome(item.workload, 0, caveats=[*item.caveats])
+    total = Outcome(item.workload, 0, caveats=[*item.caveats])
     for part in sorted(outcomes, key=lambda part: part.fits):
-        whole.wanted += part.wanted
-        whole.kept += part.kept
-        whole.placed += part.placed
-        whole.caveats += [caveat for caveat in part.caveats if caveat not in whole.caveats]
+        total.wanted += part.wanted
+        total.kept += part.kept
+        total.placed += part.placed
+        total.caveats += [caveat for caveat in part.caveats if caveat not in total.caveats]
         if part.fits or len(outcomes) == 1:
-            whole.reasons += part.reasons
+            total.reasons += part.reasons
             continue
         name = part.workload["metadata"]["name"]
         missing = part.wanted - len(part.placed)
         text = f"{name} lacks {counted(missing, 'pod')}"
         facts = {"pods": part.wanted, "waiting": missing}
         cause = cause_of(part.reasons)
-        whole.reasons.append(Finding(Code.PODS, text, facts, tuple(part.reasons), cause))
-    return whole
+        total.reasons.append(Finding(Code.PODS, text, facts, tuple(part.reasons), cause))
+    return total

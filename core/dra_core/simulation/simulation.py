@@ -1,4 +1,4 @@
-"""Tells what becomes of workloads in a snapshot of a cluster, also without a node or device."""
+"""Simulates applying workloads to a snapshot of a cluster, and the loss of nodes or devices."""
 
 from __future__ import annotations
 
@@ -28,16 +28,17 @@ from dra_core.workloads.tie_breaks import LIKELY, OTHERS, Chances
 ROOM_MAX: Final = 1000
 #: A workload with more pods is not simulated.
 REPLICAS_MAX: Final = 100_000
-#: The runs with other chances together look at about so many nodes and pods.
+#: Limits the runs with other tie-breaks: together they look at about this many nodes and pods.
 _WORK: Final = 400_000
 
 
 def is_recreated(pod: JSON) -> bool:
+    """Returns whether the pod has a controller, which would replace it."""
     return any(owner.get("controller") for owner in pod["metadata"].get("ownerReferences") or [])
 
 
 class Simulation:
-    """Changes ``cluster``: it then has the placed pods and their claims."""
+    """Places workloads in ``cluster``, which afterwards has their pods and claims."""
 
     def __init__(self, cluster: ClusterSnapshot) -> None:
         self.cluster = cluster
@@ -75,53 +76,58 @@ class Simulation:
         """
         valid = [item for item in wanted if not item.obstacles]
         owners = [part.workload for item in valid for part in item.pod_sets]
-        again = [
+        evicted = [
             Wanted(pod, is_displaced=True)
             for pod in displaced
             if not any(workloads.belongs(pod, owner) for owner in owners)
         ]
-        recreated = [item for item in again if is_recreated(item.workload)]
-        copies = [item for item in again if not is_recreated(item.workload)]
+        recreated = [item for item in evicted if is_recreated(item.workload)]
+        unmanaged = [item for item in evicted if not is_recreated(item.workload)]
         outcomes = iter(self._apply_with_doubts([*recreated, *valid]))
-        found = [
+        results = [
             _skipped(item) if item.obstacles else next(outcomes) for item in (*recreated, *wanted)
         ]
-        for outcome in found:
+        for outcome in results:
             kind = outcome.workload["kind"]
             if outcome.fits and kind in workloads.KINDS and kind != "DaemonSet":
                 outcome.room = self._room(outcome)
-        compute_domains.add_caveats(found, self.cluster)
-        return found + self._apply(copies, LIKELY)
+        compute_domains.add_caveats(results, self.cluster)
+        return results + self._apply(unmanaged, LIKELY)
 
     def _apply_with_doubts(self, items: Sequence[Wanted]) -> list[Outcome]:
-        """Adds a caveat to each outcome that would be another one with other chances."""
+        """Applies the workloads, and adds a caveat to each outcome that depends on chance."""
         alternatives = {}
         for chances in self._other_chances(items):
             with self.cluster.trial():
                 alternatives[chances] = self._apply(items, chances)
-        found = self._apply(items, LIKELY)
-        for index, outcome in enumerate(found):
+        outcomes = self._apply(items, LIKELY)
+        for index, outcome in enumerate(outcomes):
             for chances, others in alternatives.items():
                 if _verdict(others[index]) != _verdict(outcome):
                     text = f"{chances.text}; it may also be that {_verdict(others[index])}"
                     outcome.caveats.append(omissions.omission(chances.topic, text))
                     break
-        return found
+        return outcomes
 
     def _other_chances(self, items: Sequence[Wanted]) -> Sequence[Chances]:
-        """How many equal pods fit does not depend on their order, so a new workload needs none."""
+        """Returns the other tie-breaks that are worth a run.
+
+        How many equal pods fit does not depend on their order, so one new workload usually needs
+        none.
+        """
         parts = [part for item in items for part in item.pod_sets]
         applications = [Application(part, self.cluster, LIKELY) for part in parts]
         active = [item for item in applications if not item.is_at_rest]
         fleet = self.cluster.fleet()
-        has_rivals = len(fleet.nodes) <= COMPARED and competing_pods.waiting(self.cluster)
-        if not active or not (active[1:] or active[0].depends_on_nodes or has_rivals):
+        has_competitors = len(fleet.nodes) <= COMPARED and competing_pods.waiting(self.cluster)
+        if not active or not (active[1:] or active[0].depends_on_nodes or has_competitors):
             return ()
         steps = sum(item.outcome.wanted if item.is_update else 1 for item in active)
         work = steps * (len(fleet.nodes) + len(fleet.pods))
         return OTHERS[: max(3, _WORK // (work or 1))]
 
     def _apply(self, items: Sequence[Wanted], chances: Chances) -> list[Outcome]:
+        """Runs the simulation once. Each phase is done for all workloads before the next."""
         if not items:
             return []
         applications = [
@@ -137,6 +143,7 @@ class Simulation:
         return [combined(item, [next(outcomes) for _ in item.pod_sets]) for item in items]
 
     def _room(self, outcome: Outcome) -> int:
+        """Counts how many more replicas would fit, up to ``ROOM_MAX``."""
         admitted = admission.admit(workloads.new_pod(outcome.workload), self.cluster)
         if admitted.refusals:
             return 0
@@ -147,21 +154,26 @@ class Simulation:
     def pods_using(
         self, devices: Collection[DeviceId], taint: DeviceTaint | None = None
     ) -> list[JSON]:
-        """Leaves out the pods whose claims tolerate the taint."""
-        found: dict[tuple[str, str], JSON] = {}
+        """Returns the pods that use the devices, except those whose claim tolerates ``taint``."""
+        pods: dict[tuple[str, str], JSON] = {}
         for device in sorted(devices):
             for key in self.cluster.devices.claims(device):
                 namespace, _, name = key.partition("/")
                 status = self.cluster.objects["ResourceClaim"][namespace, name]["status"]
                 results = model_codecs.ALLOCATION.read(status["allocation"], key).devices.results
-                own = (t for item in results if item.device_id == device for t in item.tolerations)
-                if taint and any(tolerates(toleration, taint) for toleration in own):
+                tolerations = (
+                    t
+                    for result in results
+                    if result.device_id == device
+                    for t in result.tolerations
+                )
+                if taint and any(tolerates(toleration, taint) for toleration in tolerations):
                     continue
                 for user in self.cluster.pods_of_claim(key):
                     pod = self.cluster.find("Pod", namespace, user)
                     if pod and not has_ended(pod):
-                        found[namespace, user] = pod
-        return list(found.values())
+                        pods[namespace, user] = pod
+        return list(pods.values())
 
     def evict(self, pods: Iterable[JSON]) -> list[JSON]:
         """Removes pods and frees their claims. Returns each as its controller would recreate it."""
@@ -170,7 +182,7 @@ class Simulation:
         return evictions.evict(pods, self.cluster)
 
     def enforce_rule(self, name: str) -> list[JSON]:
-        """Returns what :meth:`evict` does for the pods that a DeviceTaintRule evicts."""
+        """Evicts the pods that a DeviceTaintRule would evict, and returns their replacements."""
         rules = self.cluster.devices.rules
         taint = rules.by_key[name].spec.taint
         if taint.known_effect is not Effect.NO_EXECUTE:
@@ -179,20 +191,25 @@ class Simulation:
         return self.evict(self.pods_using(tainted, taint))
 
     def remove_devices(self, unwanted: Collection[DeviceId]) -> list[JSON]:
-        """Takes devices out of their slices. Returns what :meth:`evict` does for their pods."""
+        """Removes devices and evicts their pods. Returns the replacements of these pods."""
         displaced = self.evict(self.pods_using(unwanted))
         published = {pool.id for pool in self.cluster.devices.pools()}
         for pool in published & {device[:2] for device in unwanted}:
-            for item in self.cluster.devices.slices(pool):
+            for resource_slice in self.cluster.devices.slices(pool):
                 kept = tuple(
-                    d for d in item.spec.devices if DeviceId(*pool, d.name) not in unwanted
+                    d
+                    for d in resource_slice.spec.devices
+                    if DeviceId(*pool, d.name) not in unwanted
                 )
-                smaller = replace(item, spec=replace(item.spec, devices=kept))
+                smaller = replace(resource_slice, spec=replace(resource_slice.spec, devices=kept))
                 self.cluster.change("MODIFIED", wire.write(smaller))
         return displaced
 
     def remove_node(self, name: str) -> list[JSON]:
-        """Removes a node and its pods. Returns what :meth:`evict` does for those with devices."""
+        """Removes a node with its slices and pods.
+
+        Returns the replacements of the pods that use devices, except those of DaemonSets.
+        """
         pods = [pod for pod in self.cluster.fleet().pods if pod["spec"]["nodeName"] == name]
         displaced = [
             pod
@@ -202,9 +219,9 @@ class Simulation:
         ]
         self.cluster.change("DELETED", {"kind": "Node", "metadata": {"name": name}})
         for pool in self.cluster.devices.pools():
-            for item in self.cluster.devices.slices(pool.id):
-                if item.spec.node_name == name:
-                    self.cluster.change("DELETED", wire.write(item))
+            for resource_slice in self.cluster.devices.slices(pool.id):
+                if resource_slice.spec.node_name == name:
+                    self.cluster.change("DELETED", wire.write(resource_slice))
         return displaced
 
 

@@ -1,4 +1,4 @@
-"""Does to a new pod what the API server does: RuntimeClass, PriorityClass and LimitRanges.
+"""Simulates the admission of a new pod: its RuntimeClass, PriorityClass and LimitRanges.
 
 A pod that exists has been through this. ResourceQuotas are in :mod:`dra_core.workloads.quotas`.
 """
@@ -25,7 +25,10 @@ _CLASSES: Final = {"RuntimeClass": "runtimeClassName", "PriorityClass": "priorit
 
 @dataclass(frozen=True, slots=True)
 class Admitted:
-    """``changes`` says what admission has added to the pod, and ``refusals`` why it fails."""
+    """A pod after admission.
+
+    ``changes`` says what was added to it, and ``refusals`` why the API server would reject it.
+    """
 
     pod: JSON
     changes: tuple[Finding, ...] = ()
@@ -38,6 +41,7 @@ def is_manifest(item: JSON) -> bool:
 
 
 def admit(pod: JSON, cluster: ClusterSnapshot) -> Admitted:
+    """Applies admission to a new pod. A pod that exists is returned unchanged."""
     if not is_manifest(pod):
         return Admitted(pod)
     spec, changes = pod["spec"] | _priority(pod["spec"], cluster), []
@@ -82,6 +86,7 @@ def unchecked(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 
 
 def not_checked(what: str, kinds: list[str], cluster: ClusterSnapshot) -> Finding:
+    """Reports that ``what`` could not be checked, because these kinds were not read."""
     why = "not in the snapshot; take a new one with" if cluster.header else "not in the files"
     why = "not allowed to list; apply" if cluster.whole else why
     role = " the current role dra-explain" if cluster.whole or cluster.header else ""
@@ -90,30 +95,33 @@ def not_checked(what: str, kinds: list[str], cluster: ClusterSnapshot) -> Findin
 
 def _missing_classes(spec: JSON, cluster: ClusterSnapshot) -> Iterator[str]:
     for kind, field in _CLASSES.items():
-        name, known = spec.get(field), cluster.names(kind, "default")
-        if name and cluster.has_all(kind) and name not in (*known, *_BUILT_IN):
-            yield f"{kind} {name} does not exist" + (f"; there is {listed(known)}" if known else "")
+        name, existing = spec.get(field), cluster.names(kind, "default")
+        if name and cluster.has_all(kind) and name not in (*existing, *_BUILT_IN):
+            yield f"{kind} {name} does not exist" + (
+                f"; there is {listed(existing)}" if existing else ""
+            )
 
 
 def _priority(spec: JSON, cluster: ClusterSnapshot) -> JSON:
+    """Returns the fields of ``spec`` that the pod's PriorityClass, or the global default, sets."""
     name, classes = spec.get("priorityClassName"), cluster.objects.get("PriorityClass", {}).values()
     if name in _BUILT_IN:
         return {"priority": _BUILT_IN[name]}
     fitting = (
         c for c in classes if (c["metadata"]["name"] == name if name else c.get("globalDefault"))
     )
-    found = min(fitting, key=lambda item: item.get("value") or 0, default=None)
-    if found is None:
+    priority_class = min(fitting, key=lambda item: item.get("value") or 0, default=None)
+    if priority_class is None:
         return {}
     return {
-        "priorityClassName": found["metadata"]["name"],
-        "priority": found.get("value") or 0,
-        "preemptionPolicy": found.get("preemptionPolicy"),
+        "priorityClassName": priority_class["metadata"]["name"],
+        "priority": priority_class.get("value") or 0,
+        "preemptionPolicy": priority_class.get("preemptionPolicy"),
     }
 
 
 def priority_of(pod: JSON, cluster: ClusterSnapshot) -> int | None:
-    """Returns None if the pod's PriorityClass is not known."""
+    """Returns the pod's priority, or None if its PriorityClass is not known."""
     spec = pod["spec"]
     if spec.get("priority") is None and spec.get("priorityClassName"):
         return _priority(spec, cluster).get("priority")
@@ -125,6 +133,7 @@ def _runtime_class(spec: JSON, cluster: ClusterSnapshot) -> JSON:
 
 
 def _runtime_parts(runtime: JSON) -> tuple[JSON, list[JSON], JSON]:
+    """Returns the nodeSelector, tolerations and overhead of a RuntimeClass."""
     scheduling, overhead = runtime.get("scheduling") or {}, runtime.get("overhead") or {}
     selector, tolerations = scheduling.get("nodeSelector"), scheduling.get("tolerations")
     return selector or {}, tolerations or [], overhead.get("podFixed") or {}
@@ -150,6 +159,7 @@ def _amounts(values: JSON) -> str:
 
 
 def _limit_rules(pod: JSON, cluster: ClusterSnapshot) -> Iterator[tuple[str, JSON]]:
+    """Yields each entry of the LimitRanges in the pod's namespace, with its LimitRange's name."""
     for (namespace, name), item in sorted(cluster.objects.get("LimitRange", {}).items()):
         if namespace == namespace_of(pod):
             yield from ((name, rule) for rule in (item.get("spec") or {}).get("limits") or [])
@@ -168,14 +178,17 @@ def _default_requests(rule: JSON) -> JSON:
 
 
 def _with_defaults(spec: JSON, rule: JSON) -> JSON:
-    """A container's own limit becomes its request before a LimitRange has a say."""
+    """Fills in the default requests and limits of a LimitRange entry.
+
+    A missing request defaults to the container's own limit first.
+    """
 
     def filled(container: JSON) -> JSON:
         resources = container.get("resources") or {}
-        own, asked = resources.get("limits") or {}, resources.get("requests") or {}
+        own_limits, own_requests = resources.get("limits") or {}, resources.get("requests") or {}
         amounts = {
-            "limits": _default_limits(rule) | own,
-            "requests": _default_requests(rule) | own | asked,
+            "limits": _default_limits(rule) | own_limits,
+            "requests": _default_requests(rule) | own_limits | own_requests,
         }
         return container | {"resources": resources | amounts}
 
@@ -190,9 +203,9 @@ def violations(pod: JSON, cluster: ClusterSnapshot, given: JSON | None = None) -
     """
     spec = pod["spec"]
     for key, value in _runtime_parts(_runtime_class(spec, cluster))[0].items():
-        if (own := (spec.get("nodeSelector") or {}).get(key)) != value:
+        if (pod_value := (spec.get("nodeSelector") or {}).get(key)) != value:
             name = spec["runtimeClassName"]
-            yield f"its nodeSelector has {key}: {own}, but RuntimeClass {name} has {value}"
+            yield f"its nodeSelector has {key}: {pod_value}, but RuntimeClass {name} has {value}"
     for container, written in zip(containers_of(pod), containers_of(given or pod), strict=True):
         yield from _above_limits(container, written)
     for name, rule in _limit_rules(pod, cluster):
@@ -202,24 +215,33 @@ def violations(pod: JSON, cluster: ClusterSnapshot, given: JSON | None = None) -
                 f"container {item.get('name')}": {"spec": {"containers": [item]}}
                 for item in containers_of(pod)
             }
-        for who, part in parts.items():
+        for subject, part in parts.items():
             for text in _out_of_range(rule, parts_requests(part), limits(part)):
-                yield f"LimitRange {name} {text} for {who}"
+                yield f"LimitRange {name} {text} for {subject}"
 
 
 def _above_limits(container: JSON, written: JSON) -> Iterator[str]:
-    most, own = ((item.get("resources") or {}).get("limits") or {} for item in (container, written))
+    """Yields the conflicts of requests with limits.
+
+    ``written`` is the container without defaults.
+    """
+    admitted_limits, written_limits = (
+        (item.get("resources") or {}).get("limits") or {} for item in (container, written)
+    )
     for resource, amount in container_requests(container).items():
         asks = f"container {container.get('name')} requests {amount} of {resource}"
-        limit = stored_quantity(most[resource]) if resource in most else None
+        limit = stored_quantity(admitted_limits[resource]) if resource in admitted_limits else None
         if limit is not None and amount.nanos > limit.nanos:
-            whose = "its limit" if resource in own else "the default limit of a LimitRange"
+            whose = (
+                "its limit" if resource in written_limits else "the default limit of a LimitRange"
+            )
             yield f"{asks}, but {whose} is {limit}; set a limit that is at least as high"
         elif "/" in resource and "kubernetes.io/" not in resource and amount != limit:
             yield f"{asks}; for such a resource, set a limit that equals the request"
 
 
 def _out_of_range(rule: JSON, asked: Amounts, most: Amounts) -> Iterator[str]:
+    """Yields how requests and limits violate a LimitRange entry."""
     for resource, value in (rule.get("min") or {}).items():
         least = stored_quantity(value)
         if asked[resource] < least.nanos:

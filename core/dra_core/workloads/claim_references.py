@@ -1,4 +1,4 @@
-"""Mistakes in how a pod refers to its claims, for ``dra lint`` and ``dra explain`` alike."""
+"""Detects mistakes in how a pod refers to its claims, for ``dra lint`` and ``dra explain``."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from dra_core.wire.pods import containers_of
 
-#: In the name of a class or driver whose devices are moved into the pod's network namespace.
-#: No container has to name these.
+#: Matches the names of classes and drivers of network devices. These move into the pod's network
+#: namespace, so no container has to name their claim.
 NETWORK: Final = re.compile(
     r"net(?!es)|sriov|rdma|roce|infiniband|vlan|(?<![a-z])(nics?|vfs?|efa|cni|ib|eth)(?![a-z])"
 )
@@ -25,7 +25,7 @@ def is_given(spec: Mapping[str, Any], entry: str, request: str) -> bool:
 
 
 def renamed_hint(name: str, known: Iterable[str]) -> str:
-    """For a missing claim or template: names one with a prefix or suffix, or returns ""."""
+    """Suggests a known name that is ``name`` with a prefix or suffix, or returns ""."""
     for other in sorted(known):
         if f"-{name}-" in f"-{other}-":
             return f"did you mean {other}? kustomize renames it, but not the references to it"

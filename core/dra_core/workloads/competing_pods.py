@@ -1,4 +1,4 @@
-"""The pods that wait for a node, and take what becomes free before a new pod gets it.
+"""Schedules the pods that are already pending, which get freed devices before a new pod does.
 
 The scheduler's queue goes by priority, and then by the time of the last attempt. So a pod that is
 younger than another can still come first.
@@ -19,7 +19,7 @@ from dra_core.workloads import admission, workloads
 from dra_core.workloads.replicas import Placed, Replicas
 from dra_core.workloads.tie_breaks import LIKELY, Chances
 
-#: Up to so many pairs of a node and a waiting pod, all are tried.
+#: All nodes are tried as long as nodes times waiting pods does not exceed this number.
 _ATTEMPTS_MAX: Final = 1000
 
 
@@ -58,30 +58,30 @@ def schedule(
         nodes = set(filter(None, map(node_of, removed)))
     if not chances.rivals_win or nodes == set():
         return []
-    left_out = set(map(key_of, without))
+    excluded = set(map(key_of, without))
     unschedulable: set[str] = set()
-    found = []
+    scheduled = []
     for pod in queue:
         if ahead_of and _priority(pod, cluster) < _priority(ahead_of, cluster):
             break
         shape = json.dumps([namespace_of(pod), workloads.reduced_pod(pod)["spec"]], default=str)
-        if key_of(pod) in left_out or shape in unschedulable:
+        if key_of(pod) in excluded or shape in unschedulable:
             continue
         try:
             placed = next(Replicas(pod, cluster, nodes, chances).placed(numbered=False), None)
         except InvalidValue:  # the scheduler cannot place a pod with a malformed claim either
             placed = None
         if placed:
-            found.append(placed)
+            scheduled.append(placed)
         else:
             unschedulable.add(shape)
-    return found
+    return scheduled
 
 
 def finding(winners: Sequence[Placed], consequence: str = "") -> Finding:
-    """Says that these pods get what the pods of a workload give up."""
-    names = ["/".join(key_of(item.pod)) for item in winners]
-    who = f"pods {listed(names)} wait" if len(names) > 1 else f"pod {names[0]} waits"
-    what = "devices" if any(item.devices for item in winners) else "places"
-    text = f"{who}, too, and would get the {what} that old pods free{consequence}"
+    """Reports that these pending pods would get what a workload's old pods free."""
+    names = ["/".join(key_of(winner.pod)) for winner in winners]
+    subject = f"pods {listed(names)} wait" if len(names) > 1 else f"pod {names[0]} waits"
+    freed = "devices" if any(winner.devices for winner in winners) else "places"
+    text = f"{subject}, too, and would get the {freed} that old pods free{consequence}"
     return Finding(Code.RIVAL, text, {"pods": names})

@@ -1,7 +1,7 @@
-"""Says where the workloads of other projects have their pod templates, and for how many pods.
+"""Finds the pod templates and pod counts of other projects' workloads, such as JobSets.
 
-Their controllers are not modelled: each template becomes a *part*, a plain set of equal pods.
-Where affinity tells the Jobs of a JobSet or the groups of a LeaderWorkerSet apart, each is a part.
+Their controllers are not modelled: each template becomes a *part*, a plain set of equal pods. Where
+affinity tells the Jobs of a JobSet or the groups of a LeaderWorkerSet apart, each is a part.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dra_core.errors import InvalidField, shorten
 from dra_core.model.objects import empty_map
 from dra_core.wire import JSON
 
-#: In a part: a regular expression for each label by which its running pods are known.
+#: The key under which a part has a regular expression for each label that identifies its pods.
 POD_LABELS: Final = "podLabels"
 #: A workload with more groups is not split into them, since that would take too long.
 _GROUPS_MAX: Final = 256
@@ -34,7 +34,7 @@ class Field:
     path: str = ""
 
     def at(self, path: str) -> Field:
-        """The value of a missing field is None."""
+        """Returns the field at a dotted path below this one. A missing field has the value None."""
         if not isinstance(self.value, dict | None):
             raise InvalidField(self.path, f"{shorten(self.value)} is not an object")
         name, _, rest = path.partition(".")
@@ -47,6 +47,7 @@ class Field:
         return [Field(item, f"{self.path}[{index}]") for index, item in enumerate(self.value)]
 
     def number(self, name: str, default: int) -> int:
+        """Returns the count in the child field ``name``, or ``default`` if it is missing."""
         field = self.at(name)
         if field.value is None:
             self._refuse_misspelt(name)
@@ -57,7 +58,10 @@ class Field:
         return field.value
 
     def _refuse_misspelt(self, name: str) -> None:
-        """With the default in place of a misspelt count, pods would be dropped silently."""
+        """Raises InvalidField if a key looks like a misspelling of ``name``.
+
+        With the default in place of a misspelt count, pods would be dropped silently.
+        """
         for key in self.value or ():
             if key != name and difflib.get_close_matches(name.lower(), [str(key).lower()], 1, 0.85):
                 raise InvalidField(f"{self.path}.{key}", f"unknown field, did you mean {name!r}?")
@@ -65,7 +69,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Groups:
-    """The pods of a role come in numbered groups, such as Jobs, whose labels differ."""
+    """How a controller labels the numbered groups of a role's pods, such as a JobSet's Jobs."""
 
     index_label: str
     #: The name of the group's Job or leader.
@@ -76,9 +80,10 @@ class Groups:
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """One sort of pods. ``count``, ``templates`` and ``name_field`` start at ``path``.
+    """Where a kind describes one sort of its pods, such as the workers.
 
-    In labels, ``{role}`` stands for its name.
+    ``count``, ``templates`` and ``name_field`` are relative to ``path``. In labels, ``{role}``
+    stands for the role's name.
     """
 
     path: str
@@ -91,7 +96,7 @@ class Role:
     #: What else the controller gives the pods, unless the template has that label.
     more_labels: Mapping[str, str] = empty_map()
     groups: Groups | None = None
-    #: The first that exists is used.
+    #: The paths of its pod template. The first that exists is used.
     templates: tuple[str, ...] = ("template",)
     name: str = ""
     #: If ``path`` is a list of roles, where each has its name.
@@ -100,6 +105,8 @@ class Role:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
+    """A kind of custom workload: its roles, and how its pods are labelled."""
+
     roles: tuple[Role, ...]
     #: The label in which all its pods have the object's name.
     name_label: str
@@ -131,18 +138,22 @@ def _replicas(default: int) -> Callable[[Field], int]:
 
 
 def _kubeflow(path: str, role_label: str, defaults: Mapping[str, int], operator: str) -> Kind:
+    """Describes a Kubeflow job. ``defaults`` has the default number of replicas of each role."""
     roles = []
     for name, default in defaults.items():
         labels = {f"training.kubeflow.org/{role_label}": "{role}"}
-        more = {"training.kubeflow.org/operator-name": operator}
+        more_labels = {"training.kubeflow.org/operator-name": operator}
         if name == "Master":
-            more["training.kubeflow.org/job-role"] = "master"
+            more_labels["training.kubeflow.org/job-role"] = "master"
         count = _replicas(default)
-        roles.append(Role(f"{path}.{name}", count, labels, more_labels=more, name=name.lower()))
+        roles.append(
+            Role(f"{path}.{name}", count, labels, more_labels=more_labels, name=name.lower())
+        )
     return Kind(tuple(roles), "training.kubeflow.org/job-name", suspend="spec.runPolicy.suspend")
 
 
 def _ray(path: str, suffix_pattern: str = "", suffix: str = "") -> Kind:
+    """Describes a KubeRay kind whose cluster spec is at ``path``."""
     common = {
         "ray.io/is-ray-node": "yes",
         "app.kubernetes.io/name": "kuberay",
@@ -251,7 +262,7 @@ class RoleSpec:
 
 
 def role_specs(item: JSON, kind: Kind) -> Iterator[RoleSpec]:
-    """Raises InvalidField."""
+    """Yields the roles that a manifest defines. Raises InvalidField if one is malformed."""
     for role in kind.roles:
         field = Field(item).at(role.path)
         if field.value is None:
@@ -305,6 +316,7 @@ def _group_labels(item: JSON, spec: RoleSpec, groups: Groups, index: int) -> dic
 
 
 def _part(item: JSON, kind: Kind, spec: RoleSpec, group_labels: Mapping[str, str]) -> JSON:
+    """Builds the part for one role, in the shape of a ReplicaSet."""
     name = item["metadata"]["name"]
     role_labels = {key: value.format(role=spec.name) for key, value in spec.role.labels.items()}
     labels = {
@@ -349,5 +361,6 @@ def workload_of(pod: JSON) -> tuple[str, str, str] | None:
 
 
 def has_pod(part: JSON, labels: Mapping[str, str]) -> bool:
+    """Returns whether a pod with these labels belongs to the part."""
     patterns = part[POD_LABELS].items()
     return all(re.fullmatch(pattern, labels.get(key, "")) for key, pattern in patterns)

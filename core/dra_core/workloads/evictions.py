@@ -12,38 +12,46 @@ from dra_core.wire.pods import claim_names, extended_claim_status, generated_cla
 def evict(pods: Iterable[JSON], cluster: ClusterSnapshot, *, for_good: bool = False) -> list[JSON]:
     """Removes pods and frees their claims. Returns each as its controller would recreate it.
 
-    A claim whose template is unknown stays for the new pod, unless the pods go ``for_good``.
-    A PodGroup keeps its claim if they do. Otherwise it is taken to be made anew with all its pods.
+    ``for_good`` means that these pods will not return. Without it, a claim whose template is
+    unknown stays for the new pod, and a PodGroup that loses all its pods is assumed to be
+    recreated. With it, a PodGroup keeps its devices.
     """
     evicted = {(namespace_of(pod), pod["metadata"]["name"]): pod for pod in pods}
     if not evicted:
         return []
-    again = [recreated(pod, cluster) for pod in evicted.values() if not is_deleting(pod)]
-    kept = {(namespace_of(pod), name) for pod in again for name in claim_names(pod).values()}
-    own = {
-        (namespace, made.get("resourceClaimName"))
+    replacements = [recreated(pod, cluster) for pod in evicted.values() if not is_deleting(pod)]
+    reused_claims = {
+        (namespace_of(pod), name) for pod in replacements for name in claim_names(pod).values()
+    }
+    generated = {
+        (namespace, reference.get("resourceClaimName"))
         for (namespace, _), pod in evicted.items()
-        for made in (*generated_claims(pod), extended_claim_status(pod))
+        for reference in (*generated_claims(pod), extended_claim_status(pod))
     }
     for key, claim in list(cluster.objects.get("ResourceClaim", {}).items()):
         users = (claim.get("status") or {}).get("reservedFor") or []
-        others = [
+        remaining_users = [
             user
             for user in users
             if user.get("resource") != "pods" or (key[0], user["name"]) not in evicted
         ]
-        if others and not for_good and key in kept and cluster.groups_of_claim("/".join(key)):
+        if (
+            remaining_users
+            and not for_good
+            and key in reused_claims
+            and cluster.groups_of_claim("/".join(key))
+        ):
             members = cluster.pods_of_claim("/".join(key))
             if all((key[0], name) in evicted for name in members):
-                others = []
-        if key in own and not others and (for_good or key not in kept):
+                remaining_users = []
+        if key in generated and not remaining_users and (for_good or key not in reused_claims):
             cluster.change("DELETED", claim)
-        elif others != users:
-            status = claim["status"] | {"reservedFor": others} if others else {}
+        elif remaining_users != users:
+            status = claim["status"] | {"reservedFor": remaining_users} if remaining_users else {}
             cluster.change("MODIFIED", claim | {"status": status})
     for pod in evicted.values():
         cluster.change("DELETED", pod)
-    return again
+    return replacements
 
 
 def assumptions(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Iterator[str]:
@@ -59,12 +67,15 @@ def assumptions(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Iterator[str]
 
 
 def recreated(pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """The new pod uses the old claim if that is of its PodGroup, or its template is unknown."""
-    made = {item["name"]: item.get("resourceClaimName") for item in generated_claims(pod)}
+    """Returns the pod that a controller would create in place of this one.
+
+    It reuses an old claim if that belongs to its PodGroup, or if the claim's template is unknown.
+    """
+    generated = {item["name"]: item.get("resourceClaimName") for item in generated_claims(pod)}
     namespace = namespace_of(pod)
     entries = []
     for entry in pod["spec"].get("resourceClaims") or []:
-        claim = made.get(entry["name"])
+        claim = generated.get(entry["name"])
         template = entry.get("resourceClaimTemplateName")
         has_template = cluster.find("ResourceClaimTemplate", namespace, template) is not None
         if claim and (not has_template or cluster.groups_of_claim(f"{namespace}/{claim}")):

@@ -1,4 +1,4 @@
-"""What its Namespace and ServiceAccount mean for a new pod."""
+"""Checks a new pod against its Namespace and ServiceAccount."""
 
 from __future__ import annotations
 
@@ -27,17 +27,18 @@ def _namespace(pod: JSON, cluster: ClusterSnapshot) -> JSON | None:
 
 def _missing(pod: JSON, cluster: ClusterSnapshot) -> dict[str, str]:
     """Returns, by kind, the names of the objects that the pod needs and that were not found."""
-    found = {}
+    missing = {}
     namespace = namespace_of(pod)
     if namespace != "default" and not _namespace(pod, cluster):
-        found["Namespace"] = namespace
+        missing["Namespace"] = namespace
     account = pod["spec"].get("serviceAccountName") or pod["spec"].get("serviceAccount")
     if account and account != "default" and not cluster.find("ServiceAccount", namespace, account):
-        found["ServiceAccount"] = account
-    return found
+        missing["ServiceAccount"] = account
+    return missing
 
 
 def _is_in_use(namespace: str, cluster: ClusterSnapshot) -> bool:
+    """Returns whether a stored pod, claim or template proves that the namespace exists."""
     for kind in ("ResourceClaimTemplate", "ResourceClaim", "Pod"):
         for key, item in cluster.objects.get(kind, {}).items():
             if key[0] == namespace and item["metadata"].get("uid"):
@@ -46,6 +47,7 @@ def _is_in_use(namespace: str, cluster: ClusterSnapshot) -> bool:
 
 
 def refusals(pod: JSON, cluster: ClusterSnapshot) -> Iterator[str]:
+    """Yields why the API server would reject the pod for its Namespace or ServiceAccount."""
     namespace = _namespace(pod, cluster)
     if namespace and is_deleting(namespace):
         yield f"Namespace {namespace_of(pod)} is being deleted"
@@ -57,15 +59,15 @@ def refusals(pod: JSON, cluster: ClusterSnapshot) -> Iterator[str]:
 
 
 def unread(pod: JSON, cluster: ClusterSnapshot) -> dict[str, str]:
-    """Returns, by kind, the objects of which it is not known whether they exist."""
-    found = {}
+    """Returns, by kind, the objects that the pod needs and whose existence is not known."""
+    unverified = {}
     for kind, name in _missing(pod, cluster).items():
-        is_sketch = not cluster.whole and not cluster.header
-        if kind == "Namespace" and (is_sketch or _is_in_use(name, cluster)):
+        is_plain_files = not cluster.whole and not cluster.header
+        if kind == "Namespace" and (is_plain_files or _is_in_use(name, cluster)):
             continue
         if not cluster.has_listed(kind, namespace_of(pod)):
-            found[kind] = f"{kind} {name}"
-    return found
+            unverified[kind] = f"{kind} {name}"
+    return unverified
 
 
 def placement_annotations(pod: JSON, cluster: ClusterSnapshot) -> list[str]:

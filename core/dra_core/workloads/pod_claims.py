@@ -29,10 +29,11 @@ _OTHER_KIND: Final = {_CLAIM: _TEMPLATE, _TEMPLATE: _CLAIM}
 
 @dataclass(frozen=True, slots=True)
 class PodClaims:
-    """``waiting`` has the claims without devices, and ``obstacles`` what no node can change.
+    """The claims and volumes of a pod.
 
-    ``pod`` names in its status the claims that would be made from its templates, and ``made``
-    has these claims.
+    ``waiting`` has the unallocated claims, and ``obstacles`` the problems that block the pod on
+    every node. ``made`` has the claims that would be created from its templates, and the status of
+    ``pod`` names them.
     """
 
     pod: JSON
@@ -54,23 +55,28 @@ class PodClaims:
         alone: bool = False,
         only: frozenset[str] = frozenset(),
     ) -> Places:
-        """With ``anywhere``, it does not matter where the allocated claims have their devices."""
+        """Finds the nodes on which the pod can run, apart from its unallocated claims.
+
+        With ``anywhere``, it does not matter where the allocated claims have their devices. With
+        ``alone``, rules about other pods are not checked. ``only`` restricts the nodes.
+        """
         known = (
             () if anywhere else self.allocated,
             cluster.fleet(),
             cluster.devices,
             cluster.classes,
         )
-        found = places_for(
+        context = places_for(
             self.pod,
             *known,
             pinned=only or self.pinned,
             alone=alone,
             volumes=self.volumes.selectors,
         )
-        return replace(found, admits=functools.partial(self._admits, cluster))
+        return replace(context, admits=functools.partial(self._admits, cluster))
 
     def _admits(self, cluster: ClusterSnapshot, pod: JSON, claims: Sequence[Claim]) -> bool:
+        """Returns whether admission and quotas would accept the pod and claims after a change."""
         if pod is not self.pod:
             runtime, selector = pod["spec"].get("runtimeClassName"), pod["spec"].get("nodeSelector")
             is_unknown = runtime and not cluster.find("RuntimeClass", "default", runtime)
@@ -78,9 +84,9 @@ class PodClaims:
                 return False
             if any(admission.violations(pod, cluster)):
                 return False
-        more = quotas.claims_usage(claims, cluster)
+        after = quotas.claims_usage(claims, cluster)
         before = quotas.claims_usage(self.waiting, cluster)
-        room = quotas.room(namespace_of(pod), more - before, cluster)
+        room = quotas.room(namespace_of(pod), after - before, cluster)
         return room is None or room[0] > 0
 
     def quota_room(
@@ -114,41 +120,50 @@ class PodClaims:
 
 
 def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> PodClaims:
-    """For a ``planned`` pod, and one in files, makes up the claims of its templates."""
+    """Looks up the claims and volumes of a pod.
+
+    For a ``planned`` pod, claims that do not exist yet are built from their templates. The same
+    holds for a pod from files, unless an Event says that creating a claim has failed.
+    """
     planned = planned or not (cluster.whole or _creation_failure(pod, cluster))
     made: list[Claim] = []
     status = status_of(pod)
     statuses = list(status.get("resourceClaimStatuses") or [])
-    found: dict[str, Claim | Finding] = {}
+    by_name: dict[str, Claim | Finding] = {}
     for entry, claim in _claims(pod, cluster, planned=planned):
         name = claim.metadata.name if isinstance(claim, Claim) else claim.text
-        found.setdefault(name, claim)
+        by_name.setdefault(name, claim)
         if entry and isinstance(claim, Claim):
             statuses.append({"name": entry, "resourceClaimName": name})
             made.append(claim)
-    claims = [item for item in found.values() if isinstance(item, Claim)]
+    claims = [item for item in by_name.values() if isinstance(item, Claim)]
     allocated = [claim for claim in claims if claim.results is not None]
-    obstacles = [item for item in found.values() if isinstance(item, Finding)]
+    obstacles = [item for item in by_name.values() if isinstance(item, Finding)]
     obstacles += filter(None, (_not_shared(claim, pod, cluster) for claim in allocated))
-    named = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
+    with_claim_names = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
     mounted = PodVolumes() if node_of(pod) and status else volumes.of_pod(pod, cluster)
     waiting = [claim for claim in claims if claim.results is None]
-    return PodClaims(named, waiting, allocated, obstacles + mounted.obstacles, made, mounted)
+    return PodClaims(
+        with_claim_names, waiting, allocated, obstacles + mounted.obstacles, made, mounted
+    )
 
 
 def _claims(
     pod: JSON, cluster: ClusterSnapshot, *, planned: bool
 ) -> Iterator[tuple[str, Claim | Finding]]:
-    """Yields each claim, or a Finding if it is missing; with the entry's name if it is made up."""
+    """Yields each claim of the pod, or a Finding if it is not usable.
+
+    A claim that was built from a template comes with the name of its entry, and others with "".
+    """
     namespace, status = namespace_of(pod), status_of(pod)
-    made = {
+    generated = {
         item["name"]: item.get("resourceClaimName")
         for item in status.get("resourceClaimStatuses") or []
     }
     templates: list[str] = []
     for entry in pod["spec"].get("resourceClaims") or []:
         template = entry.get("resourceClaimTemplateName")
-        if template and entry["name"] not in made:
+        if template and entry["name"] not in generated:
             data = cluster.find("ResourceClaimTemplate", namespace, template)
             if data is None or not planned:
                 yield "", _not_created(pod, entry["name"], template, cluster)
@@ -159,13 +174,14 @@ def _claims(
             templates.append(template)
             spec: Any = to_v1(data)["spec"]["spec"]
             yield entry["name"], claim_from_json({"metadata": {"name": name}, "spec": spec})
-        elif named := entry.get("resourceClaimName") or made.get(entry["name"]):
-            yield "", find_claim(namespace, named, cluster)
-    if named := (status.get("extendedResourceClaimStatus") or {}).get("resourceClaimName"):
-        yield "", find_claim(namespace, named, cluster)
+        elif claim_name := entry.get("resourceClaimName") or generated.get(entry["name"]):
+            yield "", find_claim(namespace, claim_name, cluster)
+    if claim_name := (status.get("extendedResourceClaimStatus") or {}).get("resourceClaimName"):
+        yield "", find_claim(namespace, claim_name, cluster)
 
 
 def find_claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | Finding:
+    """Returns the claim, or a Finding if it is missing or being deleted."""
     data = cluster.find("ResourceClaim", namespace, name)
     if data is None:
         return _missing("ResourceClaim", namespace, name, cluster)
@@ -176,17 +192,19 @@ def find_claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | F
 
 
 def unknown(kind: str, what: str) -> Finding:
+    """Reports that the files have no objects of a kind. ``what`` is the consequence."""
     text = f"the files contain no {kind}{'es' if kind.endswith('s') else 's'}, so {what}"
     return Finding(Code.UNKNOWN, f"{text}; dra snapshot writes all that is needed", {"kind": kind})
 
 
 def _missing(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> Finding:
+    """Explains a claim or template that was not found."""
     wrong_field = _wrong_field(kind, namespace, name, cluster)
     if not cluster.whole and not cluster.knows(kind):
-        found = unknown(kind, f"nothing can be told about {name}")
+        finding = unknown(kind, f"nothing can be told about {name}")
         if wrong_field:
-            return replace(found, text=f"the files contain no {kind}s; {wrong_field}")
-        return found
+            return replace(finding, text=f"the files contain no {kind}s; {wrong_field}")
+        return finding
     where = f"in namespace {namespace}" if cluster.whole else "in the files"
     hint = wrong_field or _other_name(kind, namespace, name, cluster)
     text = f"{kind} {name} does not exist {where}; {hint}"
@@ -196,7 +214,10 @@ def _missing(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> 
 
 
 def _wrong_field(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
-    """Creating a claim in place of a template would make all replicas share its devices."""
+    """Returns a hint if the pod refers to a template as a claim, or the reverse. Otherwise "".
+
+    Creating a claim in place of a template would make all replicas share its devices.
+    """
     other = _OTHER_KIND[kind]
     if cluster.find(other, namespace, name) is None:
         return ""
@@ -204,17 +225,19 @@ def _wrong_field(kind: str, namespace: str, name: str, cluster: ClusterSnapshot)
 
 
 def _other_name(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
-    """Proposes the object that a name may stand for, or else to create one."""
+    """Suggests an existing object with a similar name, or else to create the missing one."""
     other = _OTHER_KIND[kind]
-    known = _usable_names(kind, namespace, cluster)
-    near = difflib.get_close_matches(name, known, 1)
-    near += difflib.get_close_matches(name, _usable_names(other, namespace, cluster), 1, cutoff=0.8)
-    if near:
-        (nearest,) = difflib.get_close_matches(name, near, 1)
-        if nearest in known:
+    existing = _usable_names(kind, namespace, cluster)
+    similar = difflib.get_close_matches(name, existing, 1)
+    similar += difflib.get_close_matches(
+        name, _usable_names(other, namespace, cluster), 1, cutoff=0.8
+    )
+    if similar:
+        (nearest,) = difflib.get_close_matches(name, similar, 1)
+        if nearest in existing:
             return f"did you mean {nearest}?"
         return f"did you mean {_FIELDS[other]}: {nearest}?"
-    if renamed := renamed_hint(name, known):
+    if renamed := renamed_hint(name, existing):
         return renamed
     if kind == _CLAIM and _TEMPLATE in cluster.unlisted:
         return f"create it, or use {_FIELDS[_TEMPLATE]} if it is a template"
@@ -222,7 +245,10 @@ def _other_name(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) 
 
 
 def _usable_names(kind: str, namespace: str, cluster: ClusterSnapshot) -> list[str]:
-    """Leaves out the claims that were generated for other pods, and are deleted with them."""
+    """Returns the names of the claims or templates that any pod could refer to.
+
+    Claims that were generated for other pods are left out, because they are deleted with them.
+    """
     names = []
     for name in cluster.names(kind, namespace):
         owners = cluster.objects[kind][namespace, name]["metadata"].get("ownerReferences") or ()
@@ -232,11 +258,13 @@ def _usable_names(kind: str, namespace: str, cluster: ClusterSnapshot) -> list[s
 
 
 def _creation_failure(pod: JSON, cluster: ClusterSnapshot) -> str:
+    """Returns the message of the pod's latest FailedResourceClaimCreation Event, or ""."""
     failed = (e for e in cluster.events(pod) if e.get("reason") == "FailedResourceClaimCreation")
     return next((str(event.get("message")) for event in reversed([*failed])), "")
 
 
 def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot) -> Finding:
+    """Explains why no claim has been created from a template."""
     kind, facts = "ResourceClaimTemplate", {"template": template}
     if kind not in cluster.unlisted and not cluster.find(kind, namespace_of(pod), template):
         return _missing(kind, namespace_of(pod), template, cluster)

@@ -44,6 +44,7 @@ _REQUIRED: Final = tuple(f"{p}{r}" for p in ("", "requests.", "limits.") for r i
 
 
 def of_namespace(namespace: str, cluster: ClusterSnapshot, *, scoped: bool = False) -> list[JSON]:
+    """Returns the namespace's ResourceQuotas without scopes or, if ``scoped``, those with."""
     return [
         item
         for (space, _), item in cluster.objects.get("ResourceQuota", {}).items()
@@ -53,33 +54,38 @@ def of_namespace(namespace: str, cluster: ClusterSnapshot, *, scoped: bool = Fal
 
 
 def claims_usage(claims: Iterable[Claim], cluster: ClusterSnapshot) -> Amounts:
+    """Returns the quota that these claims use, by the name of the quota's resource."""
     total: Amounts = Counter()
     for claim in claims:
         total[_CLAIMS] += _ONE
         for request in claim.spec.devices.requests:
-            most: Amounts = Counter()
+            largest: Amounts = Counter()
             for exact in filter(None, (request.exactly, *request.first_available)):
                 count = DEVICES_MAX if exact.allocation_mode == "All" else exact.device_count
-                most |= Counter(
+                largest |= Counter(
                     dict.fromkeys(_names(exact.device_class_name, cluster), count * _ONE)
                 )
-            total += most
+            total += largest
     return total
 
 
 def _names(device_class: str, cluster: ClusterSnapshot) -> Iterator[str]:
+    """Yields the quota resources against which a device of this class counts."""
     yield f"{device_class}{_DEVICES}"
-    found = cluster.classes.get(device_class)
-    if found and found.spec.extended_resource_name:
-        yield f"requests.{found.spec.extended_resource_name}"
+    stored = cluster.classes.get(device_class)
+    if stored and stored.spec.extended_resource_name:
+        yield f"requests.{stored.spec.extended_resource_name}"
         yield f"requests.deviceclass.resource.kubernetes.io/{device_class}"
 
 
 def _pod_usage(pod: JSON, extended: Iterable[Claim], cluster: ClusterSnapshot) -> Amounts:
-    """What both the pod and its claim for extended resources ask for counts once."""
-    asked = requests({"spec": pod["spec"]})
-    total = Counter({"count/pods": _ONE, **{n: a for n, a in asked.items() if "/" not in n}})
-    total.update({f"requests.{name}": amount for name, amount in asked.items()})
+    """Returns the quota that a pod and its claim for extended resources use.
+
+    What both of them ask for counts once.
+    """
+    requested = requests({"spec": pod["spec"]})
+    total = Counter({"count/pods": _ONE, **{n: a for n, a in requested.items() if "/" not in n}})
+    total.update({f"requests.{name}": amount for name, amount in requested.items()})
     total.update({f"limits.{name}": a for name, a in limits(pod).items() if "/" not in name})
     if behaviours.QUOTAS_COUNT_NODE_RESOURCES.applies_to(cluster.minor):
         total.update(_devices_usage(pod))
@@ -87,7 +93,10 @@ def _pod_usage(pod: JSON, extended: Iterable[Claim], cluster: ClusterSnapshot) -
 
 
 def _devices_usage(pod: JSON) -> Amounts:
-    """Requests and limits of the pod as a whole include its devices already."""
+    """Returns the quota that a pod's devices use by needing resources of their node.
+
+    Pod-level requests and limits already include the devices, so nothing is added to those.
+    """
     total: Amounts = Counter()
     more_limits = extra_amounts(pod, "limits")
     more_requests = extra_amounts(pod, "requests")
@@ -146,10 +155,10 @@ class DevicesQuota:
 
 
 def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) -> Amounts:
-    """``made`` are the claims that are created from templates for the pod."""
+    """Returns the quota that a new pod would use, with the claims ``made`` from its templates."""
     backed = {
-        name: found
-        for name, found in backed_resources(pod, cluster.classes).items()
+        name: device_class
+        for name, device_class in backed_resources(pod, cluster.classes).items()
         if not any(offered(node, name) for node in cluster.nodes())
     }
     extended = [extended_claim(pod, backed, cluster.minor).claim] if backed else []
@@ -157,6 +166,7 @@ def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) ->
 
 
 def _counted(namespace: str, cluster: ClusterSnapshot) -> Amounts:
+    """Adds up the quota that the known pods and claims of a namespace use."""
     claims = {
         name: claim_from_json(to_v1(item))
         for (space, name), item in cluster.objects.get("ResourceClaim", {}).items()
@@ -171,13 +181,20 @@ def _counted(namespace: str, cluster: ClusterSnapshot) -> Amounts:
 
 
 def note_unseen_use(cluster: ClusterSnapshot) -> None:
-    """Keeps what the status of quotas counts beyond the known objects. Call before any change."""
+    """Records the usage that the quotas' status reports beyond the known objects.
+
+    Call it before the snapshot is changed.
+    """
     for namespace in {space for space, _ in cluster.objects.get("ResourceQuota", {})}:
-        said: Amounts = Counter()
+        reported: Amounts = Counter()
         for quota in of_namespace(namespace, cluster):
             used = (quota.get("status") or {}).get("used") or {}
-            said |= Counter({name: stored_quantity(amount).nanos for name, amount in used.items()})
-        cluster.unseen_use[namespace] = said - _counted(namespace, cluster) if said else said
+            reported |= Counter(
+                {name: stored_quantity(amount).nanos for name, amount in used.items()}
+            )
+        cluster.unseen_use[namespace] = (
+            reported - _counted(namespace, cluster) if reported else reported
+        )
 
 
 def _used(namespace: str, cluster: ClusterSnapshot) -> Amounts:
@@ -234,16 +251,18 @@ def in_short(message: str) -> str:
 
 
 def missing_amounts(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """A quota for cpu or memory refuses a pod whose containers do not say how much they need."""
-    whole = pod["spec"].get("resources") or {}
-    if whole.get("requests") or whole.get("limits"):
+    """Yields a finding if a quota for cpu or memory needs an amount that a container omits."""
+    pod_level = pod["spec"].get("resources") or {}
+    if pod_level.get("requests") or pod_level.get("limits"):
         return
     for quota in of_namespace(namespace_of(pod), cluster):
         for name in filter(_REQUIRED.__contains__, (quota.get("spec") or {}).get("hard") or {}):
             part, _, resource = name.rpartition(".")
             for item in containers_of(pod):
-                most = (item.get("resources") or {}).get("limits") or {}
-                if resource not in (most if part == "limits" else container_requests(item)):
+                container_limits = (item.get("resources") or {}).get("limits") or {}
+                if resource not in (
+                    container_limits if part == "limits" else container_requests(item)
+                ):
                     text = (
                         f"ResourceQuota {quota['metadata']['name']} limits {name}, so container "
                         f"{item.get('name')} must set resources.{part or 'requests'}.{resource}"

@@ -42,8 +42,8 @@ class Placed:
 
     @property
     def devices(self) -> list[JSON]:
-        found = (allocation.get("devices") or {} for allocation in self.claims.values())
-        return [result for devices in found for result in devices.get("results") or []]
+        allocations = (allocation.get("devices") or {} for allocation in self.claims.values())
+        return [result for devices in allocations for result in devices.get("results") or []]
 
 
 def placed_already(pod: JSON, cluster: ClusterSnapshot) -> Placed:
@@ -60,6 +60,7 @@ def placed_already(pod: JSON, cluster: ClusterSnapshot) -> Placed:
 
 
 def allowed_by_quota(pod: JSON, count: int, cluster: ClusterSnapshot) -> int:
+    """Returns how many of ``count`` new replicas the namespace's quotas allow."""
     if not quotas.of_namespace(namespace_of(pod), cluster):
         return count
     room = pod_claims(pod, cluster, planned=True).quota_room(cluster)
@@ -102,7 +103,9 @@ def add_pending(pod: JSON, name: str, cluster: ClusterSnapshot) -> JSON:
 
 
 class Replicas:
-    """Adds replicas of a pod to ``cluster``. What was found for a node holds until one changes it.
+    """Adds replicas of a pod to ``cluster``.
+
+    The result for a node is cached until a replica changes it.
 
     For a DaemonSet, ``nodes`` are those that are to get one pod each. Without ``chances``, nodes
     are not scored, which is quicker. If ``pod`` is a pending pod of the cluster, it gets the node.
@@ -139,13 +142,14 @@ class Replicas:
         )
 
     def _read(self) -> None:
+        """Finds the nodes on which the pod can run, and drops all cached results."""
         self._places = self._claims.places(self._cluster, alone=True, only=self._nodes)
         self._attempts: dict[str, Attempt] = {}
         self._loads = {name: self._load(name) for name in self._places.nodes}
         self._order = sorted(self._loads.values())
 
     def _load(self, name: str) -> tuple[int, int, float, int, str]:
-        """Orders the nodes so that the promising ones are among the first that are scored."""
+        """Returns a sort key that puts promising nodes first. It ends with the node's name."""
         node = self._places.nodes[name]
         used = self._places.fleet.used_on(node)
         share = sum(used[r] / (offered(node, r) or 1) for r in ("cpu", "memory"))
@@ -153,19 +157,20 @@ class Replicas:
         return -preference, self._own[name], round(share, 2), used["pods"], name
 
     def placed(self, *, numbered: bool = True, first: int = 0) -> Iterator[Placed]:
+        """Places and yields replicas until no more fit. Their numbers start after ``first``."""
         name = self._pod["metadata"]["name"]
         for number in itertools.count(first + 1):
-            own_name = f"{name} (replica {number})" if numbered else name
+            replica_name = f"{name} (replica {number})" if numbered else name
             try:
-                attempt = self._best(own_name)
+                attempt = self._best(replica_name)
             except Aborted:
                 return
             if attempt is None:
                 return
-            if self._exceeds_quota(own_name, attempt):
+            if self._exceeds_quota(replica_name, attempt):
                 self.lacks_quota = True
                 return
-            placed = self._bind(own_name, attempt)
+            placed = self._bind(replica_name, attempt)
             yield placed
             if self._claims.volumes.is_exclusive:
                 return
@@ -175,10 +180,11 @@ class Replicas:
             self._after(attempt)
 
     def _best(self, pod_name: str) -> Attempt | None:
-        bound = self._pod["spec"].get("nodeName")
-        if self._claims.obstacles or (bound and self._claims.waiting):
+        """Returns the allocation on the node that the next replica gets, or None if none fits."""
+        node_name = self._pod["spec"].get("nodeName")
+        if self._claims.obstacles or (node_name and self._claims.waiting):
             return None
-        names = (load[-1] for load in self._order if bound in (None, "", load[-1]))
+        names = (load[-1] for load in self._order if node_name in (None, "", load[-1]))
         attempts = filter(None, map(self._attempt, names))
         if self._chances is None and not self._claims.waiting and not self._places.backed:
             return next(attempts, None)  # without scores and devices, all nodes rank alike
@@ -190,6 +196,7 @@ class Replicas:
         return self._attempts[self._chances.node(self._scores.of(fitting), pod_name)]
 
     def _attempt(self, name: str) -> Attempt | None:
+        """Returns the allocation on one node, or None if the next replica does not fit there."""
         node = self._places.nodes[name]
         if name in self._full or (
             self._places.fleet.known and self._neighbours.refusal(node, is_brief=True)
@@ -197,22 +204,23 @@ class Replicas:
             return None
         if name not in self._attempts and self._stopped < 3:
             try:
-                found = self._places.attempt(self._claims.waiting, node)
+                attempt = self._places.attempt(self._claims.waiting, node)
             except Aborted:
                 raise
             except AllocatorFailed as error:
                 self._stopped += isinstance(error, SearchStopped)
                 self._full.add(name)
                 return None
-            if found.answer.hard and len(self.hard) < 3:
-                self.hard.append(found)
-            if found.fits:
-                self._attempts[name] = found
+            if attempt.answer.hard and len(self.hard) < 3:
+                self.hard.append(attempt)
+            if attempt.fits:
+                self._attempts[name] = attempt
             else:
                 self._full.add(name)
         return self._attempts.get(name)
 
     def _exceeds_quota(self, name: str, attempt: Attempt) -> bool:
+        """Returns whether the node resources that the chosen devices need exceed a quota."""
         cluster, namespace = self._cluster, namespace_of(self._pod)
         if not attempt.statuses:
             return False
@@ -241,14 +249,14 @@ class Replicas:
             stored = cluster.find("ResourceClaim", namespace, claim.metadata.name)
             if stored is None:
                 stored = self._new_claim(claim, f"{uid}-{len(claims)}")
-                made = {
+                reference = {
                     "name": claim.metadata.name,
                     "resourceClaimName": stored["metadata"]["name"],
                 }
                 if attempt.extended and claim is attempt.extended.claim:
-                    status["extendedResourceClaimStatus"] = made
+                    status["extendedResourceClaimStatus"] = reference
                 else:
-                    status["resourceClaimStatuses"].append(made)
+                    status["resourceClaimStatuses"].append(reference)
             before = stored.get("status") or {}
             user = {"resource": "pods", "name": name, "uid": uid}
             after = {
@@ -271,12 +279,13 @@ class Replicas:
         return Placed(bound, claims)
 
     def _new_claim(self, claim: Claim, name: str) -> JSON:
-        """Only quotas need the requests."""
+        """Returns a ResourceClaim to store. It has a spec only if quotas may need that."""
         metadata = {"namespace": namespace_of(self._pod), "name": name}
         whole = wire.write(claim) if self._cluster.objects.get("ResourceQuota") else {}
         return whole | {"kind": "ResourceClaim", "metadata": metadata}
 
     def _after(self, attempt: Attempt) -> None:
+        """Updates the cached results and the order of nodes after a replica was placed."""
         name, places = attempt.node, self._places
         self._own[name] += 1
         if self._each_node:

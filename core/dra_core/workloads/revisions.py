@@ -24,7 +24,7 @@ _NUMBER: Final = "deployment.kubernetes.io/revision"
 
 @dataclass(frozen=True, slots=True)
 class Strategy:
-    """For a rolling update, how many pods there may be too many, and how many too few."""
+    """An update strategy, with ``maxSurge`` and ``maxUnavailable`` as numbers of pods."""
 
     type: str
     surge: int = 0
@@ -58,17 +58,21 @@ def rolling_update(workload: JSON) -> JSON:
 
 
 def strategy_of(workload: JSON, replicas: int) -> Strategy:
-    given = stated_strategy(workload)
-    if (given.get("type") or "RollingUpdate") != "RollingUpdate":
-        return Strategy(given["type"])
+    """Returns the strategy of a Deployment or DaemonSet, with defaults and percentages resolved."""
+    stated = stated_strategy(workload)
+    if (stated.get("type") or "RollingUpdate") != "RollingUpdate":
+        return Strategy(stated["type"])
     limits = rolling_update(workload)
-    each_node = workload["kind"] == "DaemonSet"
-    surge = _number(limits, "maxSurge", 0 if each_node else "25%", replicas, up=True)
-    fewer = _number(limits, "maxUnavailable", 1 if each_node else "25%", replicas, up=each_node)
-    return Strategy("RollingUpdate", surge, fewer if surge or fewer else 1)
+    is_daemon_set = workload["kind"] == "DaemonSet"
+    surge = _number(limits, "maxSurge", 0 if is_daemon_set else "25%", replicas, up=True)
+    unavailable = _number(
+        limits, "maxUnavailable", 1 if is_daemon_set else "25%", replicas, up=is_daemon_set
+    )
+    return Strategy("RollingUpdate", surge, unavailable if surge or unavailable else 1)
 
 
 def _number(limits: JSON, name: str, default: int | str, replicas: int, *, up: bool) -> int:
+    """Converts a limit to a number of pods. ``up`` says whether a percentage is rounded up."""
     value = default if limits.get(name) is None else limits[name]
     if isinstance(value, int):
         return value
@@ -78,6 +82,7 @@ def _number(limits: JSON, name: str, default: int | str, replicas: int, *, up: b
 
 
 def is_available(pod: JSON) -> bool:
+    """Returns whether the pod is running and ready. With a node but no status, it counts."""
     has_started = status_of(pod).get("phase") in (None, "Running")
     return (
         bool(node_of(pod)) and has_started and condition_of(pod, "Ready").get("status") != "False"
@@ -85,9 +90,10 @@ def is_available(pod: JSON) -> bool:
 
 
 def revision(pod: JSON) -> str:
+    """Returns the hash of the pod's template, or else the name of its owner, or ""."""
     labels, owners = pod["metadata"].get("labels") or {}, pod["metadata"].get("ownerReferences")
-    found = labels.get("pod-template-hash") or labels.get("controller-revision-hash")
-    return str(found or (owners[0]["name"] if owners else ""))
+    template_hash = labels.get("pod-template-hash") or labels.get("controller-revision-hash")
+    return str(template_hash or (owners[0]["name"] if owners else ""))
 
 
 def why_held(workload: JSON) -> str:
@@ -106,14 +112,14 @@ def history_kind(workload: JSON) -> str:
 def history(workload: JSON, cluster: ClusterSnapshot) -> dict[str, JSON]:
     """Returns the known ReplicaSets or ControllerRevisions of a workload, by revision."""
     namespace, name = key_of(workload)
-    found = {}
+    by_revision = {}
     for key, item in cluster.objects.get(history_kind(workload), {}).items():
         owners = item["metadata"].get("ownerReferences") if key[0] == namespace else None
         if owners and owners[0]["kind"] == workload["kind"] and owners[0]["name"] == name:
             # The pods of a StatefulSet have the whole name in their label, and others the hash.
             is_whole = workload["kind"] == "StatefulSet"
-            found[key[1] if is_whole else key[1].rpartition("-")[2]] = item
-    return found
+            by_revision[key[1] if is_whole else key[1].rpartition("-")[2]] = item
+    return by_revision
 
 
 def stated_revision(workload: JSON, cluster: ClusterSnapshot) -> str:
@@ -128,21 +134,22 @@ def stated_revision(workload: JSON, cluster: ClusterSnapshot) -> str:
             numbered[int(number)] = name
     if numbered:
         return numbered[max(numbered)]
-    named = re.search(r'"\S+-(\w+)"', condition_of(workload, "Progressing").get("message") or "")
-    return named[1] if named else ""
+    match = re.search(r'"\S+-(\w+)"', condition_of(workload, "Progressing").get("message") or "")
+    return match[1] if match else ""
 
 
 def current_revision(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> str | None:
-    """Returns the revision of a workload of the cluster; None if it is none that its pods have.
+    """Returns the revision of a workload's current template, or None if it cannot be found.
 
-    Age tells least: after an eviction, the newest pod can be of an old revision.
+    If no object states it, the pods are compared with the template. Their age only breaks ties,
+    because after an eviction the newest pod can be of an old revision.
     """
     if stated := stated_revision(workload, cluster):
         return stated
     template = workload["spec"]["template"]
-    alike = [pod for pod in pods if templates.is_made_from(template, pod)]
+    matching = [pod for pod in pods if templates.is_made_from(template, pod)]
     candidates: dict[str, list[JSON]] = {}
-    for pod in alike or (pod for pod in pods if _may_be_from(template, pod)):
+    for pod in matching or (pod for pod in pods if _may_be_from(template, pod)):
         candidates.setdefault(revision(pod), []).append(pod)
 
     def newness(name: str) -> tuple[bool, str]:
@@ -152,7 +159,7 @@ def current_revision(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnaps
 
 
 def _may_be_from(template: JSON, pod: JSON) -> bool:
-    """Compares only what admission leaves alone."""
+    """Returns whether the pod has the template's claims and images, which admission keeps."""
     claims = {"spec": {"resourceClaims": template["spec"].get("resourceClaims")}}
     images = templates.images(pod)
     if images and not templates.images(template) <= images:
@@ -161,5 +168,6 @@ def _may_be_from(template: JSON, pod: JSON) -> bool:
 
 
 def outdated(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> list[JSON]:
+    """Returns the pods that are not of the workload's current revision."""
     current = current_revision(workload, pods, cluster)
     return [pod for pod in pods if revision(pod) != current]

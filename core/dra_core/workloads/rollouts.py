@@ -1,7 +1,8 @@
-"""Plays the rolling update of a Deployment or DaemonSet, as their controllers do it.
+"""Simulates the rolling update of a Deployment or DaemonSet.
 
-They remove an old pod only when enough others are available. If new pods need what the old ones
-hold, such as the last GPU, both wait for ever. A pod that gets a node is taken to become ready.
+Their controllers remove an old pod only when enough others are available. If new pods need what the
+old ones hold, such as the last GPU, both wait for ever. A pod that gets a node is assumed to become
+ready.
 """
 
 from __future__ import annotations
@@ -19,12 +20,15 @@ from dra_core.workloads.replicas import Placed, place
 from dra_core.workloads.revisions import RECREATE, Strategy, is_available
 from dra_core.workloads.tie_breaks import LIKELY, OTHERS, Chances
 
-#: Each step looks at all nodes and pods. The steps of one update look at so many in all.
+#: Limits the work for one update: its steps times the nodes and pods, which each step looks at.
 _WORK: Final = 100_000
 
 
 def affordable_steps(cluster: ClusterSnapshot, chances: Chances) -> int:
-    """The runs with other chances share what the likely one may take."""
+    """Returns how many steps of an update are simulated one by one.
+
+    All runs with other tie-breaks together get as much work as the likely run.
+    """
     work = _WORK if chances is LIKELY else _WORK // len(OTHERS)
     fleet = cluster.fleet()
     return max(8, work // (len(fleet.nodes) + len(fleet.pods) or 1))
@@ -32,20 +36,23 @@ def affordable_steps(cluster: ClusterSnapshot, chances: Chances) -> int:
 
 @dataclass(slots=True)
 class Progress:
-    """Where an update ends."""
+    """The state of an update: the ``old`` pods that remain, and the new ones ``placed``."""
 
     old: list[JSON]
     placed: list[Placed] = field(default_factory=list)
-    #: The pods of others that got a node on the way.
+    #: The waiting pods of other workloads that got a node during the update.
     winners: list[Placed] = field(default_factory=list)
     finishes: bool = False
-    #: Whether only its first steps were played.
+    #: Whether the last steps were simulated as one, to save time.
     is_cut: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """``pod`` is a new pod, ``old`` are the pods to replace, and ``done`` the new ones on nodes."""
+    """An update of a workload to ``wanted`` replicas of ``pod``.
+
+    ``old`` are the pods to replace, and ``done`` the new pods that already have a node.
+    """
 
     workload: JSON
     pod: JSON
@@ -64,7 +71,7 @@ class Rollout:
         return bool(self.workload["kind"] == "DaemonSet")
 
     def play(self, strategy: Strategy) -> Progress:
-        """Changes the cluster."""
+        """Runs the update until it finishes or gets stuck. This changes the snapshot."""
         is_node_by_node = self.is_per_node and strategy != RECREATE and not strategy.surge
         if is_node_by_node and self.tried(RECREATE).finishes:
             strategy = RECREATE  # it ends in the same way, in one step
@@ -77,7 +84,7 @@ class Rollout:
             steps_left -= 1
             leaving = self._leaving(RECREATE if progress.is_cut else strategy, progress.old, new)
             self._remove(leaving, strategy, progress)
-            more = place(
+            added = place(
                 self.pod,
                 self.most_new(strategy, progress) - len(new),
                 self.cluster,
@@ -85,19 +92,22 @@ class Rollout:
                 first=len(new),
                 chances=self.chances,
             )
-            if not more and not leaving:
+            if not added and not leaving:
                 progress.finishes = not progress.old and len(new) >= self.wanted
                 return progress
-            progress.placed += more
+            progress.placed += added
 
     def tried(self, strategy: Strategy) -> Progress:
+        """Like :meth:`play`, but leaves the snapshot unchanged."""
         with self.cluster.trial():
             return self.play(strategy)
 
     def updated(self, progress: Progress) -> int:
+        """Counts the new pods that have a node."""
         return len(self.done) + len(progress.placed)
 
     def running(self, progress: Progress) -> int:
+        """Counts the old and new pods that have a node."""
         return self.updated(progress) + len(list(filter(node_of, progress.old)))
 
     def at_best(self) -> int:
@@ -124,6 +134,7 @@ class Rollout:
         }
 
     def _leaving(self, strategy: Strategy, old: list[JSON], new: Sequence[JSON]) -> list[JSON]:
+        """Returns the old pods that the controller may delete now."""
         if strategy.type != "RollingUpdate":
             return old
         if self.is_per_node:
@@ -136,6 +147,7 @@ class Rollout:
         return self.chances.in_order_of_removal(old)[: max(surplus, 0)]
 
     def _remove(self, leaving: Sequence[JSON], strategy: Strategy, progress: Progress) -> None:
+        """Deletes old pods, and lets waiting pods take what they free."""
         evict(leaving, self.cluster, for_good=True)
         evicted = {id(pod) for pod in leaving}
         progress.old = [pod for pod in progress.old if id(pod) not in evicted]
@@ -150,5 +162,6 @@ class Rollout:
             )
 
     def _lacking(self, pods: Sequence[JSON]) -> set[str] | None:
+        """Returns the nodes of a DaemonSet that have none of these pods. None for a Deployment."""
         nodes = workloads.daemon_nodes(self.workload, self.cluster)
         return nodes and nodes.difference(map(node_of, pods))

@@ -1,4 +1,4 @@
-"""Plays what the controller of StatefulSets does: pods have ordinals, and volumes of their own."""
+"""Simulates the StatefulSet controller, whose pods have ordinals and their own volumes."""
 
 from __future__ import annotations
 
@@ -22,11 +22,12 @@ def ordinals(workload: JSON, wanted: int) -> range:
 
 
 def by_ordinal(pods: Sequence[JSON]) -> dict[int, JSON]:
-    found = {}
+    """Indexes pods by the number that ends their name, or else by their position."""
+    indexed = {}
     for position, pod in enumerate(pods):
         suffix = pod["metadata"]["name"].rpartition("-")[2]
-        found[int(suffix) if suffix.isdecimal() else position] = pod
-    return found
+        indexed[int(suffix) if suffix.isdecimal() else position] = pod
+    return indexed
 
 
 def with_volumes(pod: JSON, workload: JSON, ordinal: int, cluster: ClusterSnapshot) -> JSON:
@@ -39,8 +40,8 @@ def with_volumes(pod: JSON, workload: JSON, ordinal: int, cluster: ClusterSnapsh
             existing[name] = {"name": name, "persistentVolumeClaim": {"claimName": claim}}
     if not existing:
         return pod
-    own = [existing.get(volume.get("name"), volume) for volume in pod["spec"]["volumes"]]
-    return pod | {"spec": pod["spec"] | {"volumes": own}}
+    pod_volumes = [existing.get(volume.get("name"), volume) for volume in pod["spec"]["volumes"]]
+    return pod | {"spec": pod["spec"] | {"volumes": pod_volumes}}
 
 
 class StatefulSet:
@@ -67,6 +68,7 @@ class StatefulSet:
         self.is_cut = False
 
     def play(self, pods: Sequence[JSON], up_to_date: Collection[str]) -> None:
+        """Creates the missing pods, and replaces those whose revision is not in ``up_to_date``."""
         partition = revisions.rolling_update(self._workload).get("partition") or 0
         existing = by_ordinal(pods)
         missing = []
@@ -88,15 +90,19 @@ class StatefulSet:
         self._update()
 
     def _create(self, missing: Iterable[int]) -> None:
+        """Places pods for these ordinals. With OrderedReady, it stops at the first that fails."""
+
         def pod_for(ordinal: int) -> JSON:
             return with_volumes(self._pod, self._workload, ordinal, self._cluster)
 
         for pod, group in itertools.groupby(missing, pod_for):
-            alike = list(group)
-            first = alike[0] - self._ordinals.start
-            placed = place(pod, len(alike), self._cluster, first=first, chances=self._chances)
+            group_ordinals = list(group)
+            first = group_ordinals[0] - self._ordinals.start
+            placed = place(
+                pod, len(group_ordinals), self._cluster, first=first, chances=self._chances
+            )
             self.placed += placed
-            self.pending += alike[len(placed) :]
+            self.pending += group_ordinals[len(placed) :]
             if self.pending and self.is_ordered:
                 del self.pending[1:]
                 return
@@ -117,18 +123,20 @@ class StatefulSet:
 
 
 def _is_stuck(pod: JSON) -> bool:
-    """A pod that is starting on its node is taken to become ready."""
+    """Returns whether the pod will not become ready. One that is still starting is assumed to."""
     if not node_of(pod):
         return True
     return not revisions.is_available(pod) and (phase_of(pod) == "Running" or _backs_off(pod))
 
 
 def _backs_off(pod: JSON) -> bool:
+    """Returns whether a container waits because of an error, such as ImagePullBackOff."""
     reasons = ((state.get("waiting") or {}).get("reason") for state in container_states(pod))
     return any(reason not in (None, "ContainerCreating", "PodInitializing") for reason in reasons)
 
 
 def hang(blocker: JSON, updated: int, *, is_planned: bool) -> Finding:
+    """Explains an OrderedReady update that waits for an old pod which is not ready."""
     namespace, name = key_of(blocker)
     command = f"kubectl -n {namespace} delete pod {name}"
     summary = (
@@ -143,7 +151,10 @@ def hang(blocker: JSON, updated: int, *, is_planned: bool) -> Finding:
 def stall(
     workload: JSON, old: Sequence[JSON], updated: int, cluster: ClusterSnapshot, *, is_planned: bool
 ) -> Finding | None:
-    """For a new pod that finds no node: it is a hang if the ``old`` pods could be replaced."""
+    """Explains an update that waits for a new pod which finds no node.
+
+    Returns None unless there are ``old`` pods, and a replacement would fit once they are gone.
+    """
     if not old:
         return None
     with cluster.trial():
@@ -160,6 +171,7 @@ def stall(
 
 
 def _fits(workload: JSON, ordinal: int, cluster: ClusterSnapshot) -> bool:
+    """Returns whether a new pod with this ordinal would get a node."""
     pod = admission.admit(workloads.new_pod(workload), cluster).pod
     with cluster.trial():
         return bool(place(with_volumes(pod, workload, ordinal, cluster), 1, cluster))

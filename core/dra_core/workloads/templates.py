@@ -28,7 +28,10 @@ _IGNORED: Final = ("kubectl.kubernetes.io/restartedAt", "serviceAccount")
 
 
 def images(pod: JSON) -> set[str]:
-    """Returns names and tags, which webhooks rarely change. In a snapshot, there are none."""
+    """Returns the names and tags of a pod's images, which webhooks rarely change.
+
+    The pods in a snapshot have none.
+    """
     names = (container.get("image") for container in containers_of(pod))
     return {name.rpartition("/")[2].partition("@")[0] for name in names if name}
 
@@ -54,6 +57,7 @@ def digest_of(value: object) -> str:
 
 
 def _essence(value: Any, name: str = "") -> Any:
+    """Normalizes a template: drops defaults and empty values, and converts amounts to numbers."""
     if isinstance(value, list):
         return [_essence(item) for item in value]
     if not isinstance(value, dict):
@@ -71,7 +75,7 @@ def _essence(value: Any, name: str = "") -> Any:
 
 
 def _is_within(part: Any, whole: Any) -> bool:
-    """Admission adds fields and items to what the template has."""
+    """Returns whether ``whole`` contains ``part``. Admission may have added fields and items."""
     if isinstance(part, dict) and isinstance(whole, dict):
         return all(_is_within(item, whole.get(key)) for key, item in part.items())
     if isinstance(part, list) and isinstance(whole, list) and isinstance(part[0], dict):

@@ -1,4 +1,8 @@
-"""What a real cluster leaves to chance, and the ways in which a simulation decides it."""
+"""Decides what a real cluster leaves to chance, such as the choice among similar nodes.
+
+A simulation gives its answer with ``LIKELY``, and repeats the run with ``OTHERS`` to see whether
+the result depends on chance.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,10 @@ class NodeChoice(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Chances:
-    """``topic`` and ``text`` make the caveat for a verdict that differs with these chances."""
+    """One way of deciding everything that is left to chance.
+
+    ``topic`` and ``text`` form the caveat if the result differs from the likely one.
+    """
 
     topic: str = ""
     text: str = ""
@@ -38,26 +45,32 @@ class Chances:
     rivals_win: bool = True
 
     def node(self, scores: Mapping[str, int], pod_name: str) -> str:
+        """Chooses a pod's node, given the score of each node on which it fits."""
         best = max(scores, key=scores.__getitem__)
         if self.choice is NodeChoice.BEST:
             return best
-        near = [name for name, score in scores.items() if scores[best] - score < MAX_SCORE]
-        return self._ordered(near, pod_name)[0]
+        near_best = [name for name, score in scores.items() if scores[best] - score < MAX_SCORE]
+        return self._ordered(near_best, pod_name)[0]
 
     def in_order_of_removal(self, pods: Sequence[JSON]) -> list[JSON]:
-        """A ReplicaSet first removes pods that do not run, then those that share a node.
+        """Sorts pods in the order in which a ReplicaSet would delete them.
 
-        Then come the newest, but among pods of a similar age it chooses at random.
+        First come pods that do not run, then those that share a node, and then the newest. Among
+        pods of a similar age, a ReplicaSet chooses at random.
         """
-        beside = Counter(map(node_of, pods))
+        pods_per_node = Counter(map(node_of, pods))
         ordered = sorted(pods, key=created_at, reverse=True)
         if self.choice is not NodeChoice.BEST:
-            ranks = {name: rank for rank, name in enumerate(self._ordered(list(beside), ""))}
+            ranks = {name: rank for rank, name in enumerate(self._ordered(list(pods_per_node), ""))}
             ordered.sort(key=lambda pod: ranks[node_of(pod)])
-        ordered.sort(key=lambda pod: (bool(node_of(pod)), is_available(pod), -beside[node_of(pod)]))
+        ordered.sort(
+            key=lambda pod: (bool(node_of(pod)), is_available(pod), -pods_per_node[node_of(pod)])
+        )
         return ordered
 
     def _ordered(self, nodes: Sequence[str], salt: str) -> list[str]:
+        """Sorts node names as ``choice`` says. The random order is fixed by seed and salt."""
+
         def lot(node: str) -> bytes:
             return hashlib.sha256(repr((self.seed, salt, node)).encode()).digest()
 
@@ -69,7 +82,8 @@ class Chances:
 _NODES: Final = "which of several suitable nodes get or lose pods"
 _ORDER: Final = "which of the new pods reach the scheduler first"
 LIKELY: Final = Chances()
-#: The most telling come first, since a large cluster leaves time for only some.
+#: The alternatives most likely to change a result come first, since a large cluster leaves time for
+#: only some.
 OTHERS: Final = (
     Chances("node-choice", _NODES, NodeChoice.LAST_NAME),
     Chances("order", _ORDER, is_reversed=True),

@@ -1,4 +1,4 @@
-"""Tells to which nodes the PersistentVolumeClaims of a pod tie it."""
+"""Finds the nodes to which a pod is restricted by its PersistentVolumeClaims."""
 
 from __future__ import annotations
 
@@ -22,24 +22,26 @@ _TOPOLOGY_LABELS: Final = ("topology.kubernetes.io/zone", "topology.kubernetes.i
 
 @dataclass(slots=True)
 class PodVolumes:
+    """How a pod's PersistentVolumeClaims restrict its scheduling."""
+
     #: The names of bound claims, with the nodes that can reach their volumes.
     selectors: list[tuple[str, NodeSelector]] = field(default_factory=list)
     #: What keeps the pod off all nodes.
     obstacles: list[Finding] = field(default_factory=list)
     #: The claims that are not bound, or were not read.
     unknown: list[str] = field(default_factory=list)
-    #: Whether one of them is ReadWriteOncePod.
+    #: Whether any of the pod's claims is ReadWriteOncePod.
     is_exclusive: bool = False
 
 
 def of_pod(pod: JSON, cluster: ClusterSnapshot) -> PodVolumes:
-    found = PodVolumes()
+    pod_volumes = PodVolumes()
     for volume in pod["spec"].get("volumes") or ():
         if volume.get("ephemeral") is not None:
-            found.unknown.append(volume["name"])
+            pod_volumes.unknown.append(volume["name"])
         elif source := volume.get("persistentVolumeClaim"):
-            _add_claim(found, source["claimName"], pod, cluster)
-    return found
+            _add_claim(pod_volumes, source["claimName"], pod, cluster)
+    return pod_volumes
 
 
 def _add_claim(found: PodVolumes, name: str, pod: JSON, cluster: ClusterSnapshot) -> None:
@@ -62,14 +64,15 @@ def _add_claim(found: PodVolumes, name: str, pod: JSON, cluster: ClusterSnapshot
 
 
 def _problem(claim: JSON, cluster: ClusterSnapshot) -> str:
+    """Returns why a new pod cannot use an existing claim, or ""."""
     if is_deleting(claim):
         return "is being deleted; the pod needs a new one"
     if status_of(claim).get("phase") == "Lost":
         return "has lost its volume; the pod needs a new one"
     if "ReadWriteOncePod" in _access_modes(claim):
         for pod in cluster.fleet().pods:
-            is_beside = namespace_of(pod) == namespace_of(claim)
-            if is_beside and claim["metadata"]["name"] in volume_claims(pod):
+            same_namespace = namespace_of(pod) == namespace_of(claim)
+            if same_namespace and claim["metadata"]["name"] in volume_claims(pod):
                 return f"is ReadWriteOncePod, and pod {pod['metadata']['name']} uses it"
     return ""
 
@@ -86,13 +89,14 @@ def _volume_of(claim: JSON, cluster: ClusterSnapshot) -> JSON | None:
 
 
 def _selectors(volume: JSON) -> Iterator[NodeSelector]:
+    """Yields the selectors that a node must all match to reach the volume."""
     if required := (volume["spec"].get("nodeAffinity") or {}).get("required"):
         yield model_codecs.NODE_SELECTOR.read(required, "spec.nodeAffinity.required")
     for key in _TOPOLOGY_LABELS:
         if value := labels_of(volume).get(key):
-            inside = [{"key": key, "operator": "In", "values": value.split("__")}]
+            in_zone = [{"key": key, "operator": "In", "values": value.split("__")}]
             unlabelled = [{"key": label, "operator": "DoesNotExist"} for label in _TOPOLOGY_LABELS]
-            terms = [{"matchExpressions": inside}, {"matchExpressions": unlabelled}]
+            terms = [{"matchExpressions": in_zone}, {"matchExpressions": unlabelled}]
             yield model_codecs.NODE_SELECTOR.read({"nodeSelectorTerms": terms}, "metadata.labels")
 
 
@@ -105,14 +109,14 @@ def attached_twice(pods: Sequence[JSON], cluster: ClusterSnapshot) -> list[str]:
     for pod in filter(node_of, pods):
         for name in volume_claims(pod):
             nodes.setdefault((namespace_of(pod), name), set()).add(node_of(pod))
-    found = []
+    names = []
     for (namespace, name), used_on in nodes.items():
         claim = cluster.find(CLAIM, namespace, name) or {}
         if len(used_on) > 1 and _access_modes(claim) == ["ReadWriteOnce"]:
             volume = _volume_of(claim, cluster)
             if volume and "csi" in volume["spec"]:
-                found.append(name)
-    return found
+                names.append(name)
+    return names
 
 
 def reduced(item: JSON) -> JSON:

@@ -1,4 +1,4 @@
-"""Pods and the workloads that make them, and what of them matters for devices."""
+"""Reads workloads: their pod templates, replicas and pods. Also reduces them for snapshots."""
 
 from __future__ import annotations
 
@@ -83,12 +83,13 @@ def title(item: JSON) -> str:
 
 
 def _spec(workload: JSON) -> JSON:
+    """Returns the spec that has the pod template. For a CronJob, that is its Job's."""
     spec: JSON = workload["spec"]
     return spec["jobTemplate"]["spec"] if workload["kind"] == "CronJob" else spec
 
 
 def template_of(workload: JSON) -> JSON:
-    """A pod is its own template."""
+    """Returns the workload's pod template. A pod is its own template."""
     return workload if workload["kind"] == "Pod" else _spec(workload)["template"]
 
 
@@ -119,16 +120,17 @@ def daemon_nodes(workload: JSON, cluster: ClusterSnapshot) -> set[str] | None:
     """
     if workload["kind"] != "DaemonSet":
         return None
-    pod, fleet, found = new_pod(workload), cluster.fleet(), set()
+    pod, fleet, node_names = new_pod(workload), cluster.fleet(), set()
     for name, node in fleet.nodes.items():
         with contextlib.suppress(Unschedulable):
             if fleet.known:
                 check_node(pod, node, Counter(), needs=Counter())
-            found.add(name)
-    return found
+            node_names.add(name)
+    return node_names
 
 
 def wanted(workload: JSON, cluster: ClusterSnapshot) -> int:
+    """Returns how many pods the workload wants. A DaemonSet wants one on each of its nodes."""
     nodes = daemon_nodes(workload, cluster)
     return replicas(workload) if nodes is None else len(nodes)
 
@@ -138,8 +140,8 @@ def left_to_run(job: JSON, parallelism: int) -> int:
     if has_condition(job, "Complete") or has_condition(job, "Failed"):
         return 0
     if completions := job["spec"].get("completions"):
-        left = int(completions - (status_of(job).get("succeeded") or 0))
-        return max(min(parallelism, left), 0)
+        remaining = int(completions - (status_of(job).get("succeeded") or 0))
+        return max(min(parallelism, remaining), 0)
     return parallelism
 
 
@@ -205,6 +207,7 @@ def _daemon_tolerations(spec: JSON) -> list[JSON]:
 
 
 def belongs(pod: JSON, workload: JSON) -> bool:
+    """Returns whether the pod is one of the workload's, by its owner or else by its labels."""
     name = workload["metadata"]["name"]
     kind = workload["kind"]
     if namespace_of(pod) != namespace_of(workload):
@@ -242,15 +245,17 @@ def siblings(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     owner = owner_of(pod)
     if owner is None:
         return [pod]
-    found = [
+    same_owner = [
         other
         for other in _pods_in(namespace_of(pod), cluster)
         if owner_of(other) == owner and not is_deleting(other)
     ]
     if owner[0] not in KINDS:
         claims = pod["spec"].get("resourceClaims")
-        found = [other for other in found if other["spec"].get("resourceClaims") == claims]
-    return found or [pod]
+        same_owner = [
+            other for other in same_owner if other["spec"].get("resourceClaims") == claims
+        ]
+    return same_owner or [pod]
 
 
 def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str, str, str], JSON]:
@@ -260,23 +265,31 @@ def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str,
     """
     unscheduled = [pod for pod in pods if is_pending(pod) and not node_of(pod)]
     waiting = {owner_of(pod): pod for pod in sorted(unscheduled, key=created_at)}
-    found = {}
+    updating = {}
     for other in cluster.objects.get("Pod", {}).values() if any(waiting) else ():
         owner = owner_of(other)
         if owner is None or owner not in waiting:
             continue
         differs = revisions.revision(other) != revisions.revision(waiting[owner])
-        is_known_set = owner[0] == "StatefulSet" and cluster.find(*owner)
-        if is_known_set or (owner[0] in revisions.STRATEGY and differs):
-            found[owner] = waiting[owner]
-    return found
+        is_stateful_set = owner[0] == "StatefulSet" and cluster.find(*owner)
+        if is_stateful_set or (owner[0] in revisions.STRATEGY and differs):
+            updating[owner] = waiting[owner]
+    return updating
 
 
 def without_new_pods(cluster: ClusterSnapshot) -> list[JSON]:
     """Returns the workloads with devices whose update may lack pods, as under a full quota."""
-    every = (item for kind in revisions.STRATEGY for item in cluster.objects.get(kind, {}).values())
-    stored = (item for item in every if item["metadata"].get("uid"))
-    return [item for item in stored if uses_devices(new_pod(item)) and not _is_rolled_out(item)]
+    candidates = (
+        workload
+        for kind in revisions.STRATEGY
+        for workload in cluster.objects.get(kind, {}).values()
+    )
+    stored = (workload for workload in candidates if workload["metadata"].get("uid"))
+    return [
+        workload
+        for workload in stored
+        if uses_devices(new_pod(workload)) and not _is_rolled_out(workload)
+    ]
 
 
 def _is_rolled_out(workload: JSON) -> bool:
@@ -288,7 +301,10 @@ def _is_rolled_out(workload: JSON) -> bool:
 
 
 def owner_of(pod: JSON) -> tuple[str, str, str] | None:
-    """Returns kind, namespace and name of a pod's workload. A ReplicaSet is a Deployment's."""
+    """Returns kind, namespace and name of a pod's workload, or None if it has no owner.
+
+    A ReplicaSet is assumed to belong to a Deployment.
+    """
     for owner in pod["metadata"].get("ownerReferences") or []:
         if owner["kind"] == "ReplicaSet":
             return (
@@ -336,15 +352,16 @@ def uses_devices(pod: JSON) -> bool:
 
 
 def only(data: JSON | None, names: Iterable[str]) -> JSON:
+    """Returns a copy of ``data`` with only the keys in ``names``."""
     return {name: data[name] for name in names if data and name in data}
 
 
 def reduced_metadata(item: JSON) -> JSON:
     """Returns the metadata without annotations. Of ``managedFields``, only the times stay."""
-    found = only(item.get("metadata"), _METADATA)
+    metadata = only(item.get("metadata"), _METADATA)
     if writes := (item.get("metadata") or {}).get("managedFields"):
-        found["managedFields"] = [only(entry, ("manager", "time")) for entry in writes]
-    return found
+        metadata["managedFields"] = [only(entry, ("manager", "time")) for entry in writes]
+    return metadata
 
 
 def reduced_pod(pod: JSON) -> JSON:
@@ -360,8 +377,8 @@ def reduced_pod(pod: JSON) -> JSON:
         spec[name] = [only(container, fields) for container in pod["spec"][name] or []]
     for name in status_of(pod).keys() & {"containerStatuses", "initContainerStatuses"}:
         status[name] = list(filter(None, map(_container_status, pod["status"][name] or [])))
-    found = only(pod, ("apiVersion", "kind")) | {"metadata": only(pod.get("metadata"), _METADATA)}
-    return found | {"spec": spec} | ({"status": status} if status else {})
+    header = only(pod, ("apiVersion", "kind")) | {"metadata": only(pod.get("metadata"), _METADATA)}
+    return header | {"spec": spec} | ({"status": status} if status else {})
 
 
 def _reduced_volume(volume: JSON) -> JSON:
@@ -374,18 +391,19 @@ def _reduced_volume(volume: JSON) -> JSON:
 
 def _container_status(status: JSON) -> JSON:
     """Returns the health of a container's devices, and why the container waits."""
-    found = only(status, ["allocatedResourcesStatus"])
+    reduced = only(status, ["allocatedResourcesStatus"])
     if waiting := only(status.get("state"), ["waiting"]):
-        found["state"] = waiting
+        reduced["state"] = waiting
     if exited := only((status.get("state") or {}).get("terminated"), ["exitCode"]):
-        found["state"] = {"terminated": exited}
+        reduced["state"] = {"terminated": exited}
     if failure := container_failure({"status": {"containerStatuses": [status]}})[1]:
         key = "lastState" if waiting else "state"
-        found[key] = {"terminated": only(failure, ("reason", "message", "exitCode"))}
-    return found and only(status, ["name"]) | found
+        reduced[key] = {"terminated": only(failure, ("reason", "message", "exitCode"))}
+    return reduced and only(status, ["name"]) | reduced
 
 
 def reduced_workload(workload: JSON) -> JSON:
+    """Returns the fields of a workload that a snapshot keeps."""
     inner = only(_spec(workload), _OF_WORKLOAD)
     if claims := workload["spec"].get("volumeClaimTemplates"):
         inner["volumeClaimTemplates"] = [
@@ -393,9 +411,9 @@ def reduced_workload(workload: JSON) -> JSON:
         ]
     inner["template"] = reduced_pod(_spec(workload)["template"])
     spec = {"jobTemplate": {"spec": inner}} if workload["kind"] == "CronJob" else inner
-    found = only(workload, ("apiVersion", "kind")) | {"spec": spec}
+    reduced = only(workload, ("apiVersion", "kind")) | {"spec": spec}
     if workload["kind"] != "CronJob":
-        found[templates.DIGEST] = templates.digest(workload)
+        reduced[templates.DIGEST] = templates.digest(workload)
     metadata = only(workload["metadata"], _METADATA)
     status = only(workload.get("status"), _WORKLOAD_STATUS)
-    return found | {"metadata": metadata, "status": status}
+    return reduced | {"metadata": metadata, "status": status}

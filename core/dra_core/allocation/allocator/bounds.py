@@ -1,7 +1,7 @@
 """Proves by counting that the remaining requests cannot be satisfied.
 
-Each test is a necessary condition, so it never rules out a solution. Sets of devices are integers
-with one bit for each place.
+Each test is a necessary condition, so it never rules out a solution. Sets of devices are bit masks,
+with one bit for each position. :mod:`offers` defines demand, offer, position, rule and budget.
 """
 
 from __future__ import annotations
@@ -16,29 +16,34 @@ from dra_core.allocation.allocator.partial_allocation import Chosen
 
 @dataclass(slots=True, eq=False)
 class Need:
-    """``count`` more devices for a request or subrequest, and those that could be added now."""
+    """A request that needs ``count`` more devices. ``offers`` are those that it could get now."""
 
     wish: Wish
     count: int
     offers: list[Offer]
 
     def values(self, rule: Rule) -> Iterator[tuple[Offer, frozenset[Hashable]]]:
-        position = self.wish.rules.index(rule)
+        """Yields each offer with its values of the constraint's attribute."""
+        rule_index = self.wish.rules.index(rule)
         for offer in self.offers:
-            values = offer.values[position]
+            values = offer.values[rule_index]
             assert isinstance(values, frozenset)  # noqa: S101 - for the type checker
             yield offer, values
 
     def by_value(self, rule: Rule) -> dict[Hashable, int]:
-        found: dict[Hashable, int] = defaultdict(int)
+        """Returns the set of devices that have each value of the constraint's attribute."""
+        masks: dict[Hashable, int] = defaultdict(int)
         for offer, values in self.values(rule):
             for value in values:
-                found[value] |= 1 << offer.place
-        return found
+                masks[value] |= 1 << offer.place
+        return masks
 
 
 def _merged(needs: Sequence[Need]) -> Need | None:
-    """Returns the least that a request needs, if the same constraints bind all its alternatives."""
+    """Merges the alternatives of a request into one need that is no harder than any of them.
+
+    Returns None if different constraints apply to them.
+    """
     first = needs[0]
     if len(needs) == 1:
         return first
@@ -49,13 +54,16 @@ def _merged(needs: Sequence[Need]) -> Need | None:
 
 
 def can_fit(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
-    """Returns False if no choice of an alternative for each request has enough devices."""
+    """Returns False if the devices cannot suffice, whichever alternatives are chosen.
+
+    True only means that counting does not rule out a solution.
+    """
     possible = []
     for needs in requests:
-        left = [n for n in needs if len(needs) == 1 or can_fit([[n]], chosen)]
-        if not left or len(left[0].offers) < left[0].count:
+        viable = [n for n in needs if len(needs) == 1 or can_fit([[n]], chosen)]
+        if not viable or len(viable[0].offers) < viable[0].count:
             return False
-        possible.append(left)
+        possible.append(viable)
     groups: dict[Rule, list[Need]] = defaultdict(list)
     for need in filter(None, map(_merged, possible)):
         for rule in need.wish.rules:
@@ -69,11 +77,15 @@ def can_fit(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
 
 
 def _is_exclusive(need: Need) -> bool:
+    """Returns whether a device that this request gets is unavailable to other requests."""
     return not need.wish.admin and not any(offer.shared for offer in need.offers)
 
 
 def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
-    """Drops the devices whose value of the constraint's attribute too few others have."""
+    """Returns whether the constraint can still be satisfied.
+
+    For ``matchAttribute``, it also drops the offers whose value too few devices have.
+    """
     values = [need.by_value(rule) for need in needs]
     if rule.distinct:
         numbers = {value: n for n, value in enumerate({v for found in values for v in found})}
@@ -98,7 +110,10 @@ def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
 
 
 def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
-    """Counts by value how many equal groups there are, such as pairs of a GPU and a NIC."""
+    """Returns whether there are enough devices for all equal groups of matched requests.
+
+    For example, four pairs of a GPU and a NIC need room for four pairs, summed over all values.
+    """
     shapes: Counter[frozenset[tuple[frozenset[tuple[Hashable, int]], int]]] = Counter()
     counted: set[tuple[str, Need]] = set()
     for rule, needs in groups.items():
@@ -120,7 +135,7 @@ def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
 
 
 def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
-    """Compares the least that the requests consume of each counter or capacity with what is left.
+    """Returns whether the remaining counters and capacities cover the least that is needed.
 
     Those of the same name are added up, over all counter sets or devices.
     """
@@ -131,23 +146,23 @@ def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool
         for need in needs:
             amounts: dict[Hashable, list[int]] = defaultdict(list)
             for offer in need.offers:
-                own: Counter[Hashable] = Counter()
+                consumed: Counter[Hashable] = Counter()
                 for budget, amount in offer.amounts if offer.shared else offer.counters:
-                    own[offer.shared, budget[2]] += amount
+                    consumed[offer.shared, budget[2]] += amount
                     budgets[offer.shared, budget[2]].add(budget)
-                for name, amount in own.items():
+                for name, amount in consumed.items():
                     amounts[name].append(amount)
             sums: Counter[Hashable] = Counter()
-            for name, found in amounts.items():
-                without = len(need.offers) - len(found)
-                sums[name] = sum(sorted(found)[: max(need.count - without, 0)])
+            for name, offer_amounts in amounts.items():
+                not_consuming = len(need.offers) - len(offer_amounts)
+                sums[name] = sum(sorted(offer_amounts)[: max(need.count - not_consuming, 0)])
             least = sums if least is None else least & sums
         total.update(least)
     return all(amount <= sum(map(chosen.left, budgets[name])) for name, amount in total.items())
 
 
 def _each_has_own(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
-    """Assigns devices to requests, each device to as many as it has room for."""
+    """Returns whether all requests can get devices without any device being overbooked."""
     wanted = []
     shares: dict[int, list[Offer]] = defaultdict(list)
     for needs in requests:
@@ -158,7 +173,9 @@ def _each_has_own(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
         for offer in offers:
             if offer.shared:
                 shares[offer.place].append(offer)
-    return _can_match(wanted, {place: _room(found, chosen) for place, found in shares.items()})
+    return _can_match(
+        wanted, {place: _room(device_shares, chosen) for place, device_shares in shares.items()}
+    )
 
 
 def _room(offers: Sequence[Offer], chosen: Chosen) -> int:
@@ -168,28 +185,32 @@ def _room(offers: Sequence[Offer], chosen: Chosen) -> int:
         for budget, amount in offer.amounts:
             amounts[budget].append(amount)
     room = len(offers)
-    for budget, found in amounts.items():
-        found.sort()
-        while sum(found[:room]) > chosen.left(budget) and room:
+    for budget, share_amounts in amounts.items():
+        share_amounts.sort()
+        while sum(share_amounts[:room]) > chosen.left(budget) and room:
             room -= 1
     return room
 
 
 def _can_match(wanted: Sequence[tuple[int, Sequence[int]]], room: dict[int, int]) -> bool:
-    """Returns whether each entry can have ``count`` of its places, by augmenting paths."""
+    """Returns whether a bipartite matching exists, using augmenting paths.
+
+    Each entry of ``wanted`` needs a number of its candidates. ``room`` says how many entries a
+    candidate can serve, by default one.
+    """
     owners: dict[int, list[int]] = defaultdict(list)
 
     def extend(entry: int, visited: set[int]) -> bool:
-        places = [p for p in wanted[entry][1] if p not in visited and entry not in owners[p]]
-        for place in places:
-            if len(owners[place]) < room.get(place, 1):
-                owners[place].append(entry)
+        candidates = [p for p in wanted[entry][1] if p not in visited and entry not in owners[p]]
+        for candidate in candidates:
+            if len(owners[candidate]) < room.get(candidate, 1):
+                owners[candidate].append(entry)
                 return True
-        visited.update(places)
-        for place in places:
-            for position, other in enumerate(owners[place]):
+        visited.update(candidates)
+        for candidate in candidates:
+            for slot, other in enumerate(owners[candidate]):
                 if extend(other, visited):
-                    owners[place][position] = entry
+                    owners[candidate][slot] = entry
                     return True
         return False
 

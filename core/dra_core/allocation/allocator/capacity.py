@@ -19,6 +19,7 @@ _INT64_MAX: Final = 2**63 - 1
 
 
 def wanted(request: ExactRequest) -> Mapping[str, Quantity]:
+    """Returns the amounts that the request asks for, by capacity name."""
     return request.capacity.requests if request.capacity else {}
 
 
@@ -34,27 +35,28 @@ def consumption(
     """
     amounts = wanted(request)
     return {
-        name: _consumed(amounts.get(name), found, fractions)
-        for name, found in device.capacity.items()
+        name: _consumed(amounts.get(name), capacity, fractions)
+        for name, capacity in device.capacity.items()
     }
 
 
 def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Quantity | None:
+    """Applies the requestPolicy to an amount. Returns None if the policy forbids the result."""
     policy = capacity.request_policy or _NO_POLICY
-    allowed = policy.valid_range
+    valid_range = policy.valid_range
     if amount is None:
-        found = policy.default or capacity.value
-    elif allowed is not None and allowed.minimum is not None:
-        found = _rounded(amount, allowed.minimum, allowed, fractions)
+        consumed = policy.default or capacity.value
+    elif valid_range is not None and valid_range.minimum is not None:
+        consumed = _rounded(amount, valid_range.minimum, valid_range, fractions)
     else:
-        found = next((value for value in policy.valid_values if not value < amount), amount)
-    if found.sign() < 0:
-        raise Aborted(f"capacity value {found} is negative")
-    if found is policy.default or (found is amount and found == policy.default):
-        return found
-    if allowed is not None:
-        return found if _is_in_range(found, allowed, fractions) else None
-    return found if not policy.valid_values or found in policy.valid_values else None
+        consumed = next((value for value in policy.valid_values if not value < amount), amount)
+    if consumed.sign() < 0:
+        raise Aborted(f"capacity value {consumed} is negative")
+    if consumed is policy.default or (consumed is amount and consumed == policy.default):
+        return consumed
+    if valid_range is not None:
+        return consumed if _is_in_range(consumed, valid_range, fractions) else None
+    return consumed if not policy.valid_values or consumed in policy.valid_values else None
 
 
 def _rounded(amount: Quantity, low: Quantity, allowed: RequestRange, fractions: bool) -> Quantity:
@@ -64,15 +66,15 @@ def _rounded(amount: Quantity, low: Quantity, allowed: RequestRange, fractions: 
     if allowed.step is None:
         return amount
     milli = fractions and _counts_thousandths(allowed)
-    number = Quantity.milli_value if milli else Quantity.value
-    start, step = number(low), number(allowed.step)
+    to_integer = Quantity.milli_value if milli else Quantity.value
+    start, step = to_integer(low), to_integer(allowed.step)
     fits = _is_in_thousandths(amount) if milli else not Quantity.whole(_INT64_MAX) < amount
     if fits and step:
-        found = start - (start - number(amount)) // step * step
-        if found <= _INT64_MAX and milli and found % 1000:
-            return Quantity.of_milli(found, allowed.step.format)
-        if found <= _INT64_MAX:
-            return Quantity.whole(found // 1000 if milli else found, allowed.step.format)
+        rounded = start - (start - to_integer(amount)) // step * step
+        if rounded <= _INT64_MAX and milli and rounded % 1000:
+            return Quantity.of_milli(rounded, allowed.step.format)
+        if rounded <= _INT64_MAX:
+            return Quantity.whole(rounded // 1000 if milli else rounded, allowed.step.format)
     raise Aborted(
         f"capacity request {amount} cannot be represented in steps of {allowed.step} from {low}"
     )
@@ -86,11 +88,14 @@ def _is_in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> bo
     milli = fractions and _counts_thousandths(allowed)
     if milli and not _is_in_thousandths(amount):
         return False
-    number = Quantity.milli_value if milli else Quantity.value
-    return not (number(amount) - number(allowed.minimum or _NONE)) % (number(allowed.step) or 1)
+    to_integer = Quantity.milli_value if milli else Quantity.value
+    return not (to_integer(amount) - to_integer(allowed.minimum or _NONE)) % (
+        to_integer(allowed.step) or 1
+    )
 
 
 def _counts_thousandths(allowed: RequestRange) -> bool:
+    """Returns whether the range has a positive step, and all its values are whole thousandths."""
     limits = filter(None, (allowed.minimum, allowed.maximum, allowed.step))
     return all(map(_is_in_thousandths, limits)) and (allowed.step or _NONE).sign() > 0
 
@@ -118,13 +123,13 @@ def qualified(request: ExactRequest, device: Device, driver: str) -> ExactReques
 
 
 def name_in(known: Container[str], name: str, driver: str) -> str:
-    """Returns ``name`` in the form that ``known`` has: with or without the driver's domain."""
+    """Returns ``name`` as ``known`` spells it: with or without the driver's domain."""
     short = name.removeprefix(f"{driver}/")
     return next((form for form in (name, short, f"{driver}/{short}") if form in known), name)
 
 
 def without_policies(device: Device) -> Device:
-    capacities = {name: Capacity(item.value) for name, item in device.capacity.items()}
+    capacities = {name: Capacity(capacity.value) for name, capacity in device.capacity.items()}
     return replace(device, capacity=capacities)
 
 
@@ -173,6 +178,7 @@ def total_refusals(
 
 
 def _fits_in_fractions(amount: Quantity | None, capacity: Capacity) -> bool:
+    """Returns whether the policy would allow the amount with DRAFractionalCapacityRange."""
     try:
         return _consumed(amount, capacity, True) is not None
     except Aborted:
@@ -180,13 +186,14 @@ def _fits_in_fractions(amount: Quantity | None, capacity: Capacity) -> bool:
 
 
 def _missing(name: str, device: Device) -> Reason:
+    """Builds the reason for a capacity that the device lacks, and suggests a similar name."""
     identifier = name.rpartition("/")[2]
-    near = [known for known in device.capacity if known.rpartition("/")[2] == identifier]
-    near = near or difflib.get_close_matches(name, device.capacity, 1)
+    similar = [other for other in device.capacity if other.rpartition("/")[2] == identifier]
+    similar = similar or difflib.get_close_matches(name, device.capacity, 1)
     hint = f"the device has {', '.join(sorted(device.capacity)) or 'none'}"
-    if near:
-        hint = f"did you mean {near[0]}?"
-    facts = {"capacity": name} | ({"similar": near[0]} if near else {})
+    if similar:
+        hint = f"did you mean {similar[0]}?"
+    facts = {"capacity": name} | ({"similar": similar[0]} if similar else {})
     text = f"no capacity {name}; {hint}"
     return Reason(Code.CAPACITY_MISSING, "without the capacity requested", text, facts=facts)
 
@@ -202,17 +209,17 @@ def largest(capacity: Capacity) -> Quantity:
 
 def _possible(capacity: Capacity, consumed: int) -> Quantity:
     """Returns the largest amount that the requestPolicy allows and that is still free, or 0."""
-    left = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
+    free = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
     policy = capacity.request_policy or _NO_POLICY
     if policy.valid_values:
-        return max((v for v in policy.valid_values if not left < v), default=_NONE)
+        return max((v for v in policy.valid_values if not free < v), default=_NONE)
     if policy.valid_range is None:
-        return left
-    low, step = policy.valid_range.minimum or _NONE, policy.valid_range.step
-    left = min(left, policy.valid_range.maximum or left)
-    if left < low or step is None:
-        return _NONE if left < low else left
-    return of_nanos(left.nanos - (left.nanos - low.nanos) % step.nanos, capacity.value)
+        return free
+    minimum, step = policy.valid_range.minimum or _NONE, policy.valid_range.step
+    free = min(free, policy.valid_range.maximum or free)
+    if free < minimum or step is None:
+        return _NONE if free < minimum else free
+    return of_nanos(free.nanos - (free.nanos - minimum.nanos) % step.nanos, capacity.value)
 
 
 def left_refusals(
@@ -226,19 +233,19 @@ def left_refusals(
         total, used = device.capacity[name].value, consumed.get(name, 0)
         if amount is None or total < amount or used + amount.nanos <= total.nanos:
             continue
-        left = of_nanos(max(total.nanos - used, 0), total)
+        free = of_nanos(max(total.nanos - used, 0), total)
         asked = amount if name in wanted(request) else f"{amount} by default"
         yield Reason(
             Code.CAPACITY_LEFT,
             "without enough capacity left",
-            f"{name}: {left} of {total} left, requested {asked}; used by",
+            f"{name}: {free} of {total} left, requested {asked}; used by",
             facts={
                 "capacity": name,
-                "available": str(left),
+                "available": str(free),
                 "requested": str(amount),
                 "possible": str(_possible(device.capacity[name], used)),
             },
-            distance=_ratio(amount, left),
+            distance=_ratio(amount, free),
         )
 
 

@@ -27,12 +27,12 @@ def _total(consumptions: Sequence[CounterConsumption]) -> Counters:
     return total
 
 
-#: For the devices of published slices, which never change.
+#: A cached `_total`, for the devices of published slices, which never change.
 shared_total = once_for_each(_total)
 
 
 class PoolCounters:
-    """What is ``left`` of a pool's counters beside ``consumers``, its devices in use."""
+    """Tracks what is ``left`` of a pool's counters. ``consumers`` are its devices in use."""
 
     def __init__(self, counter_sets: Iterable[CounterSet], consumers: Sequence[Device]) -> None:
         self.consumers = consumers
@@ -50,10 +50,10 @@ class PoolCounters:
 
         As in kube-scheduler, an overcommitted counter counts even if the device does not use it.
         """
-        short = [key for key, amount in needed.items() if self.left.get(key, amount) < amount]
+        exhausted = [key for key, amount in needed.items() if self.left.get(key, amount) < amount]
         if self._overcommitted:
-            short += [key for key in self._overcommitted if key not in needed]
-        return min(short, key=self._positions.__getitem__, default=None)
+            exhausted += [key for key in self._overcommitted if key not in needed]
+        return min(exhausted, key=self._positions.__getitem__, default=None)
 
     def consumers_of(self, counter_set: str, counter: str = "") -> list[Device]:
         """Returns the devices in use that consume the counter, or any of its set."""
@@ -77,15 +77,15 @@ def incompatible(device: Device, others: Iterable[Device]) -> str | None:
     consumers = list(others)
     for consumed in device.consumes_counters:
         groups = [
-            frozenset(item.compatibility_groups)
+            frozenset(consumption.compatibility_groups)
             for other in consumers
-            for item in other.consumes_counters
-            if item.counter_set == consumed.counter_set
+            for consumption in other.consumes_counters
+            if consumption.counter_set == consumed.counter_set
         ]
         if not groups:
             continue
-        own = frozenset(consumed.compatibility_groups)
+        device_groups = frozenset(consumed.compatibility_groups)
         common = groups[0] and frozenset.intersection(*filter(None, groups))
-        if not (own & common if groups[0] else not own):
+        if not (device_groups & common if groups[0] else not device_groups):
             return consumed.counter_set
     return None

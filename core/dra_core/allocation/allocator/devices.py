@@ -34,7 +34,7 @@ from dra_core.wire.decode_cache import once_for_each
 
 __all__ = ["Devices", "PoolId", "PublishedDevice", "PublishedPool"]
 
-#: For the many devices that are not shared; never changed.
+#: The consumed capacity of any device that is not shared. It must not be modified.
 _NOTHING: Final[Counter[str]] = Counter()
 
 
@@ -82,16 +82,16 @@ class Devices:
         If the slice is invalid, forgets its earlier version and raises InvalidObject.
         """
         name = item["metadata"]["name"]
-        before = self._pool_of_slice.pop(name, None)
-        if before is not None:
-            slices = self._slices[before]
+        old_pool = self._pool_of_slice.pop(name, None)
+        if old_pool is not None:
+            slices = self._slices[old_pool]
             node = slices.pop(name).spec.node_name or ""
-            self._forget(before)
+            self._forget(old_pool)
             if not slices:
-                del self._slices[before]
-                self._with_counters.discard(before)
+                del self._slices[old_pool]
+                self._with_counters.discard(old_pool)
             if all((other.spec.node_name or "") != node for other in slices.values()):
-                self._node_pools[node].remove(before)
+                self._node_pools[node].remove(old_pool)
                 if not self._node_pools[node]:
                     del self._node_pools[node]
         if kind == "DELETED":
@@ -109,7 +109,10 @@ class Devices:
         self._node_pools.setdefault(found.spec.node_name or "", set()).add(pool)
 
     def node_selector_problem(self, published: PublishedDevice) -> str:
-        """Describes a device's node selector that an API server stores and no scheduler can use."""
+        """Returns a message if the device's node selector has several terms, or "".
+
+        An API server stores such a selector, but no scheduler can use it.
+        """
         _, selector, _ = published.node_selection
         if selector is None or len(selector.terms) <= 1:
             return ""
@@ -125,6 +128,7 @@ class Devices:
         return sorted(filter(None, self._node_pools))
 
     def _forget(self, pool: PoolId) -> None:
+        """Drops what is cached about a pool whose slices have changed."""
         self._fields.clear()
         self._pools.pop(pool, None)
         self._views.pop(pool, None)
@@ -158,8 +162,12 @@ class Devices:
         self._set_use(claim, [(result.device_id, _share(result)) for result in used])
 
     def _set_use(self, claim: str, current: list[tuple[DeviceId, Counter[str] | None]]) -> bool:
-        before = self._allocations.pop(claim, [])
-        for device, amounts in before:
+        """Replaces the devices of a claim. Returns whether this may have freed a device.
+
+        Each device comes with the capacity that its share consumes, or None if it is not shared.
+        """
+        previous = self._allocations.pop(claim, [])
+        for device, amounts in previous:
             self._use_changed(device[:2])
             if amounts is not None:
                 self._consumed[device].subtract(amounts)
@@ -179,19 +187,19 @@ class Devices:
                 self._shares.setdefault(device, Counter())[claim] += 1
         if current:
             self._allocations[claim] = current
-        return bool(before) and before != current
+        return bool(previous) and previous != current
 
     def allocated(self) -> set[DeviceId]:
         return {*self._in_use, *self._shares}
 
     def unpublished(self) -> list[DeviceId]:
-        """Returns the devices in use that a complete pool does not have."""
+        """Returns the devices that are in use, but missing from their complete pool."""
         pools = (
             self.pool(name) for name in {d[:2] for d in self.allocated()} & self._slices.keys()
         )
         complete = {pool.id: pool.devices for pool in pools if not pool.problems}
-        known = {item.id for devices in complete.values() for item in devices}
-        return sorted(device for device in self.allocated() - known if device[:2] in complete)
+        published = {item.id for devices in complete.values() for item in devices}
+        return sorted(device for device in self.allocated() - published if device[:2] in complete)
 
     def is_in_use(self, device: DeviceId) -> bool:
         """Returns whether a claim uses the whole device. A share of its capacity does not count.
@@ -217,6 +225,7 @@ class Devices:
         return published.id in self._shares
 
     def claims(self, device: DeviceId) -> list[str]:
+        """Returns the claims that use the device or a share of it."""
         if device not in self._in_use and device not in self._shares:
             return []
         return sorted({*self._in_use.get(device, ()), *self._shares.get(device, ())})
@@ -226,6 +235,7 @@ class Devices:
         return sorted(device for device in self._in_use if len(self.claims(device)) > 1)
 
     def users(self, device: DeviceId) -> list[str]:
+        """Describes who holds the device, such as "pod team/train-7", for each of its claims."""
         return [self.describe_user(claim) for claim in self.claims(device)]
 
     def consumed(self, published: PublishedDevice) -> Counter[str]:
@@ -243,18 +253,21 @@ class Devices:
         return renamed
 
     def counters(self, pool: PublishedPool | NodePool) -> PoolCounters:
-        known = self._counters.setdefault(pool.id, {})
-        if pool not in known:
+        """Returns what remains of the pool's shared counters."""
+        cache = self._counters.setdefault(pool.id, {})
+        if pool not in cache:
             stored = self._slices[pool.id]
             consumers = [
                 published.device
-                for item in pool.slices
-                for published in stored[item.metadata.name].devices
+                for resource_slice in pool.slices
+                for published in stored[resource_slice.metadata.name].devices
                 if published.device.consumes_counters and self.claims(published.id)
             ]
-            counter_sets = (s for item in pool.slices for s in item.spec.shared_counters)
-            known[pool] = PoolCounters(counter_sets, consumers)
-        return known[pool]
+            counter_sets = (
+                s for resource_slice in pool.slices for s in resource_slice.spec.shared_counters
+            )
+            cache[pool] = PoolCounters(counter_sets, consumers)
+        return cache[pool]
 
     def counter_users(self, pool: PoolId, counter_set: str, counter: str = "") -> list[str]:
         """Returns the pods or claims whose devices consume the counter, or any of its set."""
@@ -270,10 +283,11 @@ class Devices:
             yield self.rules.by_key[name].spec.taint, name
 
     def pool(self, pool: PoolId) -> PublishedPool:
-        found = self._pools.get(pool)
-        if found is None:
-            found = self._pools[pool] = whole_pool(pool, self._slices[pool], self.features)
-        return found
+        """Returns the newest generation of a pool."""
+        newest = self._pools.get(pool)
+        if newest is None:
+            newest = self._pools[pool] = whole_pool(pool, self._slices[pool], self.features)
+        return newest
 
     def slices(self, pool: PoolId) -> list[ResourceSlice]:
         """Returns the slices of all generations of a pool."""
@@ -302,8 +316,8 @@ class Devices:
         if named not in self._fields:
             inputs = (item.candidate.input for pool in self.pools() for item in pool.devices)
             self._fields[named] = any(
-                named.identifier in found.identifiers(named.map).get(named.domain, ())
-                for found in inputs
+                named.identifier in device_input.identifiers(named.map).get(named.domain, ())
+                for device_input in inputs
             )
         return self._fields[named]
 
@@ -324,7 +338,7 @@ class Devices:
         """Returns the pools that the scheduler sees for the node, in the order that it tries."""
         features = self.features
         names = [*self._node_pools.get(node["metadata"]["name"], ()), *self._node_pools.get("", ())]
-        found = []
+        visible_pools = []
         for pool in {*names, *(self._with_counters if features.stable else ())}:
             slices = self._slices[pool]
             seen = tuple(name for name, item in slices.items() if item.is_seen(node, features))
@@ -332,8 +346,8 @@ class Devices:
             if key not in views:
                 views[key] = node_pool(pool, [slices[n] for n in seen], slices.values(), features)
             if view := views[key]:
-                found.append(view)
-        return sorted(found, key=lambda item: (item.is_last, item.id))
+                visible_pools.append(view)
+        return sorted(visible_pools, key=lambda item: (item.is_last, item.id))
 
     def pools_for(self, node: JSON) -> list[PublishedPool]:
         """Returns the newest generation of each pool, reduced to the devices for the node."""
@@ -347,6 +361,7 @@ class Devices:
 
 
 def _varies(item: ResourceSlice) -> bool:
+    """Returns whether a counter of the slice has ``valueFrom`` or ``consumptionPolicy``."""
     if _has_variable_counter(item.spec.shared_counters):
         return True
     return any(_has_variable_counter(device.consumes_counters) for device in item.spec.devices)
@@ -363,12 +378,14 @@ def _has_variable_counter(sets: Sequence[CounterSet | CounterConsumption]) -> bo
 
 
 def _share(result: AllocationResult) -> Counter[str] | None:
+    """Returns the capacity that a share consumes, or None if the result is not a share."""
     if result.share_id is None:
         return None
     return Counter({name: amount.nanos for name, amount in result.consumed_capacity.items()})
 
 
 def _consumed(result: JSON) -> Counter[str] | None:
+    """Like :func:`_share`, for a result in JSON."""
     if "shareID" not in result:
         return None
     amounts = result.get("consumedCapacity") or {}

@@ -71,6 +71,7 @@ class Features:
 
 @functools.lru_cache(maxsize=64)
 def features(off: frozenset[str] = DEFAULT_OFF, minor: int = DEFAULT_MINOR) -> Features:
+    """Returns what a scheduler of this version supports if the gates in ``off`` are disabled."""
     binding, capacity = off.isdisjoint({BINDING, STATUS}), CAPACITY not in off
     experimental = not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
     if behaviours.ALL_ALLOCATORS_CHECK_GATES.applies_to(minor):
@@ -86,6 +87,7 @@ NO_COMPATIBILITY_GROUPS: Final = (
 
 
 def refusals(device: Device, spec: SliceSpec, known: Features) -> Iterator[Reason]:
+    """Yields a reason for each disabled feature gate that the device needs."""
     needed = {
         BINDING: bool(device.binding_conditions),
         STATUS: bool(device.binding_conditions),

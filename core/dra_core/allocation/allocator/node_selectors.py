@@ -43,6 +43,7 @@ def _matches(term: NodeSelectorTerm, node: Mapping[str, Any]) -> bool:
 
 
 def holds(requirement: NodeSelectorRequirement, labels: Mapping[str, str]) -> bool:
+    """Returns whether the labels meet one requirement of a selector."""
     value = labels.get(requirement.key)
     match requirement.operator:
         case "In":

@@ -1,7 +1,11 @@
-"""What the claims of a pod ask of one node, and what each device of the node offers for it.
+"""Prepares the search on one node, by matching each request of a pod with each device.
 
-The checks here do not depend on which other devices a search has chosen. They are made in the
-order of kube-scheduler, because that order decides which errors it meets.
+A *demand* is a request or subrequest, and an *offer* is a device that it could get. A device's
+*position* is its index in the order in which the scheduler tries devices. A *rule* is a constraint
+of a claim. A *budget* is a shared counter, or a capacity of a shared device.
+
+The checks here do not depend on which other devices a search has chosen. They are made in the order
+of kube-scheduler, because that order decides which errors it meets.
 """
 
 from __future__ import annotations
@@ -25,13 +29,13 @@ from dra_core.schema import behaviours
 from dra_core.wire import JSON
 
 Values = frozenset[Hashable]
-#: By the identities of a claim and its request, which the options keep alive.
+#: A cache of options, by the ``id()`` of claim and request. The options keep these objects alive.
 KnownOptions = dict[tuple[int, int], list[Option]]
-#: A shared counter (pool, counter set, name), or a capacity of a shared device (place, "", name).
+#: A shared counter (pool, counter set, name), or a shared device's capacity (position, "", name).
 Budget = tuple[Hashable, str, str]
 
-#: Before 1.38, the value of a list while DRAListTypeAttributes is off: only a constraint's first
-#: device has it.
+#: Stands for a list attribute before 1.38, while DRAListTypeAttributes is off. Such a device
+#: satisfies a constraint only if it is the first one chosen.
 FIRST_ONLY: Final[Values] = frozenset({"first only"})
 _NO_GROUP: Final[Values] = frozenset({""})
 
@@ -55,7 +59,7 @@ class Offer:
     error: Aborted | None = None
     #: Only for ``allocationMode: All``: the device is in use, tainted or unsupported.
     barred: bool = False
-    #: For each rule of the request.
+    #: The device's attribute values for each rule of the request.
     values: tuple[Values | Aborted, ...] = ()
     amounts: tuple[tuple[Budget, int], ...] = ()
     counters: tuple[tuple[Budget, int], ...] = ()
@@ -74,10 +78,11 @@ class Wish:
     needs_all: bool
     admin: bool
     expressions: tuple[str, ...]
-    #: By place, for the devices examined so far.
+    #: The offers of the devices examined so far, by position. None if the device is unsuitable.
     offers: dict[int, Offer | None] = field(default_factory=dict)
 
     def fails(self, text: object, kind: type[Aborted] = Aborted) -> Aborted:
+        """Returns an error whose message names this claim and request."""
         return kind(f"claim {self.option.claim.metadata.name}: request {self.option.name}: {text}")
 
 
@@ -108,16 +113,21 @@ class Problem:
             self._add(number, claim, classes)
 
     def _add(self, number: int, claim: Claim, classes: Mapping[str, DeviceClass]) -> None:
-        name, wanted, total = f"claim {claim.metadata.name}", claim.spec.devices, 0
-        rules = [(item, self._rule(name, item)) for item in wanted.constraints]
-        for request in wanted.requests:
+        """Adds the requests of a claim. ``number`` is its index among the pod's claims."""
+        name, device_claim, total = f"claim {claim.metadata.name}", claim.spec.devices, 0
+        rules = [
+            (constraint, self._rule(name, constraint)) for constraint in device_claim.constraints
+        ]
+        for request in device_claim.requests:
             key = id(claim), id(request)
             try:
-                found = self._known.get(key) or options(claim, request, classes, self.features)
+                alternatives = self._known.get(key) or options(
+                    claim, request, classes, self.features
+                )
             except Aborted as error:
                 raise Aborted(f"{name}: {error}") from error
-            self._known[key] = found
-            self.requests.append([self._wish(number, option, rules) for option in found])
+            self._known[key] = alternatives
+            self.requests.append([self._wish(number, option, rules) for option in alternatives])
             total += min(wish.count for wish in self.requests[-1])
             if total > DEVICES_MAX:
                 raise Aborted(
@@ -141,11 +151,15 @@ class Problem:
         self, claim: int, option: Option, rules: Sequence[tuple[DeviceConstraint, Rule]]
     ) -> Wish:
         request = option.request
-        own = tuple(rule for item, rule in rules if option.is_in(item.requests))
+        applicable_rules = tuple(
+            rule for constraint, rule in rules if option.is_in(constraint.requests)
+        )
         selectors = (*option.device_class.spec.selectors, *request.selectors)
         expressions = tuple(selector.expression or "" for selector in selectors)
         admin = bool(request.admin_access)
-        wish = Wish(option, claim, own, request.device_count, False, admin, expressions)
+        wish = Wish(
+            option, claim, applicable_rules, request.device_count, False, admin, expressions
+        )
         try:
             wish.needs_all = option.needs_all
         except InvalidValue as error:
@@ -157,6 +171,7 @@ class Problem:
         return wish
 
     def _select_all(self, wish: Wish) -> None:
+        """Counts the devices for ``allocationMode: All``. Raises if a pool is not usable."""
         place = wish.count = 0
         for pool in self.pools:
             if pool.problem:
@@ -174,25 +189,26 @@ class Problem:
                 place += 1
 
     def offer(self, wish: Wish, place: int) -> Offer | None:
-        """Returns None if the search can pass over the device. Each device is examined once."""
+        """Returns the device's offer, or None if the search can skip it. The result is cached."""
         if place not in wish.offers:
             try:
-                found = self._examine(wish, place)
+                offer = self._examine(wish, place)
             except (CelError, Aborted) as error:
                 published = self.devices[place][1]
                 kind = SelectorFailed if isinstance(error, CelError) else Aborted
                 failure = wish.fails(f"device {published.id}: {error}", kind)
-                found = Offer(place, published, self._is_shared(published), failure)
-            wish.offers[place] = found
+                offer = Offer(place, published, self._is_shared(published), failure)
+            wish.offers[place] = offer
         return wish.offers[place]
 
     def offers(self, wish: Wish) -> list[Offer]:
-        return [found for place in range(len(self.devices)) if (found := self.offer(wish, place))]
+        return [offer for place in range(len(self.devices)) if (offer := self.offer(wish, place))]
 
     def _is_shared(self, published: PublishedDevice) -> bool:
         return self.features.capacity and bool(published.device.allow_multiple_allocations)
 
     def _examine(self, wish: Wish, place: int) -> Offer | None:
+        """Builds the device's offer. Returns None if the request cannot get the device."""
         pool, published = self.devices[place]
         in_use = not wish.admin and self._devices.is_in_use(published.id)
         if (in_use and not wish.needs_all) or not self._selects(wish, published):
@@ -227,24 +243,27 @@ class Problem:
 
     def _amounts(self, wish: Wish, published: PublishedDevice) -> Mapping[str, int] | None:
         """Returns what the request consumes of each capacity, or None if the device lacks it."""
-        known = published.device.capacity
-        if not self.features.capacity or not (known or wish.option.request.capacity):
+        capacities = published.device.capacity
+        if not self.features.capacity or not (capacities or wish.option.request.capacity):
             return {}
-        key = published.id.driver, known
+        key = published.id.driver, capacities
         if key != wish.option.last_amounts[0]:
-            request, found = wish.option.request_for(published), None
-            if capacity.wanted(request).keys() <= known.keys():
+            request, fitting = wish.option.request_for(published), None
+            if capacity.wanted(request).keys() <= capacities.keys():
                 fractions = wish.option.counts_fractions
                 device = wish.option.device_for(published)
                 amounts = capacity.consumption(request, device, fractions=fractions)
-                found = {n: a.nanos for n, a in amounts.items() if a and not known[n].value < a}
+                fitting = {
+                    n: a.nanos for n, a in amounts.items() if a and not capacities[n].value < a
+                }
             wish.option.last_amounts = (
                 key,
-                found if found is not None and len(found) == len(known) else None,
+                fitting if fitting is not None and len(fitting) == len(capacities) else None,
             )
         return wish.option.last_amounts[1]
 
     def _is_barred(self, wish: Wish, published: PublishedDevice) -> bool:
+        """Returns whether a taint or an unsupported feature rules out the device."""
         gate, features = gates.NODE_OPERATIONS, self.features
         if published.device.consumes_counters and not features.partitions:
             return True
@@ -254,6 +273,7 @@ class Problem:
         return next(taints(wish.option.request, published, self._devices), None) is not None
 
     def _add_counters(self, offer: Offer, pool: NodePool) -> None:
+        """Adds the counters and compatibility groups of a partitionable device to its offer."""
         if not self.features.partitions:
             return
         if offer.shared and self._devices.has_shares(offer.published):
@@ -272,16 +292,17 @@ class Problem:
             key = pool.id, consumed.counter_set
             offer.groups += ((key, frozenset(consumed.compatibility_groups) or _NO_GROUP),)
             groups: list[Values] = [
-                frozenset(item.compatibility_groups)
+                frozenset(consumption.compatibility_groups)
                 for other in (() if key in self.groups else consumers)
-                for item in other.consumes_counters
-                if item.counter_set == consumed.counter_set
+                for consumption in other.consumes_counters
+                if consumption.counter_set == consumed.counter_set
             ]
             if groups:
                 common = groups[0].intersection(*filter(None, groups))
                 self.groups[key] = common if groups[0] else _NO_GROUP
 
     def _values(self, wish: Wish, rule: Rule, published: PublishedDevice) -> Values | Aborted:
+        """Returns the device's values for a constraint, or the error to raise if it is tried."""
         try:
             value = wish.option.derived.find(rule.attribute, published.candidate)
         except CelError as error:
@@ -303,10 +324,10 @@ def items(value: AttributeValue | None, minor: int) -> Values:
     """
     if value is None or isinstance(value, RawAttribute):
         return frozenset()
-    found: tuple[Scalar, ...] = value if isinstance(value, tuple) else (value,)
+    scalars: tuple[Scalar, ...] = value if isinstance(value, tuple) else (value,)
     if behaviours.CONSTRAINTS_IGNORE_BUILD_METADATA.applies_to(minor):
-        found = tuple(map(_without_build, found))
-    return frozenset((type(item), item) for item in found)
+        scalars = tuple(map(_without_build, scalars))
+    return frozenset((type(scalar), scalar) for scalar in scalars)
 
 
 def _without_build(value: Scalar) -> Scalar:

@@ -1,4 +1,7 @@
-"""The devices that a search has chosen so far, and whether another one can be added to them."""
+"""The devices that a search has chosen so far, and whether another one can be added to them.
+
+:mod:`offers` defines the terms demand, offer, position, rule and budget.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +22,14 @@ _Undo = tuple[list[tuple[Budget, int]], list[tuple[Hashable, Values | None]]]
 
 
 class Chosen:
+    """A stack of chosen devices, with what they consume. A search adds and removes at its top."""
+
     def __init__(self, problem: Problem) -> None:
         self._problem = problem
         self.choices: list[tuple[Wish, Offer]] = []
-        #: By place: the claims for which the device is chosen.
+        #: By device position: the claims for which the device is chosen.
         self.holders: dict[int, list[int]] = {}
-        #: By place: how many of these choices consume the device. See ``Option.consumes``.
+        #: By device position: how many choices consume the device. See ``Option.consumes``.
         self._consumers: dict[int, int] = {}
         #: By claim: the number of its devices.
         self.counts: dict[int, int] = {}
@@ -37,6 +42,7 @@ class Chosen:
         self.checks = 0
 
     def left(self, budget: Budget) -> int:
+        """Returns how much of a counter or capacity remains after the choices so far."""
         return self._problem.left[budget] - self._spent.get(budget, 0)
 
     def allows(self, wish: Wish, offer: Offer) -> bool:
@@ -68,10 +74,12 @@ class Chosen:
         return not (wish.needs_all and self._lacks(offer.amounts))
 
     def _lacks(self, amounts: tuple[tuple[Budget, int], ...]) -> bool:
+        """Returns whether any of the amounts exceeds what remains of its budget."""
         left, spent = self._problem.left, self._spent
         return any(spent.get(budget, 0) + amount > left[budget] for budget, amount in amounts)
 
     def _groups(self, key: Hashable) -> Values | None:
+        """Returns the compatibility groups that all devices in use of a counter set share."""
         return self.values.get(key) or self._problem.groups.get(key)
 
     def _is_incompatible(self, offer: Offer) -> bool:
@@ -81,29 +89,35 @@ class Chosen:
         )
 
     def _holds(self, rule: Rule, values: Values | Aborted) -> bool:
+        """Returns whether a device with these attribute values satisfies the constraint."""
         if isinstance(values, Aborted):
             raise values
-        known = self.values.get(rule)
-        if known is None or not values:
+        chosen_values = self.values.get(rule)
+        if chosen_values is None or not values:
             return bool(values)
-        return values is not FIRST_ONLY and known.isdisjoint(values) == rule.distinct
+        return values is not FIRST_ONLY and chosen_values.isdisjoint(values) == rule.distinct
 
     def add(self, wish: Wish, offer: Offer) -> None:
+        """Chooses a device that :meth:`allows` has accepted."""
         holders = self.holders.setdefault(offer.place, [])
         spent = list(offer.amounts) if offer.shared else []
-        before: list[tuple[Hashable, Values | None]] = []
+        previous_values: list[tuple[Hashable, Values | None]] = []
         consumers = self._consumers.get(offer.place, 0)
         if not (consumers and offer.shared):
             spent += offer.counters
             for key, groups in offer.groups:
-                before.append((key, self.values.get(key)))
+                previous_values.append((key, self.values.get(key)))
                 self.values[key] = groups & (self._groups(key) or groups)
         for rule, values in zip(wish.rules, offer.values, strict=True):
             assert not isinstance(values, Aborted)  # noqa: S101 - for the type checker
-            known = self.values.get(rule)
-            before.append((rule, known))
+            chosen_values = self.values.get(rule)
+            previous_values.append((rule, chosen_values))
             self.values[rule] = (
-                values if known is None else known | values if rule.distinct else known & values
+                values
+                if chosen_values is None
+                else chosen_values | values
+                if rule.distinct
+                else chosen_values & values
             )
         for budget, amount in spent:
             self._spent[budget] = self._spent.get(budget, 0) + amount
@@ -111,14 +125,15 @@ class Chosen:
         self._consumers[offer.place] = consumers + wish.option.consumes
         self.counts[wish.claim] = self.counts.get(wish.claim, 0) + 1
         self.choices.append((wish, offer))
-        self._undo.append((spent, before))
+        self._undo.append((spent, previous_values))
 
     def remove_last(self) -> None:
+        """Undoes the last :meth:`add`."""
         wish, offer = self.choices.pop()
-        spent, before = self._undo.pop()
+        spent, previous_values = self._undo.pop()
         for budget, amount in spent:
             self._spent[budget] -= amount
-        self.values.update(reversed(before))
+        self.values.update(reversed(previous_values))
         self.counts[wish.claim] -= 1
         self._consumers[offer.place] -= wish.option.consumes
         self.holders[offer.place].pop()
@@ -126,7 +141,7 @@ class Chosen:
             del self.holders[offer.place]
 
     def use_of(self, place: int, claim: int) -> tuple[int, ...]:
-        """Returns all that later requests can notice of a device's use. Empty if it is unused."""
+        """Describes a device's use, as far as it affects later requests. Empty if it is unused."""
         holders = self.holders.get(place)
         if not holders:
             return ()

@@ -23,10 +23,12 @@ PoolId = tuple[DriverName, PoolName]
 
 @dataclass(slots=True, eq=False)
 class PublishedDevice:
+    """A device together with the slice that publishes it."""
+
     id: DeviceId
     device: Device
     slice: SliceSpec
-    #: By expression. Devices of a slice that look the same to a selector share it.
+    #: Cached selector results, by expression. Equal devices of a slice share this dictionary.
     _selected: dict[str, bool] = field(default_factory=dict)
     _candidate: Candidate | None = None
 
@@ -38,22 +40,22 @@ class PublishedDevice:
 
     @property
     def counters(self) -> Counters:
-        """What the device consumes of the pool's shared counters. Nobody may change it."""
+        """Returns what the device consumes of the pool's shared counters. Do not modify it."""
         return shared_total(self.device.consumes_counters)
 
     def is_selected_by(self, expression: str) -> bool:
         """Returns whether the CEL expression selects the device. Raises CelError if it fails."""
-        known = self._selected.get(expression)
-        if known is None:
+        selected = self._selected.get(expression)
+        if selected is None:
             program = compile_selector(expression)
             if program.reads_only_driver and is_readable(self.device):  # as most classes do
-                known = _selects_driver(expression, self.id.driver)
+                selected = _selects_driver(expression, self.id.driver)
             elif self._selected:
-                known = program.matches(self.candidate.input)
+                selected = program.matches(self.candidate.input)
             else:  # the input takes kilobytes, and most devices meet only the selector of a class
-                known = program.matches(device_input(self.id.driver, self.device))
-            self._selected[expression] = known
-        return known
+                selected = program.matches(device_input(self.id.driver, self.device))
+            self._selected[expression] = selected
+        return selected
 
     @property
     def node_selection(self) -> tuple[str | None, NodeSelector | None, bool | None]:
@@ -67,7 +69,7 @@ class PublishedDevice:
 
     @property
     def size(self) -> int:
-        """Of the devices of a card, the whole card has the greatest size."""
+        """Returns the sum of its counters. Among a card's devices, the whole card is largest."""
         return self.counters.total()
 
     def is_available_on(self, node: Mapping[str, Any]) -> bool:
@@ -82,6 +84,7 @@ def _selects_driver(expression: str, driver: DriverName) -> bool:
 
 
 def is_for(where: Device | SliceSpec, node: Mapping[str, Any]) -> bool:
+    """Returns whether ``nodeName``, ``allNodes`` or ``nodeSelector`` selects the node."""
     if where.node_name:
         return bool(where.node_name == node["metadata"]["name"])
     selector = where.node_selector
@@ -91,12 +94,18 @@ def is_for(where: Device | SliceSpec, node: Mapping[str, Any]) -> bool:
 def _published(spec: SliceSpec) -> Iterator[PublishedDevice]:
     selections: dict[object, dict[str, bool]] = {}
     for device in spec.devices:
-        looks = (id(device.attributes), id(device.capacity), device.allow_multiple_allocations)
+        selector_inputs = (
+            id(device.attributes),
+            id(device.capacity),
+            device.allow_multiple_allocations,
+        )
         identity = DeviceId(spec.driver, spec.pool.name, device.name)
-        yield PublishedDevice(identity, device, spec, selections.setdefault(looks, {}))
+        yield PublishedDevice(identity, device, spec, selections.setdefault(selector_inputs, {}))
 
 
 class PublishedSlice:
+    """A ResourceSlice whose PublishedDevices are created on first use."""
+
     __slots__ = ("_devices", "has_groups", "spec", "whole")
 
     def __init__(self, whole: ResourceSlice) -> None:
@@ -111,7 +120,7 @@ class PublishedSlice:
         return self._devices
 
     def is_seen(self, node: Mapping[str, Any], features: gates.Features) -> bool:
-        """Returns whether the scheduler takes the slice as one of the node."""
+        """Returns whether the scheduler considers the slice when it allocates on the node."""
         spec = self.spec
         if not features.partitions and (
             spec.per_device_node_selection is not None or spec.shared_counters
@@ -140,6 +149,7 @@ class PublishedPool:
 def whole_pool(
     pool: PoolId, slices: Mapping[str, PublishedSlice], features: gates.Features
 ) -> PublishedPool:
+    """Returns the newest generation of a pool, across all nodes."""
     (state,) = pool_state.pool_states(item.whole for item in slices.values())
     newest = [slices[item.metadata.name] for item in state.slices]
     problems = () if state.usable else state.problems
@@ -178,7 +188,9 @@ def node_pool(
     every: Collection[PublishedSlice],
     features: gates.Features,
 ) -> NodePool | None:
-    """Returns the pool of a node that sees these slices of it, or None if they are outdated.
+    """Returns the pool as the scheduler sees it for a node, whose slices are ``seen``.
+
+    Returns None if the node has no slices, or only outdated ones.
 
     Newer generations on other nodes count only if the node's own slices are not a complete pool.
     """
@@ -213,7 +225,10 @@ def node_pool(
 
 
 def _not_shared(published: PublishedDevice) -> PublishedDevice:
-    """For the oldest allocator, ``device.allowMultipleAllocations`` is false in selectors."""
+    """Returns the device without ``allowMultipleAllocations``.
+
+    With the oldest allocator, selectors always see that field as false.
+    """
     if not published.device.allow_multiple_allocations:
         return published
     device = replace(published.device, allow_multiple_allocations=None)
@@ -223,6 +238,7 @@ def _not_shared(published: PublishedDevice) -> PublishedDevice:
 def _invalid(
     own: Sequence[PublishedSlice], known: Sequence[PublishedSlice], features: gates.Features
 ) -> str:
+    """Returns why the scheduler rejects the pool as invalid, or ""."""
     names = [device.name for item in own for device in item.spec.devices]
     if len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
@@ -243,15 +259,18 @@ def _invalid(
 
 
 def _negative_counter(slices: Sequence[PublishedSlice], features: gates.Features) -> str:
-    """Only an API server before 1.38 has accepted such a slice."""
+    """Returns a message about a negative counter, if this version rejects those, or "".
+
+    Only an API server before 1.38 accepts such a slice.
+    """
     if not behaviours.REJECTS_NEGATIVE_COUNTERS.applies_to(features.minor):
         return ""
-    for item in slices:
-        for counter_set in item.spec.shared_counters:
+    for published_slice in slices:
+        for counter_set in published_slice.spec.shared_counters:
             for name, counter in counter_set.counters.items():
                 if counter.value.sign() < 0:
                     return f"counter {name!r} of counter set {counter_set.name!r} is negative"
-        for published in item.devices:
+        for published in published_slice.devices:
             if any(amount < 0 for amount in published.counters.values()):
                 return f"device {published.id.device!r} consumes a negative amount of a counter"
     return ""

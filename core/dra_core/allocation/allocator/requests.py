@@ -56,9 +56,10 @@ class Option:
 
     @property
     def consumes(self) -> bool:
-        """False for admin access from Kubernetes 1.38 on, which takes nothing from other requests.
+        """Returns whether the request takes its devices away from other requests.
 
-        It then needs no free capacity, counters or compatibility group, and gets no share.
+        From Kubernetes 1.38 on, admin access does not. It then needs no free capacity, counters or
+        compatibility group, and gets no share.
         """
         if not self.request.admin_access:
             return True
@@ -72,12 +73,13 @@ class Option:
         return not requests or self.name in requests or self.name.partition("/")[0] in requests
 
     def request_for(self, published: PublishedDevice) -> ExactRequest:
+        """Returns the request, from 1.38 on with capacities named as the device names them."""
         if not behaviours.QUALIFIES_CAPACITY_NAMES.applies_to(self.features.minor):
             return self.request
         return capacity.qualified(self.request, published.device, published.id.driver)
 
     def device_for(self, published: PublishedDevice) -> Device:
-        """A requestPolicy does not apply to a request that consumes nothing."""
+        """Returns the device, without its requestPolicies if the request consumes nothing."""
         if self.consumes:
             return published.device
         return capacity.without_policies(published.device)
@@ -102,8 +104,8 @@ class Option:
         key = published.id.driver, device.capacity, dict(consumed)
         if key != self._last_total[0]:
             request = self.request_for(published)
-            found = capacity.total_refusals(request, device, consumed, fractions=fractions)
-            self._last_total = key, tuple(found)
+            reasons = capacity.total_refusals(request, device, consumed, fractions=fractions)
+            self._last_total = key, tuple(reasons)
         return self._last_total[1]
 
     def __str__(self) -> str:
@@ -151,8 +153,8 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
 
 def _in_use(published: PublishedDevice, devices: Devices, request: ExactRequest) -> Reason:
     amounts, total = capacity.wanted(request), published.device.capacity
-    in_part = any(name in total and amounts[name] < total[name].value for name in amounts)
-    text = "not shared, and in use by" if in_part else "in use by"
+    wants_share = any(name in total and amounts[name] < total[name].value for name in amounts)
+    text = "not shared, and in use by" if wants_share else "in use by"
     return Reason(Code.IN_USE, "in use", text, ", ".join(devices.users(published.id)))
 
 
@@ -161,6 +163,7 @@ def _selects(selectors: Iterable[DeviceSelector], published: PublishedDevice) ->
 
 
 def taints(request: ExactRequest, published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
+    """Yields a reason for each taint of the device that the request does not tolerate."""
     off = devices.gates_off
     for taint, rule in () if gates.TAINTS in off else devices.taints_of(published):
         if rule and gates.RULES in off:
@@ -179,29 +182,33 @@ def taints(request: ExactRequest, published: PublishedDevice, devices: Devices) 
 
 
 def _tolerates(toleration: DeviceToleration, taint: DeviceTaint) -> bool:
-    """For the allocator an empty key matches all keys, also with the operator Equal."""
+    """Returns whether the allocator accepts the toleration for the taint.
+
+    For the allocator an empty key matches all keys, also with the operator Equal.
+    """
     return tolerates(toleration if toleration.key else replace(toleration, key=taint.key), taint)
 
 
 def _counters(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
+    """Yields the reasons why other partitions in use block the device."""
     if not published.device.consumes_counters or devices.has_shares(published):
         return  # the first share of a device consumes its counters
     counters = devices.counters(devices.pool(published.id.pool_id))
-    if unlike := incompatible(published.device, counters.consumers):
+    if conflict := incompatible(published.device, counters.consumers):
         yield Reason(
             Code.COMPATIBILITY_GROUPS,
             "without a common compatibility group",
-            f"shares no compatibility group with other devices of counter set {unlike}, used by",
-            facts={"counterSet": unlike},
+            f"shares no compatibility group with other devices of counter set {conflict}, used by",
+            facts={"counterSet": conflict},
         )
-    if short := counters.shortage(published.counters):
-        names = {"counterSet": short[0], "counter": short[1]}
-        needed = capacity.of_nanos(published.counters[short], Quantity.parse("1Ki"))
-        free = capacity.of_nanos(max(counters.left[short], 0), Quantity.parse("1Ki"))
+    if exhausted := counters.shortage(published.counters):
+        names = {"counterSet": exhausted[0], "counter": exhausted[1]}
+        needed = capacity.of_nanos(published.counters[exhausted], Quantity.parse("1Ki"))
+        free = capacity.of_nanos(max(counters.left[exhausted], 0), Quantity.parse("1Ki"))
         yield Reason(
             Code.COUNTERS_LEFT,
             "without enough shared counters left",
-            f"needs {needed} of the shared counter {short[1]}, {free} left; used by",
+            f"needs {needed} of the shared counter {exhausted[1]}, {free} left; used by",
             facts=names | {"available": str(free), "requested": str(needed)},
         )
 
@@ -217,11 +224,11 @@ def options(
     The preferred alternative comes first. Raises Aborted if a DeviceClass does not exist, or if the
     request needs a gate that is off.
     """
-    wanted = [(f"{request.name}/{sub.name}", sub) for sub in request.first_available]
-    if request.exactly and not wanted:
-        wanted = [(request.name, request.exactly)]
-    found = []
-    for name, exact in wanted:
+    named_requests = [(f"{request.name}/{sub.name}", sub) for sub in request.first_available]
+    if request.exactly and not named_requests:
+        named_requests = [(request.name, request.exactly)]
+    alternatives = []
+    for name, exact in named_requests:
         gates.check_request(name, exact, features)
         if any(selector.expression is None for selector in exact.selectors):
             raise InvalidRequest(name, "CEL expression empty (unsupported selector type?)")
@@ -229,7 +236,7 @@ def options(
         if device_class is None:
             raise InvalidRequest(name, f"DeviceClass {exact.device_class_name!r} does not exist")
         derived = DerivedAttributes(exact.derived_attributes)
-        found.append(Option(claim, name, exact, device_class, derived, features))
-    if not found:
+        alternatives.append(Option(claim, name, exact, device_class, derived, features))
+    if not alternatives:
         raise Aborted(f"request {request.name} must set 'exactly' or 'firstAvailable'")
-    return found
+    return alternatives

@@ -19,7 +19,10 @@ def allocation_of(
     share_id: Callable[[], object],
     now: datetime | None = None,
 ) -> Allocation:
-    """``chosen`` may have the devices of other claims, too. ``share_id`` returns a new UUID."""
+    """Returns the allocation of one claim on ``node``.
+
+    ``chosen`` may have the devices of other claims, too. ``share_id`` returns a new UUID.
+    """
     choices = [choice for choice in chosen if choice[0].claim is claim]
     results = tuple(_result(choice, share_id) for choice in choices)
     config = tuple(_configuration(claim, choices))
@@ -44,11 +47,17 @@ def _result(choice: Choice, share_id: Callable[[], object]) -> AllocationResult:
 
 
 def _configuration(claim: Claim, choices: Sequence[Choice]) -> Iterator[DeviceConfiguration]:
+    """Yields the configuration for the chosen requests: that of the classes, then the claim's.
+
+    An entry that applies to all requests lists none.
+    """
     chosen = {option.name: option for option, _ in choices}
     classes = {o.device_class.metadata.name: o.device_class for o in chosen.values()}
     for name, device_class in classes.items():
-        users = tuple(o.name for o in chosen.values() if o.request.device_class_name == name)
-        requests = () if len(users) == len(chosen) else users
+        class_requests = tuple(
+            o.name for o in chosen.values() if o.request.device_class_name == name
+        )
+        requests = () if len(class_requests) == len(chosen) else class_requests
         for config in device_class.spec.config:
             yield replace(config, source="FromClass", requests=requests)
     for config in claim.spec.devices.config:
@@ -59,6 +68,7 @@ def _configuration(claim: Claim, choices: Sequence[Choice]) -> Iterator[DeviceCo
 
 
 def _node_selector(choices: Sequence[Choice], node: str) -> NodeSelector | None:
+    """Returns a selector for the nodes that can reach all devices, or None if every node can."""
     expressions: dict[object, NodeSelectorRequirement] = {}
     fields: dict[object, NodeSelectorRequirement] = {}
     for option, published in choices:
@@ -67,12 +77,15 @@ def _node_selector(choices: Sequence[Choice], node: str) -> NodeSelector | None:
             this_node = NodeSelectorRequirement("metadata.name", "In", (node,))
             return NodeSelector((NodeSelectorTerm(match_fields=(this_node,)),))
         for term in selector.terms if selector else ():
-            for known, added in (
+            for merged, requirements in (
                 (expressions, term.match_expressions),
                 (fields, term.match_fields),
             ):
-                for item in added:
-                    known.setdefault((item.key, item.operator, frozenset(item.values)), item)
+                for requirement in requirements:
+                    merged.setdefault(
+                        (requirement.key, requirement.operator, frozenset(requirement.values)),
+                        requirement,
+                    )
     if not expressions and not fields:
         return None
     return NodeSelector((NodeSelectorTerm(tuple(expressions.values()), tuple(fields.values())),))

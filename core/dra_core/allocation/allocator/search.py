@@ -4,6 +4,8 @@ The answer is that of kube-scheduler, which tries requests, alternatives and dev
 and takes the first combination that fits. So does this search at first. If that takes long, it
 starts again and leaves out what cannot contain an answer or an error: devices and states like those
 that have failed (:mod:`symmetry`), and states that :mod:`bounds` rules out.
+
+:mod:`offers` defines the terms demand, offer, position and rule.
 """
 
 from __future__ import annotations
@@ -33,7 +35,8 @@ from dra_core.model.requests import DeviceClass
 from dra_core.schema import behaviours
 from dra_core.wire import JSON
 
-#: After so many checks of a device the plain search is given up, and the other one: some seconds.
+#: The plain search gives up after this many checks of a device. The pruned search gives up after
+#: ``CHECKS_MAX``, which takes a few seconds.
 _PLAIN_CHECKS: Final = 500
 CHECKS_MAX: Final = 500_000
 #: What kube-scheduler reports when its own search takes longer than its ``filterTimeout``.
@@ -44,7 +47,10 @@ Choice = tuple[Option, PublishedDevice]
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """``chosen`` is None if nothing fits. ``hard`` means that the plain search took too long."""
+    """The result of the search on one node.
+
+    ``chosen`` is None if nothing fits. ``hard`` means that the plain search took too long.
+    """
 
     problem: Problem
     chosen: list[tuple[Wish, Offer]] | None
@@ -95,7 +101,10 @@ def pins_to_node(option: Option, published: PublishedDevice) -> bool:
 
 
 def _check_node_selectors(answer: Answer, devices: Devices) -> None:
-    """The scheduler joins those of a claim's devices, until one pins the claim to its node."""
+    """Raises Aborted if a chosen device has a node selector that the scheduler cannot use.
+
+    The scheduler merges the selectors of a claim's devices, until one pins the claim to its node.
+    """
     pinned = set()
     for wish, offer in answer.chosen or ():
         if wish.claim in pinned:
@@ -148,6 +157,7 @@ def _is_free(wish: Wish, offer: Offer, empty: Chosen) -> bool:
 
 
 def _states(option: Option, problem: Problem, devices: Devices) -> Iterator[str]:
+    """Yields the first reason against each device of the request's class, such as "in use"."""
     for _, published in problem.devices:
         try:
             reason = next(refusals(option, published, devices), None)
@@ -158,6 +168,8 @@ def _states(option: Option, problem: Problem, devices: Devices) -> Iterator[str]
 
 
 class _End(enum.Enum):
+    """How a branch of the search has ended."""
+
     FOUND = enum.auto()
     NONE = enum.auto()
     #: The claim would have too many devices, whichever the earlier requests get.
@@ -165,7 +177,7 @@ class _End(enum.Enum):
 
 
 class _Search:
-    """The search of kube-scheduler."""
+    """A backtracking search in the order of kube-scheduler."""
 
     def __init__(self, problem: Problem, limit: int) -> None:
         self._problem, self._requests = problem, problem.requests
@@ -173,20 +185,22 @@ class _Search:
         self._limit = limit
 
     def run(self) -> list[tuple[Wish, Offer]] | None:
+        """Returns the first combination of devices that fits, or None."""
         try:
             return self._chosen.choices if self._satisfy(0) is _End.FOUND else None
         except RecursionError as error:
             raise SearchStopped(f"{TIMED_OUT}: the pod has too many requests") from error
 
     def _satisfy(self, index: int) -> _End:
+        """Chooses devices for the request at ``index`` and for all later requests."""
         if index == len(self._requests):
             return _End.FOUND
         wishes, result = self._requests[index], _End.TOO_MANY
-        known = self._chosen.counts.get(wishes[0].claim, 0)
+        already_chosen = self._chosen.counts.get(wishes[0].claim, 0)
         for wish in wishes:
             if wish.needs_all and not wish.count:
                 end = _End.NONE
-            elif known + wish.count > DEVICES_MAX:
+            elif already_chosen + wish.count > DEVICES_MAX:
                 end = _End.TOO_MANY
             elif wish.needs_all:
                 end = self._choose_all(index, wish)
@@ -195,24 +209,28 @@ class _Search:
             if end is _End.FOUND:
                 return end
             result = result if end is _End.TOO_MANY else end
-        return result if known else _End.NONE
+        return result if already_chosen else _End.NONE
 
     def _choose_all(self, index: int, wish: Wish) -> _End:
-        chosen, before, end = self._chosen, len(self._chosen.choices), _End.NONE
+        """Adds all devices for ``allocationMode: All``, and continues with the next request."""
+        chosen, initial_count, end = self._chosen, len(self._chosen.choices), _End.NONE
         for offer in self._problem.offers(wish):
             if not chosen.allows(wish, offer):
                 break
             chosen.add(wish, offer)
         else:
             end = self._satisfy(index + 1)
-        while end is not _End.FOUND and len(chosen.choices) > before:
+        while end is not _End.FOUND and len(chosen.choices) > initial_count:
             chosen.remove_last()
         return end
 
     def _choose(
         self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
     ) -> _End:
-        """Adds ``missing`` devices from ``start`` on, but none of a kind that has ``failed``."""
+        """Adds ``missing`` more devices for a request, and continues with the next request.
+
+        It tries the devices from position ``start`` on, except those whose kind is in ``failed``.
+        """
         chosen, problem = self._chosen, self._problem
         if chosen.checks > self._limit:
             raise SearchStopped(f"{TIMED_OUT}: no combination found in {self._limit} attempts")
@@ -239,6 +257,7 @@ class _Search:
         return _End.NONE
 
     def _kind(self, _wish: Wish, place: int) -> Hashable:
+        """Returns a key that is equal for interchangeable devices. The plain search has none."""
         return place
 
     def _is_hopeless(
@@ -248,6 +267,8 @@ class _Search:
 
 
 class _PrunedSearch(_Search):
+    """Gives the same answer as the plain search, but skips branches that cannot succeed."""
+
     def __init__(self, problem: Problem, limit: int) -> None:
         super().__init__(problem, limit)
         wishes = [wish for wishes in self._requests for wish in wishes]
@@ -261,28 +282,30 @@ class _PrunedSearch(_Search):
                     r: 0
                     for later in self._requests[n:]
                     for w in later
-                    if w.claim == found[0].claim
+                    if w.claim == alternatives[0].claim
                     for r in w.rules
                 }
             )
-            for n, found in enumerate(self._requests)
+            for n, alternatives in enumerate(self._requests)
         ]
         self._dead_ends: dict[Hashable, _End] = {}
         # An error ends the search where it is met, so nothing is concluded from such requests.
         self._may_fail = [any(map(self._can_fail, wishes)) for wishes in self._requests]
         if any(self._may_fail):
-            most: Counter[int] = Counter()
-            for number, found in enumerate(self._requests):
-                most[found[0].claim] += max(wish.count for wish in found)
-                self._may_fail[number] |= most[found[0].claim] > DEVICES_MAX
+            most_devices: Counter[int] = Counter()
+            for number, alternatives in enumerate(self._requests):
+                most_devices[alternatives[0].claim] += max(wish.count for wish in alternatives)
+                self._may_fail[number] |= most_devices[alternatives[0].claim] > DEVICES_MAX
 
     def _depends_on_order(self, wish: Wish) -> bool:
+        """Returns whether the order in which devices are chosen can change the result."""
         return (wish.needs_all and bool(wish.rules)) or any(
             FIRST_ONLY in offer.values or any(amount < 0 for _, amount in offer.counters)
             for offer in self._offers[wish]
         )
 
     def _can_fail(self, wish: Wish) -> bool:
+        """Returns whether the request can raise an error, or depends on the order of devices."""
         return self._depends_on_order(wish) or any(
             offer.error or any(isinstance(value, Aborted) for value in offer.values)
             for offer in self._offers[wish]
@@ -294,7 +317,7 @@ class _PrunedSearch(_Search):
     def _choose(
         self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
     ) -> _End:
-        # When a choice fails, so have all that add devices before `start`: they came earlier.
+        # The key usually omits `start`: choices with earlier devices have already failed.
         self._chosen.checks += len(self._chosen.holders)
         state = self._symmetry.state(self._chosen, wish, self._rules[index])
         key = wish, missing, state, start if self._ordered else 0
@@ -305,11 +328,12 @@ class _PrunedSearch(_Search):
     def _is_hopeless(
         self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
     ) -> bool:
+        """Returns whether counting proves that the remaining requests cannot be satisfied."""
         if self._may_fail[index]:
             return False
-        own = [offer for offer in self._usable(wish) if offer.place >= start]
-        own = [offer for offer in own if self._kind(wish, offer.place) not in failed]
-        needs = [[Need(wish, missing, own)]]
+        candidates = [offer for offer in self._usable(wish) if offer.place >= start]
+        candidates = [offer for offer in candidates if self._kind(wish, offer.place) not in failed]
+        needs = [[Need(wish, missing, candidates)]]
         for number in range(index + 1, len(self._requests)):
             if self._may_fail[number]:
                 break

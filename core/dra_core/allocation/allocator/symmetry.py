@@ -3,6 +3,10 @@
 An island is a set of devices that are linked by values of constraints or by counter sets, such as
 the CPUs of a NUMA node or the partitions of a GPU. Islands that differ only in these values and
 names are interchangeable, so a dead end on one of them is one on all.
+
+A *link* is one such value or counter set. A device's *traits* are all that the search can observe
+of it, and an island's *shape* is the traits of its devices. Both are numbered, so that they compare
+quickly. :mod:`offers` defines the other terms.
 """
 
 from __future__ import annotations
@@ -16,7 +20,10 @@ from dra_core.allocation.reasons import Aborted
 
 
 class Symmetry:
-    """All offers must have been examined. If ``ordered``, no two devices count as equal."""
+    """Classifies the devices of a problem, so that the search tries equal ones only once.
+
+    All offers must have been examined. If ``ordered``, no two devices count as equal.
+    """
 
     def __init__(self, problem: Problem, *, ordered: bool) -> None:
         self._problem = problem
@@ -26,39 +33,40 @@ class Symmetry:
         #: The island of each link, and its number there.
         self._names: dict[Hashable, tuple[int, int]] = {}
         sizes: Counter[int] = Counter()
-        for island, own in zip(self._islands, links, strict=True):
-            for link in (link for link in own if link not in self._names):
+        for island, device_links in zip(self._islands, links, strict=True):
+            for link in (link for link in device_links if link not in self._names):
                 self._names[link] = island, sizes[island]
                 sizes[island] += 1
-        known: dict[Hashable, int] = {}
+        numbers: dict[Hashable, int] = {}
         self._traits = [
-            known.setdefault(place if ordered else self._describe(place), len(known))
+            numbers.setdefault(place if ordered else self._describe(place), len(numbers))
             for place in range(len(links))
         ]
         members: dict[int, Counter[int]] = defaultdict(Counter)
         for island, traits in zip(self._islands, self._traits, strict=True):
             members[island][traits] += 1
         self._shapes = {
-            island: known.setdefault(frozenset(found.items()), len(known))
-            for island, found in members.items()
+            island: numbers.setdefault(frozenset(trait_counts.items()), len(numbers))
+            for island, trait_counts in members.items()
         }
-        #: By place. Two devices of one kind can be swapped without a change to any other.
+        #: The kind of each device, by position. Devices of one kind are interchangeable.
         self.kinds = [
-            (island if own else -1, traits)
-            for island, own, traits in zip(self._islands, links, self._traits, strict=True)
+            (island if device_links else -1, traits)
+            for island, device_links, traits in zip(self._islands, links, self._traits, strict=True)
         ]
 
     def _links(self, place: int) -> Iterator[Hashable]:
+        """Yields the counter sets and constraint values that link a device to others."""
         for wish in self._wishes:
             if offer := wish.offers[place]:
                 yield from (budget[:2] for budget, _ in offer.counters)
                 yield from (key for key, _ in offer.groups)
                 for rule, values in zip(wish.rules, offer.values, strict=False):
-                    found = () if isinstance(values, Aborted) else sorted(values, key=repr)
-                    yield from ((rule.attribute, value) for value in found)
+                    sorted_values = () if isinstance(values, Aborted) else sorted(values, key=repr)
+                    yield from ((rule.attribute, value) for value in sorted_values)
 
     def _describe(self, place: int) -> Hashable:
-        """Returns all that the search can know of a device, with the numbers of its links."""
+        """Returns a device's traits. Links appear as their numbers within the island."""
         offers = ((wish, wish.offers[place]) for wish in self._wishes)
         return tuple(offer and self._describe_offer(wish, offer) for wish, offer in offers)
 
@@ -78,14 +86,16 @@ class Symmetry:
         )
 
     def state(self, chosen: Chosen, wish: Wish, rules: Sequence[Rule]) -> Hashable:
-        """Returns the same for choices that leave the same to ``wish`` and the later requests.
+        """Returns a key that is equal for choices after which the remaining search is the same.
 
         ``rules`` are the constraints that still apply to a request.
         """
         islands: dict[int, Counter[Hashable]] = defaultdict(Counter)
-        own = {offer.place for user, offer in chosen.choices if user is wish and offer.shared}
+        shared_positions = {
+            offer.place for user, offer in chosen.choices if user is wish and offer.shared
+        }
         for place in chosen.holders:
-            use = self._traits[place], chosen.use_of(place, wish.claim), place in own
+            use = self._traits[place], chosen.use_of(place, wish.claim), place in shared_positions
             islands[self._islands[place]][use] += 1
         for number, rule in enumerate(rules):
             for value in chosen.values.get(rule) or ():
@@ -96,7 +106,7 @@ class Symmetry:
 
 
 def _islands(links: Sequence[Sequence[Hashable]]) -> list[int]:
-    """Returns for each device the place of one device of its island."""
+    """Returns each device's island, as the position of one member. This is a union-find."""
     parents = list(range(len(links)))
 
     def root(place: int) -> int:
@@ -105,8 +115,8 @@ def _islands(links: Sequence[Sequence[Hashable]]) -> list[int]:
             place = parents[place]
         return place
 
-    first: dict[Hashable, int] = {}
-    for place, own in enumerate(links):
-        for link in own:
-            parents[root(place)] = root(first.setdefault(link, place))
+    first_with_link: dict[Hashable, int] = {}
+    for place, device_links in enumerate(links):
+        for link in device_links:
+            parents[root(place)] = root(first_with_link.setdefault(link, place))
     return list(map(root, range(len(links))))

@@ -34,7 +34,7 @@ def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
     codes = [reason.code for reason in variants[0]]
     if codes.count(Code.SELECTOR) > 1 or any(code not in _CHANGES for code in codes):
         return
-    found: dict[str, Change] = {}
+    by_text: dict[str, Change] = {}
     for reasons in sorted(variants, key=lambda item: max(r.distance for r in item))[:_VALUES]:
         alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
         for combination in itertools.product(*alternatives):
@@ -43,8 +43,8 @@ def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
             text = " and ".join(item.text for item in combination)
             removes = any(item.removes for item in combination)
             ambiguous = any(item.ambiguous for item in combination)
-            found.setdefault(text, Change(text, _all(combination), removes, ambiguous))
-    yield from sorted(found.values(), key=lambda change: change.removes)
+            by_text.setdefault(text, Change(text, _all(combination), removes, ambiguous))
+    yield from sorted(by_text.values(), key=lambda change: change.removes)
 
 
 def _is_other_kind(codes: Sequence[Code], combination: Sequence[Change]) -> bool:
@@ -54,6 +54,8 @@ def _is_other_kind(codes: Sequence[Code], combination: Sequence[Change]) -> bool
 
 
 def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:
+    """Returns a function that applies all the changes in turn."""
+
     def apply(request: ExactRequest) -> ExactRequest:
         for change in combination:
             request = change.apply(request)
@@ -63,12 +65,14 @@ def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest
 
 
 def _amount(reason: Reason) -> Iterator[Change]:
+    """Suggests the largest amount of the capacity that the request could get."""
     name, possible = reason.facts["capacity"], Quantity.parse(reason.facts["possible"])
     if possible.sign() > 0:
         yield Change(f"with {name}: {possible}", lambda r: _with_amount(r, name, possible))
 
 
 def _capacity_name(reason: Reason) -> Iterator[Change]:
+    """Suggests correcting the name of a capacity that the device lacks, or dropping it."""
     name, similar = reason.facts["capacity"], reason.facts.get("similar")
     if similar:
         yield Change(
@@ -79,6 +83,7 @@ def _capacity_name(reason: Reason) -> Iterator[Change]:
 
 
 def _with_amount(request: ExactRequest, name: str, amount: Quantity | None) -> ExactRequest:
+    """Sets the requested amount of a capacity. None removes the capacity from the request."""
     amounts = {key: value for key, value in capacity.wanted(request).items() if key != name}
     if amount is not None:
         amounts[name] = amount
@@ -86,6 +91,7 @@ def _with_amount(request: ExactRequest, name: str, amount: Quantity | None) -> E
 
 
 def _toleration(reason: Reason) -> Iterator[Change]:
+    """Suggests tolerating a taint, unless it evicts pods or marks a fault."""
     key, effect = reason.facts["key"], reason.facts["effect"]
     if effect == Effect.NO_EXECUTE.value or marks_fault(key, reason.facts["value"]):
         return

@@ -29,7 +29,7 @@ from dra_core.model.devices import AttributeValue, Version
 from dra_core.model.requests import DeviceClaim, DeviceConstraint
 from dra_core.wire.pods import containers_of
 
-#: For how many nodes that the pod cannot run on a change of the pod is tried.
+#: The most nodes for which a change to the pod is tried, or on which one device is counted.
 _POD_NODES: Final = 10
 _TYPE_NAMES: Final = {str: "strings", int: "integers", bool: "booleans", Version: "versions"}
 
@@ -42,7 +42,7 @@ def explain_together(result: Result, trials: Trials) -> Finding:
     for claim in trials.claims:
         requests = claim.spec.devices.requests
         choices = (filter(None, (r.exactly, *r.first_available)) for r in requests)
-        count = sum(min(item.device_count for item in found) for found in choices)
+        count = sum(min(item.device_count for item in candidates) for candidates in choices)
         if count > DEVICES_MAX:
             text = f"requests {count} devices, but a claim can have at most {DEVICES_MAX}"
             return Finding(Code.COMBINATION, f"claim {claim.metadata.name} {text}; use two claims")
@@ -61,7 +61,7 @@ def explain_together(result: Result, trials: Trials) -> Finding:
         for request in claim.spec.devices.requests
         for option in options(claim, request, places.classes, places.devices.features)
     }
-    fitting: _Fitting = {option: found for option, (found, _) in devices.items()}
+    fitting: _Fitting = {option: candidates for option, (candidates, _) in devices.items()}
     taken: _Fitting = {
         option: [device for g in groups if g.codes <= shortages.TAKEN for device in g.devices]
         for option, (_, groups) in devices.items()
@@ -87,7 +87,7 @@ def explain_together(result: Result, trials: Trials) -> Finding:
 
 
 def _supply(fitting: _Fitting, trials: Trials) -> str:
-    """Says what the requests lack: a common node, or enough devices there."""
+    """Returns the end of a message on what the requests lack: a common node, or enough devices."""
     certain = {option: found for option, found in fitting.items() if "/" not in option.name}
     nodes = {
         option: Counter(n["metadata"]["name"] for item in found for n in trials.places.of(item))
@@ -117,10 +117,10 @@ def _supply(fitting: _Fitting, trials: Trials) -> str:
 
 def remedies(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     """Suggests the edits in ``base``, or these and one more, if the pod then fits."""
-    if base and (found := trials.tried(base)):
-        return found
-    if found := _fewer(base, trials):
-        return found
+    if base and (suggestion := trials.tried(base)):
+        return suggestion
+    if suggestion := _fewer(base, trials):
+        return suggestion
     others = (
         [edit]
         for claim in trials.claims
@@ -129,27 +129,32 @@ def remedies(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     refused = itertools.islice(trials.places.refused, _POD_NODES)
     of_pod = (pod_changes.for_node(trials.places, name) for name in refused)
     for edits in filter(None, itertools.chain(others, of_pod)):
-        if found := trials.tried([*base, *edits]):
-            return found
+        if suggestion := trials.tried([*base, *edits]):
+            return suggestion
     return ()
 
 
 def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
-    """Lowers the count of one request, of the largest first."""
+    """Suggests a lower count for one request or extended resource, trying large requests first."""
     wanted = [
-        (DEVICES_MAX + 1 if exact.allocation_mode == "All" else exact.device_count, claim, r, exact)
+        (
+            DEVICES_MAX + 1 if exact.allocation_mode == "All" else exact.device_count,
+            claim,
+            device_request,
+            exact,
+        )
         for claim in trials.claims
-        for r in claim.spec.devices.requests
-        if (exact := r.exactly)
+        for device_request in claim.spec.devices.requests
+        if (exact := device_request.exactly)
     ]
     for count, claim, request, exact in sorted(wanted, key=lambda item: -item[0]):
         edit = functools.partial(count_edit, claim, request.name, exact)
         others = [e for e in base if e.where != edit(1).where or not e.sets_count]
         if fitting := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
-            found = edit(fitting)
+            best_edit = edit(fitting)
             if len(wanted) > 1 and not others:
-                found = replace(found, text=f"{found.text} in request {request.name}")
-            return (trials.finding([*others, found]),)
+                best_edit = replace(best_edit, text=f"{best_edit.text} in request {request.name}")
+            return (trials.finding([*others, best_edit]),)
     for resource in trials.places.backed if trials.places.pod else ():
         amounts = (
             container_requests(c).get(resource) for c in containers_of(trials.places.pod or {})
@@ -161,7 +166,10 @@ def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
 
 
 def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
-    """Drops the last request, and those tied to it, if the claim has others just like them."""
+    """Yields an edit that drops the last request, if the claim has an equal one.
+
+    Requests that share a constraint with it are dropped too, such as the NIC of a GPU.
+    """
     devices = claim.spec.devices
     names = {request.name for request in devices.requests[-1:]}
     names.update(*(c.requests for c in devices.constraints if not names.isdisjoint(c.requests)))
@@ -171,18 +179,24 @@ def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
     uses = (
         [(c.get("resources") or {}).get("claims") or [] for c in containers_of(pod)] if pod else []
     )
-    named = {entry.get("request") for entries in uses for entry in entries}
-    named.update(n.partition("/")[0] for config in devices.config for n in config.requests)
-    named.update(n.partition("/")[0] for c in devices.constraints for n in c.requests if "/" in n)
-    twins = all(replace(r, name="") in shapes for r in devices.requests if r.name in names)
-    if twins and names and names.isdisjoint(named):
+    referenced = {entry.get("request") for entries in uses for entry in entries}
+    referenced.update(n.partition("/")[0] for config in devices.config for n in config.requests)
+    referenced.update(
+        n.partition("/")[0] for c in devices.constraints for n in c.requests if "/" in n
+    )
+    are_duplicates = all(replace(r, name="") in shapes for r in devices.requests if r.name in names)
+    if are_duplicates and names and names.isdisjoint(referenced):
 
         def apply(old: DeviceClaim) -> DeviceClaim:
-            left = ((c, tuple(n for n in c.requests if n not in names)) for c in old.constraints)
+            remaining = (
+                (c, tuple(n for n in c.requests if n not in names)) for c in old.constraints
+            )
             return replace(
                 old,
                 requests=tuple(request for request in old.requests if request.name not in names),
-                constraints=tuple(replace(c, requests=n) for c, n in left if n or not c.requests),
+                constraints=tuple(
+                    replace(c, requests=n) for c, n in remaining if n or not c.requests
+                ),
             )
 
         noun = "requests" if len(names) > 1 else "request"
@@ -196,14 +210,16 @@ def _attribute(constraint: DeviceConstraint) -> str:
 
 def _alike(claim: Claim) -> list[list[DeviceConstraint]]:
     """Groups the claim's constraints by kind and attribute."""
-    found: dict[object, list[DeviceConstraint]] = {}
-    for item in claim.spec.devices.constraints:
-        found.setdefault((item.match_attribute, item.distinct_attribute), []).append(item)
-    return list(found.values())
+    groups: dict[object, list[DeviceConstraint]] = {}
+    for constraint in claim.spec.devices.constraints:
+        groups.setdefault((constraint.match_attribute, constraint.distinct_attribute), []).append(
+            constraint
+        )
+    return list(groups.values())
 
 
 def _replaced(text: str, claim: Claim, old: Sequence[DeviceConstraint], name: str = "") -> Edit:
-    """Gives the constraints another attribute, or removes them."""
+    """Returns an edit that gives the constraints the attribute ``name``, or else removes them."""
 
     def apply(devices: DeviceClaim) -> DeviceClaim:
         changed = (
@@ -221,9 +237,10 @@ def _replaced(text: str, claim: Claim, old: Sequence[DeviceConstraint], name: st
 
 
 def _without_constraints(claim: Claim) -> Iterator[Edit]:
+    """Yields an edit that removes each group of constraints, and then one that removes all."""
     groups = _alike(claim)
-    for alike in groups:
-        yield _replaced(f"without the constraint on {_attribute(alike[0])}", claim, alike)
+    for group in groups:
+        yield _replaced(f"without the constraint on {_attribute(group[0])}", claim, group)
     if len(groups) > 1:
         yield _replaced("without constraints", claim, claim.spec.devices.constraints)
 
@@ -261,10 +278,10 @@ def _constraints(
 def _by_value(
     attribute: str, fitting: _Fitting, trials: Trials
 ) -> dict[str, dict[object, _Fitting]]:
-    """Sorts the devices by node, and then by their value of the attribute."""
+    """Groups the devices by node, and then by their value of the attribute."""
     nodes: dict[str, dict[object, _Fitting]] = {}
-    for option, found in fitting.items():
-        for device in found:
+    for option, devices in fitting.items():
+        for device in devices:
             for node in itertools.islice(trials.places.of(device), _POD_NODES):
                 for value in items(_value(attribute, option, device), option.features.minor):
                     by_value = nodes.setdefault(node["metadata"]["name"], {})
@@ -273,7 +290,7 @@ def _by_value(
 
 
 def _room(found: _Fitting, wanted: Collection[Option]) -> int:
-    """Returns how many times the devices suffice for all these requests, going by their number."""
+    """Returns how many times the number of devices would cover all these requests."""
     each = min(len(found.get(o, ())) // o.request.device_count for o in wanted)
     return min(each, len(set().union(*found.values())) // _needed(wanted))
 
@@ -285,7 +302,7 @@ def _needed(wanted: Iterable[Option]) -> int:
 def _holders(
     constraint: DeviceConstraint, fitting: _Fitting, taken: _Fitting, trials: Trials
 ) -> Iterator[Finding]:
-    """Names who uses the devices with which there would be enough that have one value."""
+    """Names the users of the devices that would satisfy a ``matchAttribute`` if they were free."""
     both = {o: found + taken[o] for o, found in fitting.items() if o.is_in(constraint.requests)}
     if not constraint.match_attribute or not both or any("/" in option.name for option in both):
         return
@@ -307,15 +324,18 @@ def _holders(
 
 
 def _similar(attribute: str, concerned: _Fitting) -> str | None:
-    devices = [(option, device) for option, found in concerned.items() for device in found]
+    """Returns an attribute with a similar name if no device has this one, or else None."""
+    devices = [
+        (option, device) for option, candidates in concerned.items() for device in candidates
+    ]
     if any(_value(attribute, *item) is not None for item in devices):
         return None
-    known = {
+    names = {
         name if "/" in name else f"{device.id.driver}/{name}"
         for _, device in devices
         for name in device.device.attributes
     }
-    return next(iter(difflib.get_close_matches(attribute, sorted(known), 1)), None)
+    return next(iter(difflib.get_close_matches(attribute, sorted(names), 1)), None)
 
 
 def _value(attribute: str, option: Option, device: PublishedDevice) -> AttributeValue | None:
@@ -331,6 +351,7 @@ def _constraint(
     trials: Trials,
     changes: tuple[Finding, ...],
 ) -> Finding:
+    """Builds the finding for a group of constraints that cannot be satisfied."""
     attribute, first = _attribute(alike[0]), alike[0]
     values: dict[str, dict[str, None]] = {}
     for option, found in concerned.items():
@@ -380,14 +401,20 @@ def _type_mismatch(attribute: str, fitting: _Fitting) -> str:
 
 
 def _overlap(attribute: str, fitting: _Fitting, groups: int, trials: Trials) -> bool:
-    """Returns whether enough devices have one value, and all such are partitions of one card."""
+    """Returns whether only partitions of a single card share a value in sufficient number."""
     if groups > 1 or not fitting or any("/" in option.name for option in fitting):
         return False
     nodes = _by_value(attribute, fitting, trials).values()
-    enough = [found for values in nodes for found in values.values() if _room(found, fitting)]
+    enough = [
+        matching for values in nodes for matching in values.values() if _room(matching, fitting)
+    ]
     sets = (
-        [{name for name, _ in device.counters} for own in found.values() for device in own]
-        for found in enough
+        [
+            {name for name, _ in device.counters}
+            for devices in matching.values()
+            for device in devices
+        ]
+        for matching in enough
     )
     return bool(enough) and all(set.intersection(*names) for names in sets)
 
@@ -401,7 +428,9 @@ def _counted(constraint: DeviceConstraint, fitting: _Fitting, groups: int, trial
     if constraint.distinct_attribute:
         most = max(map(len, nodes.values()))
         return f"the free devices of a node have at most {most} values, {needed} are needed"
-    shared = (set().union(*found.values()) for node in nodes.values() for found in node.values())
+    shared = (
+        set().union(*matching.values()) for node in nodes.values() for matching in node.values()
+    )
     if (most := max(map(len, shared))) < needed:
         text = f"at most {most} free devices share a value on one node, {needed} are needed"
         return text if most > 1 else "no two free devices of a node share a value"

@@ -47,25 +47,25 @@ def explain_claims(
     result = places.place(claims)
     if result.node:
         return [_fits(result, places), *slow_search(result)]
-    if not result.failure and (apart := shortages.one_per_node(claims, places)):
-        return [apart]
+    if not result.failure and (anti_affinity := shortages.one_per_node(claims, places)):
+        return [anti_affinity]
     trials = Trials(claims, places, blocked=blocked, knows_slices=knows_slices)
-    found = [
+    findings = [
         explain_request(claim, request, trials)
         for claim in (*claims, *_for_resources(places))
         for request in claim.spec.devices.requests
     ]
-    failing = [number for number, finding in enumerate(found) if finding.code is not Code.FITS]
+    failing = [number for number, finding in enumerate(findings) if finding.code is not Code.FITS]
     if not failing:
-        found.append(explain_together(result, trials))
+        findings.append(explain_together(result, trials))
     elif not trials.succeeded and (trials.partial or places.backed):
         changes = remedies([edit for edits in trials.partial.values() for edit in edits], trials)
         if len(failing) == 1:
-            only = found[failing[0]]
-            found[failing[0]] = replace(only, details=(*only.details, *changes))
+            only = findings[failing[0]]
+            findings[failing[0]] = replace(only, details=(*only.details, *changes))
         else:
-            found += changes
-    return [*found, *slow_search(result)]
+            findings += changes
+    return [*findings, *slow_search(result)]
 
 
 def _fits(result: Result, places: Places) -> Finding:
@@ -92,12 +92,14 @@ def slow_search(result: Result) -> Iterator[Finding]:
 
 
 def _for_resources(places: Places) -> Iterator[Claim]:
-    """Yields the claim that most nodes need for extended resources, with a request for each."""
-    made = [found for node in places.nodes.values() if (found := places.extended_on(node))]
-    if not made:
+    """Yields the claim that most nodes need for extended resources, one request per resource."""
+    node_claims = [
+        extended for node in places.nodes.values() if (extended := places.extended_on(node))
+    ]
+    if not node_claims:
         return
-    commonest = Counter(map(id, made)).most_common(1)[0][0]
-    claim = next(item for item in made if id(item) == commonest)
+    commonest = Counter(map(id, node_claims)).most_common(1)[0][0]
+    claim = next(item for item in node_claims if id(item) == commonest)
     resources = {item["requestName"]: item["resourceName"] for item in claim.mappings}
     wanted: dict[str, dict[str, object]] = {}
     counts: Counter[str] = Counter()
@@ -116,8 +118,8 @@ def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Fin
         if exact.device_class_name not in places.classes:
             return _missing_class(claim, request, exact, trials)
     try:
-        found = options(claim, request, places.classes, places.devices.features)
-        parts = [_explain_option(option, trials) for option in found]
+        alternatives = options(claim, request, places.classes, places.devices.features)
+        parts = [_explain_option(option, trials) for option in alternatives]
     except (Unschedulable, InvalidValue) as error:
         text = str(error)
         if isinstance(error, InvalidRequest) and error.request == request.name:
@@ -142,6 +144,7 @@ def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Fin
 
 
 def _aborted(result: Result, claim: Claim, request: str) -> str:
+    """Describes an allocator error, without repeating the names of the claim and the request."""
     error = result.error.replace(f"claim {claim.metadata.name}: request {request}: ", "")
     return f"an error ends the scheduler's attempt for all nodes: {error}"
 
@@ -149,25 +152,26 @@ def _aborted(result: Result, claim: Claim, request: str) -> str:
 def _missing_class(
     claim: Claim, request: DeviceRequest, exact: ExactRequest, trials: Trials
 ) -> Finding:
+    """Explains a DeviceClass that does not exist, and suggests a similar one."""
     missing, classes = exact.device_class_name, trials.places.classes
-    near = similar_classes(missing, classes)
-    known = ", ".join(sorted(classes)[:_GROUPS]) or "none"
-    hint = f"is its driver installed? existing classes: {known}"
-    if near:
-        hint = f"did you mean {' or '.join(near)}?"
+    similar = similar_classes(missing, classes)
+    existing = ", ".join(sorted(classes)[:_GROUPS]) or "none"
+    hint = f"is its driver installed? existing classes: {existing}"
+    if similar:
+        hint = f"did you mean {' or '.join(similar)}?"
     if drivers := _drivers_without_class(missing, trials.places):
         lacking = f"driver {drivers[0]} publishes devices, but has no DeviceClass"
         if len(drivers) > 1:
             lacking = f"drivers {listed(drivers)} publish devices, but have no DeviceClass"
         if drivers == [missing]:
             hint = f'{lacking}; create one with the selector device.driver == "{missing}"'
-        elif not near:
-            hint = f"{lacking}; existing classes: {known}"
-    elif not near and any(pool.id[0] == missing for pool in trials.places.devices.pools()):
-        hint = f"that is the name of a driver; existing classes: {known}"
-    facts = {"class": missing} | ({"similar": near[0]} if near else {})
+        elif not similar:
+            hint = f"{lacking}; existing classes: {existing}"
+    elif not similar and any(pool.id[0] == missing for pool in trials.places.devices.pools()):
+        hint = f"that is the name of a driver; existing classes: {existing}"
+    facts = {"class": missing} | ({"similar": similar[0]} if similar else {})
     name = f"{request.name}/{exact.name}" if exact.name else request.name
-    change = RequestTrials(claim, name, exact, trials).other_class(near)
+    change = RequestTrials(claim, name, exact, trials).other_class(similar)
     text = f"request {request.name} of claim {claim.metadata.name}: DeviceClass {missing}"
     return Finding(Code.CLASS_MISSING, f"{text} does not exist; {hint}", facts, change)
 
@@ -187,11 +191,12 @@ def _drivers_without_class(missing: str, places: Places) -> list[str]:
 
 
 def _explain_option(option: Option, trials: Trials) -> Finding:
+    """Explains which devices fit one request or subrequest, and why the others do not."""
     places = trials.places
     fitting, groups = grouped(option, places)
     trials.note(fitting)
     total = len(fitting) + sum(len(group.devices) for group in groups)
-    what = _what(option)
+    title = _what(option)
     facts = {
         "request": option.name,
         "class": option.request.device_class_name,
@@ -201,10 +206,10 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
     unpublished = tuple(_unpublished(option, [*fitting, *(g.devices[0] for g in groups)], places))
     if not total:
         summary = shortages.none_of_class(option, places, is_known=trials.knows_slices)
-        text = f"{what}: {summary if places.pinned else _no_devices(option, trials)}"
+        text = f"{title}: {summary if places.pinned else _no_devices(option, trials)}"
         return Finding(Code.NO_DEVICES, text, facts, unpublished, summary)
     trial = RequestTrials(option.claim, option.name, option.request, trials)
-    text = f"{what}: {_fit(len(fitting), total)}"
+    text = f"{title}: {_fit(len(fitting), total)}"
     if option.needs_all or any(
         g.codes & {Code.SELECTOR_ERROR, Code.POOL_GENERATION} for g in groups
     ):
@@ -223,27 +228,36 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
         if not (most and group.codes <= shortages.TAKEN - {Code.CAPACITY_LEFT})
     ]
     details = (*unpublished, *_details(option, shown, fitting, trial, total))
-    found = Finding(Code.NO_DEVICE_FITS, text, facts, details)
+    finding = Finding(Code.NO_DEVICE_FITS, text, facts, details)
     if not fitting:
-        found = replace(found, summary=shortages.none_fits(option, groups, places))
+        finding = replace(finding, summary=shortages.none_fits(option, groups, places))
     elif isinstance(result.failure, SelectorFailed):
         text += ", but selector errors on other devices abort the allocation"
-        found = Finding(Code.SELECTOR_ERROR, text, facts, details, shortages.selector_fails(option))
+        finding = Finding(
+            Code.SELECTOR_ERROR, text, facts, details, shortages.selector_fails(option)
+        )
     else:
         if option.needs_all:
             total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)
-        few = _too_few(option, fitting, total, trial, result)
-        found = Finding(few.code, f"{what}: {few.text}", facts, few.details + details, few.summary)
+        too_few = _too_few(option, fitting, total, trial, result)
+        finding = Finding(
+            too_few.code,
+            f"{title}: {too_few.text}",
+            facts,
+            too_few.details + details,
+            too_few.summary,
+        )
     if most:
         summary = (
             f"request {option.name} can never fit: it needs {option.request.device_count} devices "
             f"on one node, and no node has more than {most} that match"
         )
-        return replace(found, facts=facts | {"mostOnOneNode": most}, summary=summary)
-    return found
+        return replace(finding, facts=facts | {"mostOnOneNode": most}, summary=summary)
+    return finding
 
 
 def _what(option: Option) -> str:
+    """Names the request and what it asks for, at the start of its line."""
     devices = f"class {option.request.device_class_name}"
     if option.needs_all:
         devices = f"all devices of {devices}"
@@ -276,6 +290,7 @@ def _unpublished(
 
 
 def _no_devices(option: Option, trials: Trials) -> str:
+    """Explains why the request's DeviceClass has no devices."""
     if not trials.knows_slices:
         return "the files contain no ResourceSlices: no node has devices, or they were left out"
     drivers: dict[str, list[PublishedDevice]] = {}
@@ -301,6 +316,7 @@ def _details(
     trial: RequestTrials,
     total: int,
 ) -> Iterator[Finding]:
+    """Yields a finding for each group of rejected devices, with a change that would help."""
     solved: set[frozenset[Code]] = set()
     for group in ordered[:_GROUPS]:
         change = () if group.codes in solved else trial.change(option, group, fitting)
@@ -320,7 +336,7 @@ def _details(
 def _holders(
     option: Option, in_use: Group, trial: RequestTrials, *, advise: bool
 ) -> tuple[Finding, ...]:
-    """Names claims that keep devices for nobody or are being released, or advises to wait."""
+    """Names unused or terminating claims that hold the devices, or else advises to wait."""
     devices = trial.places.devices
     claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
     left_over = [
@@ -360,25 +376,27 @@ def _too_few(
         elif len(fitting) == total:
             text = result.error or "they fit one by one, but not together"
         return Finding(code, text, details=trial.fewer_devices(min(best, DEVICES_MAX)))
-    found = Finding(Code.TOO_FEW, f"{_fit(len(fitting), total)}, at most {best} on one node")
+    finding = Finding(Code.TOO_FEW, f"{_fit(len(fitting), total)}, at most {best} on one node")
     if wanted > DEVICES_MAX:
-        found = replace(found, text=f"a claim can have at most {DEVICES_MAX} devices")
+        finding = replace(finding, text=f"a claim can have at most {DEVICES_MAX} devices")
     elif best < wanted <= len(fitting):
-        text = f"{found.text}: {len(fitting)} are free, but no node has {wanted}"
-        found = replace(found, text=text)
+        text = f"{finding.text}: {len(fitting)} are free, but no node has {wanted}"
+        finding = replace(finding, text=text)
     elif not result.complete:
         text = (
             f"{_fit(len(fitting), total)} alone; the search for {wanted} together reached its limit"
         )
-        found = Finding(
+        finding = Finding(
             Code.NOT_SEARCHED, f'{text}; kube-scheduler is likely to report "{TIMED_OUT}"'
         )
     elif result.error:
-        found = Finding(Code.ALLOCATOR_ERROR, result.error)
+        finding = Finding(Code.ALLOCATOR_ERROR, result.error)
     elif wanted <= best:
-        found = replace(found, text=f"{_fit(len(fitting), total)} alone, but not {wanted} together")
-    if best < wanted <= DEVICES_MAX and found.code is Code.TOO_FEW:
+        finding = replace(
+            finding, text=f"{_fit(len(fitting), total)} alone, but not {wanted} together"
+        )
+    if best < wanted <= DEVICES_MAX and finding.code is Code.TOO_FEW:
         summary = f"request {option.name} needs {wanted} devices on one node, and no node has"
-        found = replace(found, summary=f"{summary} more than {best} available")
+        finding = replace(finding, summary=f"{summary} more than {best} available")
     most = min(best, wanted - 1, DEVICES_MAX)
-    return replace(found, details=trial.fewer_devices(most) if most else ())
+    return replace(finding, details=trial.fewer_devices(most) if most else ())

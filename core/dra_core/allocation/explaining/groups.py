@@ -17,8 +17,8 @@ from dra_core.errors import listed
 
 #: How many devices of a group are named as examples.
 _EXAMPLES: Final = 3
-#: Reasons against a device that depend on the request alone. Of a device that the request does not
-#: select, others do not matter.
+#: The reasons that do not depend on a device's state. For a device that the request does not
+#: select, only these are shown beside the selector.
 _OF_REQUEST: Final = frozenset(
     {Code.CAPACITY_MISSING, Code.CAPACITY_POLICY, Code.CAPACITY_TOTAL, Code.FEATURE_GATE}
 )
@@ -105,9 +105,11 @@ def _candidates(
     """Yields each device of the request's DeviceClass, with any reasons to reject the device."""
     for pool in places.devices.pools():
         tried = _tried_anyway(pool, places)
-        sound = replace(pool, problems=()) if tried else pool
+        usable_pool = replace(pool, problems=()) if tried else pool
         for published in dict.fromkeys([*pool.devices, *tried]):
-            reasons = _reasons(option, published, sound if published in tried else pool, places)
+            reasons = _reasons(
+                option, published, usable_pool if published in tried else pool, places
+            )
             if reasons is not None:
                 yield published, reasons
         for published, generation in places.devices.removed_devices(pool.id):
@@ -122,7 +124,7 @@ def _candidates(
 
 
 def _tried_anyway(pool: PublishedPool, places: Places) -> dict[PublishedDevice, None]:
-    """Returns the devices that the scheduler tries although their pool is moving or has problems.
+    """Returns the devices that the scheduler tries although their pool is changing or unusable.
 
     It does if the slices of a node are a complete pool by themselves.
     """
@@ -145,23 +147,23 @@ def _reasons(
     if places.pinned and (published.node_selection[0] or min(places.pinned)) not in places.pinned:
         return None
     try:
-        found = list(refusals(option, published, places.devices))
+        reasons = list(refusals(option, published, places.devices))
     except CelError as error:
-        against = places.reason_against(published)
-        return (against or selector_reasons.failure(option, published, places.devices, error),)
-    if found and found[0].code is Code.CLASS_SELECTOR:
+        node_reason = places.reason_against(published)
+        return (node_reason or selector_reasons.failure(option, published, places.devices, error),)
+    if reasons and reasons[0].code is Code.CLASS_SELECTOR:
         return None
     if pool.problems:
         code = Code.POOL_INVALID if pool.invalid else Code.POOL_INCOMPLETE
         text = f"pool {pool.id[1]} of {pool.id[0]}: {pool.problems[0]}"
         return (Reason(code, text, text, facts={"pool": pool.id[1], "driver": pool.id[0]}),)
-    if found and found[0].code is Code.SELECTOR:
-        of_request = [reason for reason in found if reason.code in _OF_REQUEST]
+    if reasons and reasons[0].code is Code.SELECTOR:
+        of_request = [reason for reason in reasons if reason.code in _OF_REQUEST]
         return (*selector_reasons.false_operands(option, published), *of_request)
-    if against := places.reason_against(published):
+    if node_reason := places.reason_against(published):
         # Which partitions overlap on such a node does not matter, and would split the group.
-        found = [*(reason for reason in found if "counterSet" not in reason.facts), against]
-    return tuple(_with_users(reason, published, places) for reason in found)
+        reasons = [*(reason for reason in reasons if "counterSet" not in reason.facts), node_reason]
+    return tuple(_with_users(reason, published, places) for reason in reasons)
 
 
 def _with_users(reason: Reason, published: PublishedDevice, places: Places) -> Reason:

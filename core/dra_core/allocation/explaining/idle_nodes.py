@@ -1,7 +1,7 @@
 """Finds the nodes that have room for a pod, and lack a kind of device that other nodes have.
 
-Everything else reasons from the published devices. To that, a node whose driver does not run is
-invisible, and the cluster looks full.
+The rest of an explanation looks only at published devices. It cannot see a node whose driver does
+not run, so the cluster would just look full.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ _NAMED: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class IdleNodes:
-    """``suspect`` names nodes that seem meant for the pod, and ``others`` the remaining ones."""
+    """Findings about the nodes that have room for the pod, but not its devices.
+
+    ``suspect`` is about nodes that probably should have the devices, and ``others`` about the rest.
+    """
 
     suspect: Sequence[Finding] = ()
     others: Sequence[Finding] = ()
@@ -55,7 +58,10 @@ class _Wish:
 
 
 def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> IdleNodes:
-    """``troubled`` names the nodes on which a driver reports a problem."""
+    """Returns the nodes that could run the pod if they had its devices.
+
+    ``troubled`` names the nodes on which a driver reports a problem.
+    """
     if places.pod is None or places.pinned or not places.fleet.known:
         return IdleNodes()
     try:
@@ -65,26 +71,26 @@ def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> 
     if not all(wish.nodes for wish in wishes):
         return IdleNodes()  # what no node has is the cause
     # Some drivers take a device out of their slice while it is in use.
-    hiding = {device.pool for device in places.devices.unpublished()}
+    pools_with_hidden_devices = {device.pool for device in places.devices.unpublished()}
     evidence = {wish: _evidence(places.pod, wish, wishes, places) for wish in wishes}
     suspect: dict[str, list[str]] = {}
     others: dict[str, list[str]] = {}
     for name, node in places.nodes.items():
         wish = _first_missing(wishes, node, places)
-        if wish is None or name in hiding:
+        if wish is None or name in pools_with_hidden_devices:
             continue
-        what = f"no device of class {' or '.join(wish.class_names)}"
+        missing = f"no device of class {' or '.join(wish.class_names)}"
         has_class = _has_class(wish, node, places)
         if has_class:
-            what += f" that request {wish.options[0].name.partition('/')[0]} selects"
+            missing += f" that request {wish.options[0].name.partition('/')[0]} selects"
         if name in troubled:
-            suspect.setdefault(what, []).append(name)
+            suspect.setdefault(missing, []).append(name)
         elif has_class:
             continue
         elif evidence[wish].should_have(node, has_driver=_has_driver(wish, node, places)):
-            suspect.setdefault(what, []).append(name)
+            suspect.setdefault(missing, []).append(name)
         else:
-            others.setdefault(what, []).append(name)
+            others.setdefault(missing, []).append(name)
     return IdleNodes(_findings(suspect), _findings(others), suspect)
 
 
@@ -102,37 +108,40 @@ def requested_among(
 
 
 def _wishes(claims: Sequence[Claim], places: Places) -> Iterator[_Wish]:
+    """Yields each request of the claims and of the pod's extended resources."""
     extended = next(filter(None, map(places.extended_on, places.nodes.values())), None)
     for claim in [*claims, extended.claim] if extended else claims:
         for request in claim.spec.devices.requests:
-            found = options(claim, request, places.classes, places.devices.features)
+            alternatives = options(claim, request, places.classes, places.devices.features)
             is_extended = extended is not None and claim is extended.claim
-            yield _wish(found, places, is_extended=is_extended)
+            yield _wish(alternatives, places, is_extended=is_extended)
 
 
 def _wish(alternatives: Sequence[Option], places: Places, *, is_extended: bool) -> _Wish:
+    """Finds the nodes and drivers that publish a device for any alternative of a request."""
     drivers: set[str] = set()
-    found: set[str] = set()
+    node_names: set[str] = set()
     is_local = True
-    reaches: list[object] = []
+    seen_selections: list[object] = []
     for pool in places.devices.pools():
         for device in pool.devices:
             name = device.node_selection[0]
-            is_known = name in found if name else device.node_selection in reaches
-            if is_known or not any(may_select(_selectors(o), device) for o in alternatives):
+            is_covered = name in node_names if name else device.node_selection in seen_selections
+            if is_covered or not any(may_select(_selectors(o), device) for o in alternatives):
                 continue
             drivers.add(device.id.driver)
             if name:
-                found.add(name)
+                node_names.add(name)
                 continue
             is_local = False
-            reaches.append(device.node_selection)
+            seen_selections.append(device.node_selection)
             nodes = places.fleet.nodes.items()
-            found.update(name for name, node in nodes if device.is_available_on(node))
-    return _Wish(alternatives, found, drivers, is_local, is_extended)
+            node_names.update(name for name, node in nodes if device.is_available_on(node))
+    return _Wish(alternatives, node_names, drivers, is_local, is_extended)
 
 
 def _first_missing(wishes: Sequence[_Wish], node: JSON, places: Places) -> _Wish | None:
+    """Returns the first request for which the node publishes no device, or None."""
     for wish in wishes:
         if wish.is_extended and not places.extended_on(node):
             continue  # its device plugin offers the resource
@@ -142,6 +151,7 @@ def _first_missing(wishes: Sequence[_Wish], node: JSON, places: Places) -> _Wish
 
 
 def _has_class(wish: _Wish, node: JSON, places: Places) -> bool:
+    """Returns whether the node has a device of the request's class, selected or not."""
     return any(
         may_select(option.device_class.spec.selectors, device)
         for pool in places.devices.pools_for(node)
@@ -151,6 +161,7 @@ def _has_class(wish: _Wish, node: JSON, places: Places) -> bool:
 
 
 def _has_driver(wish: _Wish, node: JSON, places: Places) -> bool:
+    """Returns whether a driver of the requested devices publishes any device for the node."""
     pools = places.devices.pools_for(node)
     return any(device.id.driver in wish.drivers for pool in pools for device in pool.devices)
 
@@ -160,7 +171,10 @@ def _selectors(option: Option) -> Iterable[DeviceSelector]:
 
 
 def may_select(selectors: Iterable[DeviceSelector], device: PublishedDevice) -> bool:
-    """If a selector fails, that is the cause, and no device is called missing."""
+    """Returns whether all selectors match. A CEL error counts as a match.
+
+    The error is then the cause, and no device should be reported as missing.
+    """
     try:
         return all(device.is_selected_by(item.expression or "") for item in selectors)
     except CelError:
@@ -168,6 +182,7 @@ def may_select(selectors: Iterable[DeviceSelector], device: PublishedDevice) -> 
 
 
 def _evidence(pod: JSON, wish: _Wish, wishes: Sequence[_Wish], places: Places) -> Evidence:
+    """Collects the signs that a node should have the devices for a request."""
     nodes = places.fleet.nodes
     companions: defaultdict[str, set[str]] = defaultdict(set)
     for other in wishes:
@@ -180,12 +195,12 @@ def _evidence(pod: JSON, wish: _Wish, wishes: Sequence[_Wish], places: Places) -
 
 
 def _findings(lacking: dict[str, list[str]]) -> list[Finding]:
-    found = []
-    for what, names in lacking.items():
+    findings = []
+    for missing, names in lacking.items():
         names.sort()
-        who = f"nodes {listed(names)} have" if names[1:] else f"node {names[0]} has"
+        subject = f"nodes {listed(names)} have" if names[1:] else f"node {names[0]} has"
         facts = {"nodes": len(names), "names": names[:_NAMED]}
-        found.append(
-            Finding(Code.NODE_WITHOUT_DEVICES, f"{who} room for the pod, but {what}", facts)
+        findings.append(
+            Finding(Code.NODE_WITHOUT_DEVICES, f"{subject} room for the pod, but {missing}", facts)
         )
-    return found
+    return findings

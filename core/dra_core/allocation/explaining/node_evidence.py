@@ -2,6 +2,8 @@
 
 Kubernetes does not know the hardware of a node whose driver is silent. So a node is compared with
 its peers: those that share a label with it, or another device that the pod needs.
+
+A *publisher* is a node that publishes the requested kind of device.
 """
 
 from __future__ import annotations
@@ -17,9 +19,9 @@ from dra_core.allocation.placement.nodes import has_affinity, offered
 from dra_core.wire import JSON
 
 _INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
-#: These give all nodes their own name as the instance type.
+#: These distributions set their own name as the instance type of every node.
 _DISTRIBUTIONS: Final = ("k3s", "rke2")
-#: Keys of labels that nodes with and without devices have alike: system and place.
+#: Label keys that say nothing about devices: operating system, architecture and location.
 _GENERAL: Final = re.compile(r"kubernetes\.io/(os|arch)$|^topology\.|^failure-domain\.")
 _ROLE_KEY: Final = re.compile(r"(^|[./_-])roles?($|[./_-])")
 #: Values that name a role, under any key.
@@ -49,7 +51,9 @@ _FILLERS: Final = frozenset(
 
 
 class Evidence:
-    """For the devices that ``pod`` needs of some classes, which the nodes ``having`` publish.
+    """Guesses from labels and other devices whether a node should have a pod's devices.
+
+    ``having`` names the nodes that publish such devices.
 
     ``companions`` has the nodes of each other class or extended resource that the pod needs.
     """
@@ -82,9 +86,10 @@ class Evidence:
                 self._with_companion.update(peers)
 
     def should_have(self, node: JSON, *, has_driver: bool) -> bool:
-        """``node`` publishes no such device. With ``has_driver``, their driver publishes others.
+        """Returns whether a node that publishes no such device probably should.
 
-        These explain a label such as gpu=true, which is then no evidence.
+        ``has_driver`` means that the driver publishes other devices there. These explain a label
+        such as gpu=true, which is then no evidence.
         """
         if node["metadata"]["name"] in self._with_companion:
             return True
@@ -98,7 +103,10 @@ class Evidence:
         return False
 
     def _promises_hardware(self, key: str, value: str, node: JSON) -> bool:
-        """One publisher with such a label can be enough: a driver may fail on most nodes."""
+        """Returns whether a label says that the node has the hardware.
+
+        One publisher with such a label can be enough: a driver may fail on most nodes.
+        """
         if not self._of_publishers[key, value] or value.lower() in _NEGATIONS:
             return False
         if self._kinds & _words(key) and not _CARD.search(key):
@@ -110,6 +118,7 @@ class Evidence:
         return self._is_one_publisher_enough(key, value, node)
 
     def _is_one_publisher_enough(self, key: str, value: str, node: JSON) -> bool:
+        """Returns whether a label is evidence although few nodes with it publish devices."""
         if self._is_other_machine(node):
             return False
         if self._is_everywhere(key, value) and key not in self._selected:
@@ -133,13 +142,17 @@ class Evidence:
         return bool(vendors and self._vendors) and vendors.isdisjoint(self._vendors)
 
     def _mentions_hardware(self, key: str, value: str) -> bool:
-        """The vendor's domain alone is not enough: it is on a cloud's or a company's labels too."""
+        """Returns whether a label has a word from the name of the DeviceClass.
+
+        The vendor's domain alone is not enough: it is on a cloud's or a company's labels too.
+        """
         domain, _, name = key.rpartition("/")
         if self._hardware & _words(f"{name} {value}"):
             return True
         return bool(self._hardware & _words(domain) and {"present", *_ACCELERATORS} & _words(name))
 
     def _hints_at_gpu(self, key: str, value: str, node: JSON) -> bool:
+        """Returns whether a GPU is requested, and the label has a word such as "gpu" or "a100"."""
         if self._is_everywhere(key, value) or self._is_other_machine(node):
             return False
         return "gpu" in self._kinds and any(map(_GPU_WORD.fullmatch, _words(f"{key} {value}")))
@@ -152,7 +165,7 @@ class Evidence:
             return False
         if key == _INSTANCE_TYPE or key in self._selected:
             return True
-        # Where most nodes have devices, so have most of those with a label of the whole cluster.
+        # A label that every node has does not identify a group of nodes.
         if self._is_everywhere(key, value):
             return False
         return bool(_NODE_GROUP.search(key) or _PURPOSE.search(key) or _CARD.search(key))
@@ -164,6 +177,7 @@ class Evidence:
         return self._of_all[key, value] == self._total
 
     def _is_other_machine(self, node: JSON) -> bool:
+        """Returns whether the node has an instance type that no publisher has."""
         kind = labels_of(node).get(_INSTANCE_TYPE)
         return kind is not None and not self._of_publishers[_INSTANCE_TYPE, kind]
 
@@ -183,7 +197,7 @@ def _has_instance_type(node: JSON) -> bool:
 
 
 def _is_most(publishing: int, peers: int) -> bool:
-    """``peers`` includes the node in question."""
+    """Returns whether most of a node's peers publish. ``peers`` counts the node itself, too."""
     return 2 * publishing > peers - 1
 
 
@@ -196,13 +210,14 @@ def _words(text: str) -> set[str]:
 
 
 def _selected_keys(pod: JSON) -> Iterator[str]:
+    """Yields the keys of the node labels that the pod requires."""
     yield from pod["spec"].get("nodeSelector") or ()
     affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or {}
     for term in required.get("nodeSelectorTerms") or ():
-        for item in term.get("matchExpressions") or ():
-            if item.get("operator") in ("In", "Exists"):
-                yield item.get("key", "")
+        for requirement in term.get("matchExpressions") or ():
+            if requirement.get("operator") in ("In", "Exists"):
+                yield requirement.get("key", "")
 
 
 def _is_selected(pod: JSON, node: JSON) -> bool:

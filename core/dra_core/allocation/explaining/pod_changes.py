@@ -22,23 +22,26 @@ from dra_core.errors import listed
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON
 
-#: Taints with this prefix mark a node that is cordoned or ill.
+#: Taints with this prefix mark a node that is cordoned or unhealthy.
 _STATE: Final = "node.kubernetes.io/"
 
 
 def for_node(places: Places, name: str) -> list[Edit]:
-    """Returns the changes that let the pod run on the node, as far as there are any."""
+    """Returns edits to the pod's tolerations, selectors and requests that suit the node.
+
+    Returns none for a node that is cordoned, faulty or in maintenance.
+    """
     pod, node = places.pod, places.fleet.nodes.get(name)
     if pod is None or node is None:
         return []
     taints = list(untolerated(pod, node))
     if any(t["key"].startswith(_STATE) or marks_fault(t["key"], "") for t in taints):
         return []
-    found = [*map(_toleration, taints), *_selection(pod, node)]
+    edits = [*map(_toleration, taints), *_selection(pod, node)]
     needs = requests(pod)
-    for resource, left in shortages(needs, node, places.fleet.used_on(node), places.backed):
-        found += _less(pod, resource, needs[resource] - left)
-    return found
+    for resource, free in shortages(needs, node, places.fleet.used_on(node), places.backed):
+        edits += _less(pod, resource, needs[resource] - free)
+    return edits
 
 
 def largest_users(places: Places, name: str) -> Iterator[Finding]:
@@ -55,9 +58,9 @@ def largest_users(places: Places, name: str) -> Iterator[Finding]:
         for pod in sorted(pods, key=lambda pod: -requests(pod)[resource])
         if requests(pod)[resource]
     ]
-    left = of_nanos(max(total.nanos - places.fleet.used_on(node)[resource], 0), total)
+    free = of_nanos(max(total.nanos - places.fleet.used_on(node)[resource], 0), total)
     wanted = of_nanos(requests(places.pod)[resource], total)
-    text = f"node {name} has {left} of {total} {resource} left, the pod requests {wanted}"
+    text = f"node {name} has {free} of {total} {resource} left, the pod requests {wanted}"
     text += f"; used by {listed(users)}" if users else ""
     yield Finding(Code.NODE_RESOURCES, text, {"node": name, "resource": resource})
 
@@ -72,9 +75,10 @@ def _toleration(taint: JSON) -> Edit:
 
 
 def _selection(pod: JSON, node: JSON) -> Iterator[Edit]:
+    """Yields the edits with which the pod's nodeSelector and node affinity accept the node."""
     labels, wanted = node["metadata"].get("labels") or {}, pod["spec"].get("nodeSelector") or {}
-    if wrong := [key for key, value in wanted.items() if labels.get(key) != value]:
-        texts = (f"with {k}: {labels[k]}" if k in labels else f"without {k}" for k in wrong)
+    if unmet_keys := [key for key, value in wanted.items() if labels.get(key) != value]:
+        texts = (f"with {k}: {labels[k]}" if k in labels else f"without {k}" for k in unmet_keys)
         selector = {key: labels[key] for key in wanted if key in labels}
         yield Edit(
             f"{' and '.join(texts)} in the pod's nodeSelector",
@@ -88,19 +92,20 @@ def _selection(pod: JSON, node: JSON) -> Iterator[Edit]:
 
 
 def _less(pod: JSON, resource: str, excess: int) -> Iterator[Edit]:
-    """Takes the excess from the container that requests most."""
+    """Yields an edit that lowers the largest container's request by ``excess``, if possible."""
     amounts = {c["name"]: container_requests(c).get(resource) for c in pod["spec"]["containers"]}
-    known = [(amount, name) for name, amount in amounts.items() if amount]
-    if known and max(known)[0].nanos > excess:
-        amount, name = max(known)
-        less = of_nanos(amount.nanos - excess, amount)
+    requested = [(amount, name) for name, amount in amounts.items() if amount]
+    if requested and max(requested)[0].nanos > excess:
+        amount, name = max(requested)
+        lowered = of_nanos(amount.nanos - excess, amount)
         yield Edit(
-            f"with {resource}: {less} in container {name}",
-            spec=lambda spec: _limited(spec, resource, less, name),
+            f"with {resource}: {lowered} in container {name}",
+            spec=lambda spec: _limited(spec, resource, lowered, name),
         )
 
 
 def at_most(resource: str, count: int) -> Edit:
+    """Returns an edit that caps each container's request for an extended resource."""
     amount = Quantity.whole(count)
     return Edit(
         f"with {resource}: {count}",
@@ -110,15 +115,17 @@ def at_most(resource: str, count: int) -> Edit:
 
 
 def _limited(spec: JSON, resource: str, most: Quantity, only: str = "") -> JSON:
+    """Returns the container lists with the resource capped, in all containers or in ``only``."""
+
     def limited(container: JSON) -> JSON:
         amount = container_requests(container).get(resource)
         if amount is None or not most < amount or only not in ("", container["name"]):
             return container
         resources = dict(container["resources"])
         for part in ("requests", "limits"):
-            given = resources.get(part) or {}
-            if resource in given and Quantity.from_json(given[resource]) == amount:
-                resources[part] = given | {resource: str(most)}
+            amounts = resources.get(part) or {}
+            if resource in amounts and Quantity.from_json(amounts[resource]) == amount:
+                resources[part] = amounts | {resource: str(most)}
         return container | {"resources": resources}
 
     names = (name for name in ("initContainers", "containers") if spec.get(name))

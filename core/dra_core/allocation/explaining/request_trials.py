@@ -24,12 +24,15 @@ from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
 from dra_core.wire import JSON
 
-#: On how many nodes the request alone is tried with a change, and for how many the pod is changed.
+#: On how many nodes a changed request is tried.
 _NODES, _POD_NODES = 10, 3
 
 
 class RequestTrials:
-    """``name`` is that of the request, or ``REQUEST/SUBREQUEST``; ``exact`` is that part."""
+    """Tries changes to one request or subrequest, ``exact``.
+
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``.
+    """
 
     def __init__(self, claim: Claim, name: str, exact: ExactRequest, trials: Trials) -> None:
         self._claim, self._name, self._exact = claim, name, exact
@@ -63,33 +66,35 @@ class RequestTrials:
         return count_edit(self._claim, self._name, self._exact, count)
 
     def fewer_devices(self, most: int) -> tuple[Finding, ...]:
-        """Suggests the largest number of devices up to ``most``, also in place of all devices."""
+        """Suggests the largest count up to ``most`` that fits, also for ``allocationMode: All``."""
         count = self.trials.largest(self._count, most)
         if not count:
             self.trials.partial.setdefault(self._key, [self._count(most)])
             return ()
-        found = self.trials.finding([self._count(count)])
+        finding = self.trials.finding([self._count(count)])
         if self._is_resource:
             exact = replace(self._exact, count=count)
             claim = with_devices(self._claim, DeviceClaim((DeviceRequest(self._name, exact),)))
             facts = {"claim": CLAIM_NAME, "devices": wire.write(claim)["spec"]["devices"]}
-            return (replace(found, code=Code.CHANGE, facts=facts | {"spec": found.facts["spec"]}),)
-        return (found,)
+            return (
+                replace(finding, code=Code.CHANGE, facts=facts | {"spec": finding.facts["spec"]}),
+            )
+        return (finding,)
 
     def change(
         self, option: Option, group: Group, fitting: Sequence[PublishedDevice]
     ) -> tuple[Finding, ...]:
-        """Returns the smallest change that makes devices in ``group`` useful, if there is one."""
+        """Suggests the smallest change with which the pod can use devices of ``group``, if any."""
         free_first = sorted(group.devices, key=lambda d: self.places.devices.is_in_use(d.id))
-        near = list(itertools.islice(self.trials.nodes([*free_first, *fitting]), _NODES))
-        for of_pod, places, nodes in self._pods(group, free_first, near):
+        device_nodes = list(itertools.islice(self.trials.nodes([*free_first, *fitting]), _NODES))
+        for pod_edits, places, nodes in self._pods(group, free_first, device_nodes):
             for edits, exact in self._changes(group):
-                if (edits or of_pod) and self.alone(nodes, exact, places, COMPARED).node:
-                    if found := self.trials.tried([*edits, *of_pod], nodes):
+                if (edits or pod_edits) and self.alone(nodes, exact, places, COMPARED).node:
+                    if found := self.trials.tried([*edits, *pod_edits], nodes):
                         return found
-                    self.trials.partial.setdefault(self._key, [*edits, *of_pod])
+                    self.trials.partial.setdefault(self._key, [*edits, *pod_edits])
                 elif edits and not fitting and self._one_fits(exact, nodes, places):
-                    self.trials.partial.setdefault(self._key, [*edits, *of_pod])
+                    self.trials.partial.setdefault(self._key, [*edits, *pod_edits])
         if Code.SELECTOR_ERROR not in group.codes or self._is_resource:
             return ()
         return self.other_class(self.places.classes, lambda found: is_of_kind(option, found))
@@ -103,7 +108,10 @@ class RequestTrials:
     def _pods(
         self, group: Group, devices: Sequence[PublishedDevice], near: Sequence[JSON]
     ) -> Iterator[tuple[list[Edit], Places, Sequence[JSON]]]:
-        """Yields changes with which the pod can run near the devices, and the nodes to try."""
+        """Yields edits that let the pod run on the devices' nodes.
+
+        Each list of edits comes with the resulting context, and the nodes to try.
+        """
         if Code.NODE not in group.codes:
             yield [], self.places, near
             return
@@ -114,7 +122,10 @@ class RequestTrials:
                 yield edits, places, [places.nodes[name]] if name in places.nodes else []
 
     def _changes(self, group: Group) -> Iterator[tuple[list[Edit], ExactRequest]]:
-        variants = [[r for r in one if r.code is not Code.NODE] for one in group.variants.values()]
+        """Yields the edits to try for a group of devices, each with the changed request."""
+        variants = [
+            [r for r in reasons if r.code is not Code.NODE] for reasons in group.variants.values()
+        ]
         if not variants[0]:
             yield [], self._exact
         elif not self._is_resource:
@@ -134,16 +145,17 @@ class RequestTrials:
             def change(exact: ExactRequest, name: str = name) -> ExactRequest:
                 return replace(exact, device_class_name=name)
 
-            found = self.alone(self.places.nodes.values(), change(self._exact)).attempt
-            if found and all(accepts(device) for _, device in found.answer.choices):
+            attempt = self.alone(self.places.nodes.values(), change(self._exact)).attempt
+            if attempt and all(accepts(device) for _, device in attempt.answer.choices):
                 edits = [self._edit(f"with deviceClassName: {name}", change)]
-                if tried := self.trials.tried(edits, [self.places.nodes[found.node]]):
+                if tried := self.trials.tried(edits, [self.places.nodes[attempt.node]]):
                     return tried
                 self.trials.partial.setdefault(self._key, edits)
         return ()
 
 
 def count_edit(claim: Claim, name: str, exact: ExactRequest, count: int) -> Edit:
+    """Returns an edit that makes the request ask for exactly ``count`` devices."""
     mode = "allocationMode: ExactCount and " if exact.allocation_mode == "All" else ""
     edit = request_edit(
         f"with {mode}count: {count}",
@@ -157,20 +169,24 @@ def count_edit(claim: Claim, name: str, exact: ExactRequest, count: int) -> Edit
 
 
 def similar_classes(name: str, known: Iterable[str]) -> list[str]:
-    """Returns the classes that ``name`` may be a misspelling of. A common domain is no likeness."""
+    """Returns up to three classes that ``name`` may misspell. A shared domain is not enough."""
     close = difflib.get_close_matches(name, list(known), 20, 0.2)
     return [other for other in close if _is_same_kind(name, other)][:3]
 
 
 def _is_same_kind(name: str, other: str) -> bool:
+    """Returns whether two class names probably mean the same hardware."""
     words, others = re.split(r"[.-]", name), re.split(r"[.-]", other)
     if name.split(".")[:2] == other.split(".")[:2]:  # the same kind and vendor
         return True
-    own = "".join(word for word in words if word not in others)
-    theirs = "".join(word for word in others if word not in words)
-    if not own or not theirs:
+    only_in_name = "".join(word for word in words if word not in others)
+    only_in_other = "".join(word for word in others if word not in words)
+    if not only_in_name or not only_in_other:
         return words[0] in others or others[0] in words
-    if sorted(own) == sorted(theirs) or {own, theirs} == {min(own, theirs), f"{min(own, theirs)}s"}:
+    if sorted(only_in_name) == sorted(only_in_other) or {only_in_name, only_in_other} == {
+        min(only_in_name, only_in_other),
+        f"{min(only_in_name, only_in_other)}s",
+    }:
         return True
-    ratio = difflib.SequenceMatcher(None, own, theirs).ratio()
-    return ratio >= (0.8 if len(own) != len(theirs) or len(own) > 4 else 1)
+    ratio = difflib.SequenceMatcher(None, only_in_name, only_in_other).ratio()
+    return ratio >= (0.8 if len(only_in_name) != len(only_in_other) or len(only_in_name) > 4 else 1)

@@ -16,12 +16,13 @@ from dra_core.allocation.allocator.search import Answer
 from dra_core.allocation.reasons import Aborted
 from dra_core.schema import behaviours
 
-#: The default of ``filterTimeout``, and the seconds that a visit takes, plus those for each device.
+#: The default of the scheduler's ``filterTimeout``, in seconds.
 _TIMEOUT, _VISIT, _DEVICE = 10.0, 1e-6, 1e-7
 _PATHS: Final = 8
 
 
 def is_slow(answer: Answer) -> bool:
+    """Returns whether kube-scheduler is likely to time out before it finds this answer."""
     if not answer.hard:
         return False
     try:
@@ -32,6 +33,8 @@ def is_slow(answer: Answer) -> bool:
 
 
 class _Estimate:
+    """Estimates the size of the scheduler's search tree by sampling it."""
+
     def __init__(self, answer: Answer) -> None:
         self._answer, self._problem = answer, answer.problem
         self._chosen = Chosen(answer.problem)
@@ -43,6 +46,7 @@ class _Estimate:
         )
 
     def visits(self) -> float:
+        """Estimates how many combinations the scheduler visits before it has the answer."""
         if self._answer.chosen is None:
             return sum(self._from_request(0) for _ in range(4 * _PATHS)) / (4 * _PATHS)
         total = 0.0
@@ -65,6 +69,7 @@ class _Estimate:
         return [offer for offer in offers if self._chosen.allows(wish, offer)]
 
     def _below(self, index: int, wish: Wish, offers: Sequence[Offer], missing: int) -> float:
+        """Estimates the visits in the subtrees that start with choosing one of ``offers``."""
         total, sample = 0.0, offers[:: len(offers) // _PATHS + 1]
         for offer in sample:
             self._chosen.add(wish, offer)
@@ -73,6 +78,7 @@ class _Estimate:
         return total * len(offers)
 
     def _from_request(self, index: int) -> float:
+        """Estimates the visits for the request at ``index`` and all later ones."""
         if index == len(self._problem.requests):
             return 0.0
         wishes = self._problem.requests[index]
@@ -80,7 +86,8 @@ class _Estimate:
         return len(wishes) * self._path(index, wish, 0, wish.count)
 
     def _path(self, index: int, wish: Wish, start: int, missing: int) -> float:
-        before, weight, total, taken = len(self._chosen.choices), 1.0, 0.0, set[int]()
+        """Estimates the visits in a subtree, by following one random path through it."""
+        initial_count, weight, total, taken = len(self._chosen.choices), 1.0, 0.0, set[int]()
         for number in range(1, missing + 1):
             usable = [offer for offer in self._usable(wish, start) if offer.place not in taken]
             if not usable:
@@ -93,6 +100,6 @@ class _Estimate:
             self._chosen.add(wish, offer)
         else:
             total += weight * self._from_request(index + 1)
-        while len(self._chosen.choices) > before:
+        while len(self._chosen.choices) > initial_count:
             self._chosen.remove_last()
         return total

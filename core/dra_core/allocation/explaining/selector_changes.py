@@ -35,14 +35,15 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
 
 def _inclusive(comparison: str) -> str:
     """Changes a comparison such as ``a > 4`` so that it is true for equal values."""
-    found = re.sub(r"(?<=\s)([<>])(?=\s)", r"\1=", comparison)
+    inclusive = re.sub(r"(?<=\s)([<>])(?=\s)", r"\1=", comparison)
     for method, operator in (("isGreaterThan", ">="), ("isLessThan", "<=")):
-        if f".{method}(" in found and found.rstrip().endswith(")") and "!" not in found:
-            return f"{found.replace(method, 'compareTo').rstrip()} {operator} 0"
-    return found
+        if f".{method}(" in inclusive and inclusive.rstrip().endswith(")") and "!" not in inclusive:
+            return f"{inclusive.replace(method, 'compareTo').rstrip()} {operator} 0"
+    return inclusive
 
 
 def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
+    """Replaces an operand of ``&&`` in the request's selectors. An empty ``new`` removes it."""
     selectors = []
     for selector in request.selectors:
         parts = conjuncts(selector.expression or "")
@@ -71,6 +72,7 @@ def for_error(reason: Reason) -> Iterator[Change]:
 
 
 def _for_version(expression: str, attribute: str) -> Iterator[Change]:
+    """Suggests how to compare a version attribute with ``semver()`` instead of a string."""
     if corrections := version_comparisons(expression, attribute):
         changed = expression
         for old, new in corrections.items():
@@ -81,6 +83,7 @@ def _for_version(expression: str, attribute: str) -> Iterator[Change]:
 
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:
+    """Returns a change that reads the field ``similar`` instead of the field ``missing``."""
     (old_domain, old), (domain, new) = map(_parts, (missing, similar))
     if missing.split("[", maxsplit=1)[0] != similar.split("[", maxsplit=1)[0] or (
         domain != old_domain and new != old
@@ -96,6 +99,7 @@ def _corrected(expression: str, missing: str, similar: str) -> Change:
 
 
 def _parts(field: str) -> list[str]:
+    """Splits ``device.attributes["DOMAIN"].NAME`` into domain and name."""
     return field.split('["')[1].split('"].')
 
 
@@ -104,6 +108,8 @@ def _replacement(expression: str, old: str, new: str) -> Change:
 
 
 def _rewritten(text: str, old: str, new: str) -> Change:
+    """Returns a change that replaces the whole selector ``old`` with ``new``."""
+
     def apply(request: ExactRequest) -> ExactRequest:
         selectors = (DeviceSelector(new) if s.expression == old else s for s in request.selectors)
         return replace(request, selectors=tuple(selectors))

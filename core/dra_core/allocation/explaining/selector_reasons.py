@@ -79,9 +79,10 @@ def names_driver(option: Option, driver: str) -> bool:
 
 
 def is_of_kind(option: Option, published: PublishedDevice) -> bool:
-    """Returns whether the request is meant for this device of another class, errors aside.
+    """Returns whether the request seems meant for this device of another class.
 
-    It must be of the same driver. Then the request's own selectors decide, or else the class's.
+    The device must be of the same driver. Then the request's selectors decide, or the class's if it
+    has none. Conditions that fail to evaluate are ignored.
     """
     selectors = option.request.selectors or option.device_class.spec.selectors
     operands = (o for selector in selectors for o in conjuncts(selector.expression or ""))
@@ -95,8 +96,8 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
 
     The result is empty unless the condition compares one device field with one literal.
     """
-    found = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
-    literals = [literal for literal in found if literal[0] in "\"'"] or found
+    all_literals = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
+    literals = [literal for literal in all_literals if literal[0] in "\"'"] or all_literals
     values = [value for _, value in _fields(operand, published)]
     if len(literals) != 1 or len(values) != 1 or values[0] is None or isinstance(values[0], tuple):
         return {}
@@ -133,13 +134,13 @@ def failure(
     hint = ""
     if isinstance(error, EvaluationFailed):
         versions = (f.identifier for f, v in _fields(failed, published) if isinstance(v, Version))
-        named = next(_missing_fields(failed, published), None)
-        if named:
-            facts["missing"] = str(named)
+        missing_field = next(_missing_fields(failed, published), None)
+        if missing_field:
+            facts["missing"] = str(missing_field)
         if derived := _about_derived(option, failed, published):
             hint = derived
-        elif named:
-            similar, hint = _about_missing(named, published, devices)
+        elif missing_field:
+            similar, hint = _about_missing(missing_field, published, devices)
             facts |= {"similar": str(similar)} if similar else {}
         elif version := next(versions, None):
             facts["version"] = version
@@ -151,6 +152,7 @@ def failure(
 
 
 def _about_version(expression: str, attribute: str) -> str:
+    """Returns a hint on how to compare a version attribute."""
     corrections = version_comparisons(expression, attribute)
     if not corrections:
         return f"; {attribute} is a version, compare it with semver(…)"
@@ -161,10 +163,10 @@ def _about_version(expression: str, attribute: str) -> str:
 def _about_derived(option: Option, expression: str, published: PublishedDevice) -> str:
     """Returns a hint if the expression reads a derived attribute of the request, or ""."""
     names = [item.name for item in option.request.derived_attributes]
-    for named in _missing_fields(expression, published) if names else ():
-        if named.is_attribute(names):
+    for field in _missing_fields(expression, published) if names else ():
+        if field.is_attribute(names):
             return (
-                f"; {named.domain}/{named.identifier} is a derived attribute, which selectors "
+                f"; {field.domain}/{field.identifier} is a derived attribute, which selectors "
                 "cannot see: repeat its expression in the selector"
             )
     return ""
@@ -220,22 +222,24 @@ def _missing_fields(expression: str, published: PublishedDevice) -> Iterator[Dev
 
 
 def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
-    for named, value in _fields(expression, published):
-        found = f"no {named.identifier}"
-        yield found if value is None else f"{named.identifier} {value_text(value)}"
+    """Yields a text such as ``model "a100"`` for each field that the expression reads."""
+    for field, value in _fields(expression, published):
+        absent = f"no {field.identifier}"
+        yield absent if value is None else f"{field.identifier} {value_text(value)}"
 
 
 def _fields(
     expression: str, published: PublishedDevice
 ) -> Iterator[tuple[DeviceField, AttributeValue | Quantity | None]]:
+    """Yields each field that the expression reads, with the device's value or None."""
     device = published.device
-    for named in compile_selector(expression).referenced_fields:
-        names = [f"{named.domain}/{named.identifier}"]
-        names += [named.identifier] if named.domain == published.id.driver else []
+    for field in compile_selector(expression).referenced_fields:
+        names = [f"{field.domain}/{field.identifier}"]
+        names += [field.identifier] if field.domain == published.id.driver else []
         attributes = [device.attributes[n] for n in names if n in device.attributes]
         capacities = [device.capacity[n].value for n in names if n in device.capacity]
-        found = attributes if named.map == "attributes" else capacities
-        yield named, found[0] if found else None
+        values = attributes if field.map == "attributes" else capacities
+        yield field, values[0] if values else None
 
 
 def value_text(value: AttributeValue | Quantity) -> str:

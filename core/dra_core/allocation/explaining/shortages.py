@@ -18,7 +18,7 @@ from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.errors import InvalidValue, counted, listed
 from dra_core.model.claims import Claim
 
-#: Reasons against a device that end with other pods.
+#: The reasons against a device that go away when other pods end.
 TAKEN: Final = frozenset(
     {Code.IN_USE, Code.CAPACITY_LEFT, Code.COUNTERS_LEFT, Code.COMPATIBILITY_GROUPS}
 )
@@ -46,6 +46,7 @@ _STATES: Final = {
 
 
 def none_of_class(option: Option, places: Places, *, is_known: bool) -> str:
+    """Says that the class has no device. ``is_known`` is False if the files have no slices."""
     who, where = (
         "the node has" if places.pinned else "there is",
         "" if is_known else " in the files",
@@ -58,6 +59,7 @@ def selector_fails(option: Option) -> str:
 
 
 def none_fits(option: Option, groups: Sequence[Group], places: Places) -> str:
+    """Summarizes why every device of the class is rejected."""
     if any(Code.SELECTOR_ERROR in group.codes for group in groups):
         return selector_fails(option)
     selected = [group for group in groups if Code.SELECTOR not in group.codes]
@@ -82,6 +84,7 @@ def _capacity_missing(option: Option, name: str, groups: Sequence[Group]) -> str
 
 
 def _above_policy(option: Option, groups: Sequence[Group]) -> str:
+    """Says that the request exceeds what the devices' requestPolicy allows."""
     nearest = min((group.reasons[0] for group in groups), key=lambda reason: reason.distance)
     amount = nearest.facts["requested"]
     name = nearest.facts["capacity"].rpartition("/")[2]
@@ -91,6 +94,7 @@ def _above_policy(option: Option, groups: Sequence[Group]) -> str:
 
 
 def _none_selected(option: Option, groups: Sequence[Group]) -> str:
+    """Says that the selectors match nothing, and names a boolean attribute that rules out all."""
     unmet = [{reason.facts.get("operand", "") for reason in group.reasons} for group in groups]
     for operand in sorted(set.intersection(*unmet)):
         if flag := _FLAG.fullmatch(operand):
@@ -99,7 +103,7 @@ def _none_selected(option: Option, groups: Sequence[Group]) -> str:
 
 
 def _none_free(option: Option, groups: Sequence[Group], places: Places) -> str:
-    """For devices that are in use, or share their hardware with one that is."""
+    """Says who uses the devices, or other partitions of the same hardware."""
     uses = []
     for group in groups:
         device = group.devices[0]
@@ -115,6 +119,7 @@ def _none_free(option: Option, groups: Sequence[Group], places: Places) -> str:
 
 
 def _is_whole(device: PublishedDevice, places: Places) -> bool:
+    """Returns whether the device is a whole card: no device that overlaps it is larger."""
     pool = places.devices.pool(device.id.pool_id)
     overlapping = (
         other for other in pool.devices if other.counters.keys() & device.counters.keys()
@@ -135,7 +140,7 @@ def _matching(
 def most_ever(
     option: Option, fitting: Sequence[PublishedDevice], groups: Sequence[Group], places: Places
 ) -> int:
-    """Returns the most matching devices that a node has, if the request wants more. Otherwise 0."""
+    """Returns the most matching devices on any node, free or not, if that is too few. Else 0."""
     if option.needs_all or places.pinned or any(group.codes & _UNSURE for group in groups):
         return 0
     by_node = Counter(device.node_selection[0] for device in _matching(fitting, groups))
@@ -182,6 +187,7 @@ def _selected_nodes(places: Places) -> Iterator[str]:
 
 
 def _having(option: Option, places: Places) -> Iterator[str]:
+    """Returns the nodes that have enough matching devices, whether or not these are free."""
     by_node = Counter(device.node_selection[0] for device in _matching(*grouped(option, places)))
     shared = by_node.pop(None, 0)
     least = 1 if option.needs_all else option.request.device_count

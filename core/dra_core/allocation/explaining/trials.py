@@ -36,7 +36,7 @@ class Edit:
     spec: Callable[[JSON], JSON] | None = None
     #: Whether it changes how many devices the request asks for.
     sets_count: bool = False
-    #: Follows ``text`` unless ``where`` does.
+    #: Is appended to ``text`` in messages that do not show ``where``.
     otherwise: str = ""
     #: Whether the pod then gets fewer devices.
     is_sacrifice: bool = False
@@ -45,7 +45,10 @@ class Edit:
 def request_edit(
     text: str, claim: Claim, name: str, change: Callable[[ExactRequest], ExactRequest]
 ) -> Edit:
-    """``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``."""
+    """Returns an edit that applies ``change`` to one request of the claim.
+
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``.
+    """
     main, _, sub = name.partition("/")
 
     def changed(request: DeviceRequest) -> DeviceRequest:
@@ -90,12 +93,13 @@ class Trials:
         self.partial: dict[tuple[str, str], Sequence[Edit]] = {}
 
     def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
-        known = set()
+        """Yields each node on which the pod could use one of the devices."""
+        seen = set()
         for published in devices:
             for node in self.places.of(published):
                 name = node["metadata"]["name"]
-                if name not in known:
-                    known.add(name)
+                if name not in seen:
+                    seen.add(name)
                     yield node
 
     def note(self, fitting: Iterable[PublishedDevice]) -> None:
@@ -103,6 +107,7 @@ class Trials:
         self._promising.update(filter(None, (item.node_selection[0] for item in fitting)))
 
     def changed(self, edits: Sequence[Edit]) -> tuple[list[Claim], Places]:
+        """Returns the pod's claims and scheduling context after the edits."""
         claims, pod = list(self.claims), self.places.pod
         for edit in edits:
             if edit.spec and pod:
@@ -128,11 +133,12 @@ class Trials:
             sample = [places.nodes[name] for name in dict.fromkeys(names) if name in places.nodes]
             if not places.find_node(claims, sample, whole=True, limit=_CHECKS_MAX).node:
                 return False
-        found = places.place(claims, _CHECKS_MAX)
-        self._left -= 0 if found.complete else _TRIALS_MAX // 5
-        return bool(found.node)
+        result = places.place(claims, _CHECKS_MAX)
+        self._left -= 0 if result.complete else _TRIALS_MAX // 5
+        return bool(result.node)
 
     def tried(self, edits: Sequence[Edit], near: Iterable[JSON] = ()) -> tuple[Finding, ...]:
+        """Returns a finding that suggests the edits if the pod then fits, and otherwise nothing."""
         return (self.finding(edits),) if self.fits(edits, near) else ()
 
     def largest(self, edit: Callable[[int], Edit], most: int, base: Sequence[Edit] = ()) -> int:
@@ -174,9 +180,9 @@ def _difference(old: JSON | None, new: JSON | None) -> JSON:
     """Returns the changed fields of ``spec``; of containers, only names and resources."""
     if old is None or new is None:
         return {}
-    found = {name: value for name, value in new["spec"].items() if old["spec"].get(name) != value}
-    for name in found.keys() & {"containers", "initContainers"}:
-        found[name] = [
-            {"name": c["name"], "resources": c.get("resources") or {}} for c in found[name]
+    changed = {name: value for name, value in new["spec"].items() if old["spec"].get(name) != value}
+    for name in changed.keys() & {"containers", "initContainers"}:
+        changed[name] = [
+            {"name": c["name"], "resources": c.get("resources") or {}} for c in changed[name]
         ]
-    return found
+    return changed

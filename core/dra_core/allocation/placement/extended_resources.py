@@ -25,7 +25,10 @@ CLAIM_NAME: Final = "for extended resources"
 
 @dataclass(frozen=True, slots=True)
 class ExtendedClaim:
-    """``spec`` of the claim, and ``extendedResourceClaimStatus.requestMappings`` of the pod."""
+    """The claim that the scheduler creates for a pod's extended resources.
+
+    ``mappings`` is the pod's ``extendedResourceClaimStatus.requestMappings``.
+    """
 
     spec: JSON
     mappings: list[JSON]
@@ -40,25 +43,29 @@ def backed_resources(pod: JSON, classes: Mapping[str, DeviceClass]) -> dict[str,
         for name, amount in container_requests(container).items()
         if "/" in name and amount.sign() > 0
     }
-    return {name: found for name in sorted(names) if (found := backing(name, classes.values()))}
+    return {
+        name: device_class
+        for name in sorted(names)
+        if (device_class := backing(name, classes.values()))
+    }
 
 
 def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> ExtendedClaim:
     """Converts a pod's requests for these resources to a claim, like kube-scheduler."""
-    wanted: list[JSON] = []
+    requests: list[JSON] = []
     mappings: list[JSON] = []
     reuse = behaviours.INIT_CONTAINERS_REUSE_DEVICES.applies_to(minor)
     for resource, device_class in backed.items():
-        fixed = device_class.spec.unknown.get("extendedResourceRequest") or {}
+        class_request = device_class.spec.unknown.get("extendedResourceRequest") or {}
         exactly = {"deviceClassName": device_class.metadata.name, "allocationMode": "ExactCount"}
-        exactly |= {"capacity": fixed["capacity"]} if fixed.get("capacity") else {}
+        exactly |= {"capacity": class_request["capacity"]} if class_request.get("capacity") else {}
         counts, users = _counts(pod, resource, reuse=reuse)
-        wanted += [{"name": n, "exactly": exactly | {"count": c}} for n, c in counts.items()]
+        requests += [{"name": n, "exactly": exactly | {"count": c}} for n, c in counts.items()]
         mappings += [
             {"containerName": container, "resourceName": resource, "requestName": request}
             for container, request in users
         ]
-    spec = {"devices": {"requests": sorted(wanted, key=lambda item: str(item["name"]))}}
+    spec = {"devices": {"requests": sorted(requests, key=lambda item: str(item["name"]))}}
     claim = wire.claim_from_json({"metadata": {"name": CLAIM_NAME}, "spec": spec})
     return ExtendedClaim(spec, mappings, claim)
 
@@ -102,31 +109,36 @@ def _counts(
 def dropped_name(
     resource: str, pod: JSON, classes: Mapping[str, DeviceClass], *, drops: bool
 ) -> Finding | None:
-    """Explains a resource without a class, if the API server ``drops`` the field or once did.
+    """Explains a resource whose DeviceClass may have lost its ``extendedResourceName``.
 
-    If it still does, ``facts`` has the ResourceClaimTemplate to use instead.
+    ``drops`` says whether the API server still drops that field. If so, ``facts`` has a
+    ResourceClaimTemplate to use instead. Otherwise the result is None unless a likely class exists.
     """
     applied = [name for name, item in classes.items() if _applied_name(item) == resource]
-    short = resource.rpartition("/")[2]
-    names = (short, f"host-{short}", f"{short}.{resource.partition('/')[0]}")
-    alike = [n for n in names if n in classes and not classes[n].spec.extended_resource_name]
-    found = next(iter([*applied, *alike]), "")
+    short_name = resource.rpartition("/")[2]
+    names = (short_name, f"host-{short_name}", f"{short_name}.{resource.partition('/')[0]}")
+    similar = [n for n in names if n in classes and not classes[n].spec.extended_resource_name]
+    candidate = next(iter([*applied, *similar]), "")
     if not drops:
         text = (
-            f"DeviceClass {found} lacks extendedResourceName {resource}; a cluster before 1.36 "
+            f"DeviceClass {candidate} lacks extendedResourceName {resource}; a cluster before 1.36 "
             "drops that field, so apply or upgrade the class again"
         )
-        facts = {"resource": resource, "class": found}
-        return Finding(Code.EXTENDED_RESOURCE_DROPPED, text, facts) if found else None
-    advice = f"class {found}" if found else "the class of these devices (kubectl get deviceclasses)"
+        facts = {"resource": resource, "class": candidate}
+        return Finding(Code.EXTENDED_RESOURCE_DROPPED, text, facts) if candidate else None
+    advice = (
+        f"class {candidate}"
+        if candidate
+        else "the class of these devices (kubectl get deviceclasses)"
+    )
     text = (
         f"no device plugin offers {resource}, and this cluster drops extendedResourceName of "
         f"DeviceClasses (feature gate DRAExtendedResource); use a ResourceClaim with {advice}"
     )
-    label = re.sub(r"[^a-z0-9]+", "-", short.lower()).strip("-")
+    label = re.sub(r"[^a-z0-9]+", "-", short_name.lower()).strip("-")
     amounts = [container_requests(container).get(resource) for container in containers_of(pod)]
     count = max((amount.value() for amount in amounts if amount is not None), default=1)
-    request = {"name": label, "exactly": {"deviceClassName": found or "CLASS", "count": count}}
+    request = {"name": label, "exactly": {"deviceClassName": candidate or "CLASS", "count": count}}
     template = {
         "apiVersion": "resource.k8s.io/v1",
         "kind": "ResourceClaimTemplate",
@@ -136,12 +148,12 @@ def dropped_name(
     return Finding(
         Code.EXTENDED_RESOURCE_DROPPED,
         text,
-        {"resource": resource, "class": found, "template": template},
+        {"resource": resource, "class": candidate, "template": template},
     )
 
 
 def _applied_name(item: DeviceClass) -> object:
-    """The field as ``kubectl apply`` has sent it."""
+    """Returns the ``extendedResourceName`` that ``kubectl apply`` last sent, or None."""
     annotations = wire.write(item)["metadata"].get("annotations") or {}
     try:
         sent = json.loads(annotations["kubectl.kubernetes.io/last-applied-configuration"])

@@ -39,13 +39,18 @@ from dra_core.wire.pods import extended_claim_status
 
 #: After so many searches that were stopped, no more nodes are searched.
 _STOPPED_MAX: Final = 3
-#: kube-scheduler looks for at least so many suitable nodes, and meets the errors of all it tries.
+#: kube-scheduler looks for at least this many feasible nodes. An error on any node that it tries on
+#: the way affects the pod.
 COMPARED: Final = 100
 
 
 @dataclass(slots=True)
 class Fleet:
-    """The nodes of a cluster and the pods on them. Unless ``known``, every node takes every pod."""
+    """The nodes of a cluster and the pods on them.
+
+    ``known`` is False if the nodes are placeholders, which accept every pod. ``used`` has the total
+    requests on each node, and ``repelling`` the pods with a required anti-affinity.
+    """
 
     nodes: dict[str, JSON] = field(default_factory=dict)
     known: bool = True
@@ -72,9 +77,10 @@ class Fleet:
 
 @dataclass(frozen=True)
 class Attempt:
-    """The outcome for one node. ``claims`` includes that for extended resources.
+    """The result of allocating a pod's claims on one node.
 
-    ``statuses`` has what the devices need of the node, and ``short`` a message if it lacks that.
+    ``claims`` includes the claim for extended resources. ``statuses`` has the node resources that
+    the devices need, and ``short`` is a message if the node lacks them.
     """
 
     node: str
@@ -90,7 +96,7 @@ class Attempt:
 
     @functools.cached_property
     def rank(self) -> int:
-        """Lower is better: the scheduler prefers nodes on which earlier alternatives fit."""
+        """Ranks the node, lower being better: the scheduler prefers earlier subrequests."""
         chosen = {wish for wish, _ in self.answer.chosen or ()}
         requested = self.answer.problem.requests
         return sum(n for wishes in requested for n, wish in enumerate(wishes) if wish in chosen)
@@ -142,6 +148,7 @@ class Places:
     _options: KnownOptions = field(default_factory=dict)
 
     def with_pod(self, pod: JSON) -> Places:
+        """Returns the context for a changed version of the pod."""
         known = self.allocated, self.fleet, self.devices, self.classes
         return places_for(pod, *known, pinned=self.pinned, volumes=self.volumes)
 
@@ -152,6 +159,7 @@ class Places:
         yield from (node for node in nodes if published.is_available_on(node))
 
     def reason_against(self, published: PublishedDevice) -> Reason | None:
+        """Returns why the pod cannot run on any node of the device, or None if it can."""
         if next(self.of(published), None):
             return None
         name = published.node_selection[0]
@@ -236,7 +244,7 @@ class Places:
         enough: int = 1,
         limit: int = CHECKS_MAX,
     ) -> Result:
-        """Tries the nodes until the claims fit on ``enough`` of them."""
+        """Tries nodes until the claims fit on ``enough`` of them, and returns the best one."""
         stopped, error, short = 0, "", ""
         fitting, hard = list[Attempt](), list[Attempt]()
         for node in nodes:
@@ -280,9 +288,12 @@ def places_for(
     if pod is None:
         return Places(devices, classes, fleet.nodes, {}, None, fleet)
     backed = {} if gates.EXTENDED in devices.gates_off else backed_resources(pod, classes)
-    made = extended_claim_status(pod)
-    served = {*backed, *(item["resourceName"] for item in made.get("requestMappings") or [])}
-    neighbours = None if alone else Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
+    extended_status = extended_claim_status(pod)
+    served = {
+        *backed,
+        *(mapping["resourceName"] for mapping in extended_status.get("requestMappings") or []),
+    }
+    pod_rules = None if alone else Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
     needs = requests(pod)
     nodes, refused = {}, {}
     for name, node in fleet.nodes.items():
@@ -292,20 +303,21 @@ def places_for(
         if fleet.known:
             try:
                 check_node(pod, node, fleet.used_on(node), served, needs)
-                why = neighbours.refusal(node) if neighbours else ""
+                why = pod_rules.refusal(node) if pod_rules else ""
             except Unschedulable as error:
                 why = str(error)
         if why := why or _out_of_reach(allocated, volumes, node):
             refused[name] = why
         else:
             nodes[name] = node
-    backed = {} if made else backed
+    backed = {} if extended_status else backed
     return Places(devices, classes, nodes, refused, pod, fleet, allocated, backed, pinned, volumes)
 
 
 def _out_of_reach(
     allocated: Sequence[Claim], volumes: Sequence[tuple[str, NodeSelector]], node: JSON
 ) -> str:
+    """Returns why the node cannot reach a volume or an allocated claim of the pod, or ""."""
     for name, reach in volumes:
         if not matches_node(reach, node):
             return f"ruled out by the node affinity of its volume {name}"

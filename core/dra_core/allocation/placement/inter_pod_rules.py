@@ -1,6 +1,8 @@
 """Checks the rules that tie a pod to other pods: host ports, affinity and topology spread.
 
 Only required rules count. A ``namespaceSelector`` sees the names of namespaces, not their labels.
+
+A *domain* is a topology key with one of its values, such as one zone.
 """
 
 from __future__ import annotations
@@ -42,11 +44,12 @@ def _namespace(pod: JSON) -> str:
 
 
 def required_terms(pod: JSON, kind: str) -> list[JSON]:
-    """``kind`` is ``podAffinity`` or ``podAntiAffinity``."""
+    """Returns the pod's required terms of ``kind``: ``podAffinity`` or ``podAntiAffinity``."""
     return ((pod["spec"].get("affinity") or {}).get(kind) or {}).get(_REQUIRED) or []
 
 
 def keys_of(selector: JSON) -> set[str]:
+    """Returns the label keys that a label selector reads."""
     expressions = selector.get("matchExpressions") or []
     return {*(selector.get("matchLabels") or {}), *(item["key"] for item in expressions)}
 
@@ -64,10 +67,12 @@ def selected_keys(pod: JSON) -> set[str]:
 
 
 def repels(pod: JSON) -> bool:
+    """Returns whether the pod has a required anti-affinity."""
     return bool(required_terms(pod, "podAntiAffinity"))
 
 
 def repelled_by(other: JSON) -> str:
+    """Returns the reason for a node that the anti-affinity of ``other`` rules out."""
     return f"ruled out by the anti-affinity of pod {_namespace(other)}/{other['metadata']['name']}"
 
 
@@ -77,19 +82,29 @@ def own_topologies(pod: JSON, kind: str) -> list[str]:
 
 
 def applies(term: JSON, owner: JSON, other: JSON) -> bool:
+    """Returns whether an affinity term or spread constraint of ``owner`` selects ``other``."""
     names, selector = term.get("namespaces") or [], term.get("namespaceSelector")
-    namespace, own, labels = _namespace(other), labels_of(owner), labels_of(other)
+    namespace, owner_labels, labels = _namespace(other), labels_of(owner), labels_of(other)
     if not names and selector is None:
         names = [_namespace(owner)]
     return (
         (namespace in names or selects(selector, {"kubernetes.io/metadata.name": namespace}))
         and selects(term.get("labelSelector"), labels)
-        and all(labels.get(k) == own[k] for k in term.get("matchLabelKeys") or [] if k in own)
-        and all(labels.get(k) != own[k] for k in term.get("mismatchLabelKeys") or [] if k in own)
+        and all(
+            labels.get(k) == owner_labels[k]
+            for k in term.get("matchLabelKeys") or []
+            if k in owner_labels
+        )
+        and all(
+            labels.get(k) != owner_labels[k]
+            for k in term.get("mismatchLabelKeys") or []
+            if k in owner_labels
+        )
     )
 
 
 def _ports(pod: JSON) -> Iterator[tuple[int, str, str]]:
+    """Yields number, protocol and address of each host port. "" stands for all addresses."""
     field = "containerPort" if pod["spec"].get("hostNetwork") else "hostPort"
     for port in (port for item in containers_of(pod) for port in item.get("ports") or []):
         if number := port.get(field):
@@ -98,7 +113,10 @@ def _ports(pod: JSON) -> Iterator[tuple[int, str, str]]:
 
 
 class Neighbours:
-    """``pods`` are those on nodes, and ``repelling`` those of them with anti-affinity."""
+    """Checks on which nodes the other pods allow one pod to run.
+
+    ``pods`` are all pods that have a node, and ``repelling`` those of them with an anti-affinity.
+    """
 
     def __init__(
         self, pod: JSON, nodes: Mapping[str, JSON], pods: Sequence[JSON], repelling: Sequence[JSON]
@@ -110,7 +128,7 @@ class Neighbours:
         )
         self._ports_used: dict[str, int] = {}
         self._avoided: set[tuple[str, str | None]] = set()
-        #: The domains from which other pods keep it away, each with one such pod.
+        #: The domains that other pods' anti-affinity rules out, each with one such pod.
         self._barred: dict[tuple[str, str | None], JSON] = {}
         self._near: set[tuple[str, str | None]] = set()
         self._wants_itself = all(applies(term, pod, pod) for term in self._wanted)
@@ -130,8 +148,8 @@ class Neighbours:
             same = (own for own in self._ports if own[:2] == port[:2])
             if any(own[2] == port[2] or "" in (own[2], port[2]) for own in same):
                 self._ports_used[other["spec"]["nodeName"]] = port[0]
-        against = [term for term in self._unwanted if applies(term, pod, other)]
-        self._avoided.update(self._domain(other, term) for term in against)
+        matching_terms = [term for term in self._unwanted if applies(term, pod, other)]
+        self._avoided.update(self._domain(other, term) for term in matching_terms)
         for term in required_terms(other, "podAntiAffinity"):
             if applies(term, other, pod):
                 self._barred[self._domain(other, term)] = other
@@ -154,9 +172,9 @@ class Neighbours:
         if self._barred and (domains := self._barred.keys() & labels.items()):
             return repelled_by(self._barred[min(domains)])
         # The first pod of a group that wants to be together can go anywhere.
-        first = not self._near and self._wants_itself
+        is_first = not self._near and self._wants_itself
         for key in (term["topologyKey"] for term in self._wanted):
-            if key not in labels or not (first or (key, labels[key]) in self._near):
+            if key not in labels or not (is_first or (key, labels[key]) in self._near):
                 return "ruled out by the pod's affinity to other pods"
         for spread in self._spread:
             if not spread.allows(labels):
@@ -193,6 +211,7 @@ class _Spread:
             self._emptiest = ""
 
     def allows(self, labels: Mapping[str, str]) -> bool:
+        """Returns whether the pod stays within ``maxSkew`` on a node with these labels."""
         if self._least is None:
             enough = len(self._counts) >= (self._constraint.get("minDomains") or 1)
             self._least = min(self._counts.values()) if enough else 0
@@ -202,7 +221,7 @@ class _Spread:
         return bool(skew <= self._constraint["maxSkew"])
 
     def why(self, labels: Mapping[str, str]) -> str:
-        """For a node that is not allowed: names the domains that must get a pod first."""
+        """Explains why a node is not allowed, usually by the domains that must get a pod first."""
         if self.key not in labels:
             return "the node lacks that label"
         if not self._emptiest:

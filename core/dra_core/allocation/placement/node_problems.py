@@ -1,4 +1,4 @@
-"""Recognises nodes on which an allocated device may not reach its pod, or not that pod alone."""
+"""Recognises nodes whose kubelet is too old, or whose device plugin offers the same hardware."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from dra_core.wire import JSON
 def old_kubelet(node: JSON) -> str:
     """Returns the version of the kubelet if it does not know ``resource.k8s.io/v1``, or ""."""
     version = ((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion")
-    found = re.match(r"v?(1\.(\d{1,4}))", str(version))
-    return found[1] if found and int(found[2]) < min(GATES) else ""
+    match = re.match(r"v?(1\.(\d{1,4}))", str(version))
+    return match[1] if match and int(match[2]) < min(GATES) else ""
 
 
 def plugin_resources(node: JSON, driver: str) -> list[str]:
-    """Returns what a device plugin offers on the node of the hardware that the driver is for.
+    """Returns the extended resources with which a device plugin offers the driver's hardware.
 
     Only names tell that: ``nvidia.com/gpu`` and ``nvidia.com/mig-1g.5gb`` go with the driver
     ``gpu.nvidia.com``, and ``gpu.intel.com/i915`` with ``gpu.intel.com``.
     """
-    found = []
+    resources = []
     for resource in allocatable_of(node):
         domain, _, name = resource.partition("/")
         if not name:
@@ -30,5 +30,5 @@ def plugin_resources(node: JSON, driver: str) -> list[str]:
         kind = re.split(r"[.-]", name)[0]
         drivers = (domain, f"{'gpu' if kind == 'mig' else kind}.{domain}")
         if driver in drivers and offered(node, resource) > 0:
-            found.append(resource)
-    return found
+            resources.append(resource)
+    return resources

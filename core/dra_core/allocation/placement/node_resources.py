@@ -48,7 +48,7 @@ class Use(NamedTuple):
 
 def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON]:
     """Returns ``status.nodeAllocatableResourceClaimStatuses`` of a pod with these claims."""
-    found = []
+    claim_statuses = []
     for name, uses in sorted(claims.items()):
         totals: dict[str, dict[str, dict[str, Quantity]]] = {}
         for part, resource, field, amount in (need for use in uses for need in _needs(use)):
@@ -62,10 +62,10 @@ def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON
             for part, entries in totals.items()
         }
         if status:
-            found.append(
+            claim_statuses.append(
                 {"resourceClaimName": name, "containers": _containers(pod, name), **status}
             )
-    return found
+    return claim_statuses
 
 
 def extra_resources(
@@ -87,13 +87,13 @@ def extra_resources(
                     continue
                 for name in _containers_of_request(pod, claim, use.request, mappings):
                     by_container[name][resource] += amount.nanos
-    lasting: Amounts = Counter()
+    long_running: Amounts = Counter()
     for container in pod["spec"].get("initContainers") or ():
         if container.get("restartPolicy") == "Always":
-            lasting += by_container[container["name"]]
+            long_running += by_container[container["name"]]
     for container in pod["spec"]["containers"]:
-        lasting += by_container[container["name"]]
-    more_requests = (_peak(pod, by_container) - _peak(pod, {})) | lasting
+        long_running += by_container[container["name"]]
+    more_requests = (_peak(pod, by_container) - _peak(pod, {})) | long_running
     limited = only_limits(pod)
     more_limits = (_peak(limited, by_container) - _peak(limited, {})) | more_requests
     if not total and not more_limits:
@@ -102,10 +102,10 @@ def extra_resources(
 
 
 def missing_feature(node: JSON) -> str:
-    """Returns a message if the scheduler of 1.38 refuses the node for devices with such needs.
+    """Returns a message if the node does not declare support for such devices, as 1.38 requires.
 
-    A Node that declares nothing at all is taken for a sketch: no API server would have accepted
-    its ResourceSlices.
+    A Node that declares nothing at all is taken to be hand-written, and passes: no API server would
+    have accepted its ResourceSlices.
     """
     if not status_of(node).get("declaredFeatures") or declares(node, _NODE_FEATURE_138):
         return ""
@@ -134,9 +134,10 @@ def _texts(amounts: Amounts) -> dict[str, str]:
 def _containers_of_request(
     pod: JSON, claim: str, request: str, mappings: Sequence[JSON]
 ) -> set[str]:
+    """Returns the names of the containers that use a request of the claim."""
     if claim in (CLAIM_NAME, extended_claim_status(pod).get("resourceClaimName")):
-        every = mappings or extended_claim_status(pod).get("requestMappings") or ()
-        return {item["containerName"] for item in every if item["requestName"] == request}
+        all_mappings = mappings or extended_claim_status(pod).get("requestMappings") or ()
+        return {item["containerName"] for item in all_mappings if item["requestName"] == request}
     entries = {entry for entry, name in claim_names(pod).items() if name == claim}
     return {
         container["name"]
@@ -148,7 +149,10 @@ def _containers_of_request(
 
 
 def with_statuses(pod: JSON, found: Sequence[JSON]) -> JSON:
-    """``found`` is the result of :func:`statuses` or of :func:`extra_resources`."""
+    """Returns the pod with the node resources of its devices in its status.
+
+    ``found`` is the result of :func:`statuses` or of :func:`extra_resources`.
+    """
     if not found:
         return pod
     field = _FIELD if "resourceClaimName" in found[0] else _FIELD_138
@@ -198,6 +202,7 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON])
 
 
 def needs_resources(published: PublishedDevice) -> bool:
+    """Returns whether the device needs resources of its node, such as cpu or memory."""
     return bool(published.device.node_allocatable or published.device.node_allocatable_136)
 
 
@@ -235,13 +240,13 @@ def _needs(use: Use) -> Iterator[tuple[str, str, str, Quantity]]:
     """Yields what the device needs: the list in the status, the resource, the field, the amount."""
     device = use.published.device
     mappings = [
-        (name, m.capacity_key, m.capacity_multiplier or m.device_multiplier)
+        (name, mapping.capacity_key, mapping.capacity_multiplier or mapping.device_multiplier)
         for name, need in device.node_allocatable.items()
-        if (m := need.mapping)
+        if (mapping := need.mapping)
     ]
     mappings += [
-        (name, m.capacity_key, m.allocation_multiplier)
-        for name, m in device.node_allocatable_136.items()
+        (name, mapping.capacity_key, mapping.allocation_multiplier)
+        for name, mapping in device.node_allocatable_136.items()
     ]
     for name, key, multiplier in mappings:
         amount = multiplier or _ONE
@@ -257,6 +262,7 @@ def _needs(use: Use) -> Iterator[tuple[str, str, str, Quantity]]:
 
 
 def _containers(pod: JSON | None, claim: str) -> list[str]:
+    """Returns the containers that use the claim. Without a pod, one unnamed container does."""
     if pod is None:
         return [""]
     names = {entry for entry, name in claim_names(pod).items() if name == claim}

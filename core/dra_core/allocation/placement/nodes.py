@@ -45,6 +45,7 @@ def check_node(
 
 
 def has_affinity(pod: JSON, node: JSON) -> bool:
+    """Returns whether the node satisfies the pod's required node affinity, if it has one."""
     affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution")
     return not required or matches_node(
@@ -61,9 +62,9 @@ def pinned_nodes(pod: JSON) -> frozenset[str]:
     return frozenset(
         name
         for term in required.get("nodeSelectorTerms") or []
-        for item in term.get("matchFields") or []
-        if item["operator"] == "In"
-        for name in item["values"]
+        for requirement in term.get("matchFields") or []
+        if requirement["operator"] == "In"
+        for name in requirement["values"]
     )
 
 
@@ -78,6 +79,7 @@ def shortages(
 
 
 def offered(node: JSON, resource: str) -> int:
+    """Returns the node's allocatable amount of a resource, in units of 10^-9."""
     return stored_quantity(allocatable_of(node).get(resource)).nanos
 
 
@@ -89,14 +91,18 @@ def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
     """Yields a message for each label in the pod's nodeSelector that no node has."""
     labels = [node["metadata"].get("labels") or {} for node in nodes]
     for key, value in (pod["spec"].get("nodeSelector") or {}).items():
-        found = sorted({known[key] for known in labels if key in known})
-        if value not in found:
-            others = f"; existing values: {listed(found)}" if found else ""
+        values = sorted({node_labels[key] for node_labels in labels if key in node_labels})
+        if value not in values:
+            others = f"; existing values: {listed(values)}" if values else ""
             yield f"no node has the label {key}: {value}{others}"
 
 
 def untolerated(pod: JSON, node: JSON, *, preferred: bool = False) -> Iterable[JSON]:
-    """With ``preferred``, yields the taints with the effect PreferNoSchedule, and no others."""
+    """Yields the node's taints that the pod does not tolerate. A cordon counts as a taint.
+
+    With ``preferred``, it yields only those with the effect PreferNoSchedule, and otherwise only
+    the others.
+    """
     tolerations = pod["spec"].get("tolerations") or []
     fields = ("key", "operator", "value", "effect")
     known = [DeviceToleration(*(item.get(name, "") for name in fields)) for item in tolerations]
@@ -129,16 +135,16 @@ def requests(pod: JSON) -> Amounts:
 
 def parts_requests(pod: JSON) -> Amounts:
     """Returns the most that the containers of a pod request at one time, plus its devices."""
-    total, at_start = Counter[str](), Counter[str]()
+    total, init_peak = Counter[str](), Counter[str]()
     for container in pod["spec"].get("initContainers") or []:
-        own = Counter({name: a.nanos for name, a in container_requests(container).items()})
-        at_start |= total + own
+        amounts = Counter({name: a.nanos for name, a in container_requests(container).items()})
+        init_peak |= total + amounts
         if container.get("restartPolicy") == "Always":
-            total += own
+            total += amounts
     for container in pod["spec"]["containers"]:
         for name, amount in container_requests(container).items():
             total[name] += amount.nanos
-    return (total | at_start) + devices_requests(pod)
+    return (total | init_peak) + devices_requests(pod)
 
 
 def only_limits(pod: JSON) -> JSON:
@@ -171,14 +177,15 @@ def extra_amounts(pod: JSON, field: Literal["requests", "limits"]) -> Amounts:
 
 
 def devices_requests(pod: JSON) -> Amounts:
+    """Returns the node resources that a scheduled pod's devices need, according to its status."""
     total = extra_amounts(pod, "requests")
     status = status_of(pod)
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or []:  # before 1.38
         for entry in [*(claim.get("mapping") or []), *(claim.get("overhead") or [])]:
-            once = (entry.get("quantity"), entry.get("perPod"))
-            total[entry["name"]] += sum(stored_quantity(amount).nanos for amount in once)
-            each = stored_quantity(entry.get("perContainer")).nanos
-            total[entry["name"]] += each * len(claim.get("containers") or [])
+            per_pod = (entry.get("quantity"), entry.get("perPod"))
+            total[entry["name"]] += sum(stored_quantity(amount).nanos for amount in per_pod)
+            per_container = stored_quantity(entry.get("perContainer")).nanos
+            total[entry["name"]] += per_container * len(claim.get("containers") or [])
         for name, text in (claim.get("resources") or {}).items():  # 1.36
             total[name] += stored_quantity(text).nanos
     return total

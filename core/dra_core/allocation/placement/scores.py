@@ -25,7 +25,7 @@ from dra_core.schema import behaviours
 from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import node_of
 
-#: The most that a plugin gives, and so the lead that a node with the pod's images can make up.
+#: The highest score of a plugin. It is also the most that ImageLocality could add to a node.
 MAX_SCORE: Final = 100
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 #: What a container without a request counts as, in units of 10^-9.
@@ -52,6 +52,7 @@ class Scores:
             self.add(other)
 
     def add(self, other: JSON) -> None:
+        """Takes note of a pod on a node."""
         name = node_of(other)
         if name not in self._fleet.nodes:
             return
@@ -83,7 +84,7 @@ class Scores:
         }
 
     def _resources(self, attempt: Attempt) -> int:
-        """NodeResourcesFit and NodeResourcesBalancedAllocation, with the pod on the node.
+        """Returns the sum of the scores of NodeResourcesFit and NodeResourcesBalancedAllocation.
 
         From 1.38 on, they also count what the pod's devices need of the node.
         """
@@ -92,8 +93,8 @@ class Scores:
         minor = attempt.answer.problem.features.minor
         if not behaviours.SCORES_COUNT_NODE_RESOURCES.applies_to(minor):
             statuses = ()
-        known = self._resource_scores.get(name)
-        if known is None or known[0] != statuses:
+        cached = self._resource_scores.get(name)
+        if cached is None or cached[0] != statuses:
             needs = requests(with_statuses(self._pod, statuses)) if statuses else self._requests
             node = self._fleet.nodes[name]
             before = self._fleet.used_on(node)
@@ -101,16 +102,19 @@ class Scores:
             assumed = _assumed_requests([self._pod, *self._pods_on[name]])
             gain = _balance(node, after) - _balance(node, before)
             balanced = (3 * MAX_SCORE // 2 + gain) // 2
-            known = statuses, _least_allocated(node, after + assumed) + balanced
-            self._resource_scores[name] = known
-        return known[1]
+            cached = statuses, _least_allocated(node, after + assumed) + balanced
+            self._resource_scores[name] = cached
+        return cached[1]
 
     def _topology_spread(self, nodes: Sequence[JSON]) -> list[int]:
-        needed: set[str] = set()
+        """Returns the PodTopologySpread score of each node."""
+        required_keys: set[str] = set()
         if self._pod["spec"].get("topologySpreadConstraints"):
-            needed = {rule["topologyKey"] for rule, _ in self._spread}
+            required_keys = {rule["topologyKey"] for rule, _ in self._spread}
         crowding = {
-            index: 0.0 for index, node in enumerate(nodes) if needed <= labels_of(node).keys()
+            index: 0.0
+            for index, node in enumerate(nodes)
+            if required_keys <= labels_of(node).keys()
         }
         for rule, counts in self._spread:
             domains = {i: labels_of(nodes[i]).get(rule["topologyKey"]) for i in crowding}
@@ -126,6 +130,7 @@ class Scores:
         return scores
 
     def _pod_affinity(self, nodes: Sequence[JSON]) -> list[int]:
+        """Returns the InterPodAffinity score of each node."""
         sums = [0] * len(nodes)
         for rule, counts in self._affinity:
             for index, node in enumerate(nodes):
@@ -150,6 +155,7 @@ def _preferred(pod: JSON, kind: str) -> list[JSON]:
 
 
 def _affinity_rules(pod: JSON) -> list[JSON]:
+    """Returns the preferred pod affinity terms. Those of anti-affinity get a negative weight."""
     return [
         term["podAffinityTerm"] | {"weight": sign * term["weight"]}
         for kind, sign in (("podAffinity", 1), ("podAntiAffinity", -1))
@@ -158,8 +164,9 @@ def _affinity_rules(pod: JSON) -> list[JSON]:
 
 
 def _spread_rules(pod: JSON) -> list[JSON]:
-    if own := pod["spec"].get("topologySpreadConstraints"):
-        return [rule for rule in own if rule.get("whenUnsatisfiable") == "ScheduleAnyway"]
+    """Returns the pod's soft spread constraints, or the scheduler's defaults for replicas."""
+    if constraints := pod["spec"].get("topologySpreadConstraints"):
+        return [rule for rule in constraints if rule.get("whenUnsatisfiable") == "ScheduleAnyway"]
     owners = {owner["kind"] for owner in pod["metadata"].get("ownerReferences") or []}
     if owners.isdisjoint({"ReplicaSet", "StatefulSet"}):
         return []
@@ -176,11 +183,13 @@ def _normalized(values: Sequence[int]) -> list[int]:
 
 
 def _subrequest_score(attempt: Attempt) -> int:
+    """Returns the raw DynamicResources score, which is higher for earlier subrequests."""
     asked = (request for claim in attempt.claims for request in claim.spec.devices.requests)
     return sum(_SUBREQUESTS_MAX for request in asked if request.first_available) - attempt.rank
 
 
 def _assumed_requests(pods: Sequence[JSON]) -> Amounts:
+    """Adds up what the scheduler assumes for containers that request no cpu or no memory."""
     total: Amounts = Counter()
     for pod in pods:
         for container in pod["spec"]["containers"]:
