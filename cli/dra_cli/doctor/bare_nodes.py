@@ -25,7 +25,7 @@ def awaited(view: View) -> Iterator[Finding]:
     for alike in _waiting_pods(view):
         names = ["/".join(key_of(item.pod)) for item in alike]
         with contextlib.suppress(InvalidValue):
-            idle = idle_nodes.find(alike[0].waiting, alike[0].places(view.cluster), troubled=())
+            idle = idle_nodes.find(alike[0].waiting, alike[0].context(view.cluster), troubled=())
             for what, nodes in idle.lacking.items():
                 for node in nodes:
                     waiting[node, what] += names

@@ -361,7 +361,8 @@ class Unschedulable(DraError):
         self, reason: str, devices: Counter[str] | None = None, resource: str = ""
     ) -> None:
         super().__init__(reason)
-        self.devices, self.resource = devices, resource
+        self.devices = devices
+        self.resource = resource
 
 
 class AllocatorFailed(Unschedulable):
@@ -381,7 +382,8 @@ class InvalidRequest(Aborted):
 
     def __init__(self, request: str, detail: str) -> None:
         super().__init__(f"request {request}: {detail}")
-        self.request, self.detail = request, detail
+        self.request = request
+        self.detail = detail
 
 
 class SelectorFailed(Aborted):

@@ -64,13 +64,13 @@ def count_devices(objects: PoolObjects) -> Counts:
     return counts
 
 
-def _as_slice(item: SliceTaints) -> ResourceSlice:
+def _as_slice(reduced: SliceTaints) -> ResourceSlice:
     """Rebuilds a ResourceSlice from the reduced form that the operator keeps."""
-    devices = {name: item.details.get(name) or Device(name) for name in item.devices}
-    for name, taints in item.taints.items():
+    devices = {name: reduced.details.get(name) or Device(name) for name in reduced.devices}
+    for name, taints in reduced.taints.items():
         devices[name] = replace(devices[name], taints=taints)
-    pool = ResourcePool(item.pool, item.generation, item.slice_count)
+    pool = ResourcePool(reduced.pool, reduced.generation, reduced.slice_count)
     spec = SliceSpec(
-        item.driver, pool, devices=tuple(devices.values()), shared_counters=item.counter_sets
+        reduced.driver, pool, devices=tuple(devices.values()), shared_counters=reduced.counter_sets
     )
-    return ResourceSlice(Metadata(name=item.name), spec)
+    return ResourceSlice(Metadata(name=reduced.name), spec)

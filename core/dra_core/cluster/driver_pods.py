@@ -21,9 +21,9 @@ from dra_core.wire.pods import (
 #: it omits mounts and images.
 MARK: Final = "draDrivers"
 _PLUGIN_FOLDER: Final = re.compile(r"/plugins/([a-z0-9-]+(?:\.[a-z0-9-]+)+)$")
-_RUNTIME: Final = re.compile(r"/(cdi|nri)\b")
+_RUNTIME_FOLDER: Final = re.compile(r"/(cdi|nri)\b")
 #: Matches other programs that register with the kubelet: CSI drivers and device plugins.
-_OTHERS: Final = re.compile(r"csi|registrar|device-?plugin")
+_OTHER_PLUGINS: Final = re.compile(r"csi|registrar|device-?plugin")
 
 
 def host_paths(pod: JSON) -> list[str]:
@@ -49,7 +49,9 @@ def is_driver(pod: JSON) -> bool:
     paths = host_paths(pod)
     if not any(path.endswith("/plugins_registry") for path in paths):
         return False
-    return any(map(_RUNTIME.search, paths)) or not _OTHERS.search(f"{programs(pod)} {paths}")
+    return any(map(_RUNTIME_FOLDER.search, paths)) or not _OTHER_PLUGINS.search(
+        f"{programs(pod)} {paths}"
+    )
 
 
 def named_drivers(pod: JSON, known: Collection[str]) -> frozenset[str]:
@@ -66,7 +68,8 @@ def named_drivers(pod: JSON, known: Collection[str]) -> frozenset[str]:
 
     def is_in_image(driver: str) -> bool:
         labels = driver.split(".")
-        return "".join(labels) in images or bool(images & set(labels[-2:-1]) - {"dra", "k8s"})
+        vendor = set(labels[-2:-1]) - {"dra", "k8s"}  # "nvidia" in gpu.nvidia.com
+        return "".join(labels) in images or bool(images & vendor)
 
     exact = {match[1] for match in folders if match} or words.intersection(known)
     return frozenset(exact or filter(is_in_image, known))

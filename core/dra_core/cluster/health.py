@@ -52,10 +52,12 @@ def reports(cluster: ClusterSnapshot) -> Iterator[Report]:
 
 def notes(cluster: ClusterSnapshot) -> dict[DeviceId, str]:
     """Returns a remark for each device that is, or may be, unhealthy."""
-    return {
-        device: report.state
-        if len(report.devices) == 1
-        else f"this or another device of its claim is {report.state}"
-        for report in sorted(reports(cluster), key=lambda report: -len(report.devices))
-        for device in report.devices
-    }
+    by_device = {}
+    # The most specific report comes last, and so replaces the others.
+    for report in sorted(reports(cluster), key=lambda report: -len(report.devices)):
+        note = report.state
+        if len(report.devices) > 1:
+            note = f"this or another device of its claim is {report.state}"
+        for device in report.devices:
+            by_device[device] = note
+    return by_device

@@ -98,11 +98,12 @@ def is_noted(pod: JSON) -> bool:
 
 
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
-    unhealthy, phases = health.notes(cluster), repair_phases.by_maintenance(cluster)
+    unhealthy = health.notes(cluster)
+    phases = repair_phases.by_maintenance(cluster)
     knows_all_claims = cluster.knows("ResourceClaim") and cluster.has_all_claims
     for pool in cluster.devices.pools():
         plugin_notes = _device_plugin(pool, cluster)
-        node_note = _closed_node(pool, cluster)
+        node_note = _unschedulable_note(pool, cluster)
         for published in pool.devices:
             row = describe(published, pool, cluster.devices)
             if claims := row.claims:
@@ -150,7 +151,7 @@ def _node_of(pool: PublishedPool, cluster: ClusterSnapshot) -> JSON | None:
     return cluster.find("Node", "default", name) if name else None
 
 
-def _closed_node(pool: PublishedPool, cluster: ClusterSnapshot) -> str:
+def _unschedulable_note(pool: PublishedPool, cluster: ClusterSnapshot) -> str:
     """Returns a note if the pool's node takes no new pods."""
     node = _node_of(pool, cluster) or {}
     if (node.get("spec") or {}).get("unschedulable"):
@@ -167,41 +168,42 @@ def _device_plugin(pool: PublishedPool, cluster: ClusterSnapshot) -> tuple[str, 
     return (f"a device plugin may have given it out as {min(resources)}",) if resources else ()
 
 
-def _with_taint_notes(found: ListedDevice, phase: str) -> ListedDevice:
+def _with_taint_notes(row: ListedDevice, phase: str) -> ListedDevice:
     """Adds notes on the repair phase and on taints with the effect None."""
-    harmless = (str(taint) for taint in found.taints if taint.known_effect is Effect.NONE)
-    notes = (*([f"repair: {phase}"] if phase else ()), *found.notes, *harmless)
-    return replace(found, notes=notes, repair_phase=phase)
+    harmless = (str(taint) for taint in row.taints if taint.known_effect is Effect.NONE)
+    notes = (*row.notes, *harmless)
+    if phase:
+        notes = (f"repair: {phase}", *notes)
+    return replace(row, notes=notes, repair_phase=phase)
 
 
-def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
+def without_copies(rows: Sequence[ListedDevice]) -> list[ListedDevice]:
     """Merges the copies of each shared device into one row.
 
     A driver publishes copies in place of shares where the cluster has no consumable capacity.
     """
-    names = [cards.shared_name(item.published.id.driver, item.published.device) for item in found]
-    if names == [item.published.id.device for item in found]:
-        return list(found)
+    names = [cards.shared_name(row.published.id.driver, row.published.device) for row in rows]
+    if names == [row.published.id.device for row in rows]:
+        return list(rows)
     groups: dict[tuple[str, ...], list[ListedDevice]] = {}
-    for item, name in zip(found, names, strict=True):
-        groups.setdefault((*item.published.id[:2], name), []).append(item)
-    return [entry for group in groups.values() for entry in _folded(group)]
+    for row, name in zip(rows, names, strict=True):
+        groups.setdefault((*row.published.id[:2], name), []).append(row)
+    return [entry for group in groups.values() for entry in _merge_copies(group)]
 
 
-def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
+def _merge_copies(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     """Merges a device's copies into one row. Rows with different attributes stay separate."""
     first = group[0].published
     name = cards.shared_name(first.id.driver, first.device)
     if len(group) == 1 and name == first.id.device:
         return group
     copies = [row for row in group if row.published.id.device != name]
-    hardware = [_without_mark(row.published.device.attributes) for row in group]
+    hardware = [_without_removed_attribute(row.published.device.attributes) for row in group]
     if not copies or any(attributes != hardware[0] for attributes in hardware):
         return group
-    claims, pods, notes = (
-        tuple(dict.fromkeys(text for row in group for text in getattr(row, part)))
-        for part in ("claims", "pods", "notes")
-    )
+    claims = tuple(dict.fromkeys(claim for row in group for claim in row.claims))
+    pods = tuple(dict.fromkeys(pod for row in group for pod in row.pods))
+    notes = tuple(dict.fromkeys(note for row in group for note in row.notes))
     free = sum(row.state is State.FREE for row in copies)
     has_room = any(row.state in (State.FREE, State.SHARED) for row in group)
     if has_room:
@@ -216,7 +218,7 @@ def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     return [ListedDevice(published, state, claims, pods, notes, unhealthy, marks)]
 
 
-def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
+def _without_removed_attribute(attributes: Mapping[str, object]) -> dict[str, object]:
     return {name: value for name, value in attributes.items() if name != REMOVED_ATTRIBUTE}
 
 
@@ -241,7 +243,8 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
         notes = tuple(f"{text} left" for text, _ in remaining)
         state = State.SHARED if shared else State.USED
     elif State.MAINTENANCE in marks:
-        state, notes = State.MAINTENANCE, ()
+        state = State.MAINTENANCE
+        notes = ()
     elif notes := (*pool.problems, *_exclusions(published, devices)):
         state = State.BLOCKED
     else:
@@ -283,7 +286,8 @@ def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[s
     """Returns what is left of each capacity of a shared device: a text, and the amount * 10^9."""
     if not devices.has_shares(published):
         return []
-    consumed, remaining = devices.consumed(published), []
+    consumed = devices.consumed(published)
+    remaining = []
     for name, capacity in published.device.capacity.items():
         free = max(0, capacity.value.nanos - consumed[name])
         remaining.append((f"{name} {of_nanos(free, capacity.value)} of {capacity.value}", free))
@@ -296,17 +300,18 @@ def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
         return
     pool = published.id[:2]
     counters = devices.counters(devices.pool(pool))
-    if short := counters.shortage(published.counters):
-        users = ", ".join(devices.counter_users(pool, *short))
-        free = counters.left[short]
-        needed = published.counters[short]
+    if exhausted := counters.shortage(published.counters):
+        counter_set, counter = exhausted
+        users = ", ".join(devices.counter_users(pool, counter_set, counter))
+        free = counters.left[exhausted]
+        needed = published.counters[exhausted]
         state = "is used up by"
         if free > 0:
             sets = published.device.consumes_counters
-            like = next(s.counters[short[1]].value for s in sets if s.counter_set == short[0])
+            like = next(s.counters[counter].value for s in sets if s.counter_set == counter_set)
             state = (
                 f"has {of_nanos(free, like)} left, and it needs {of_nanos(needed, like)}; used by"
             )
-        yield f"{short[1]} of {short[0]} {state} {users or 'other devices'}"
+        yield f"{counter} of {counter_set} {state} {users or 'other devices'}"
     elif name := incompatible(published.device, counters.consumers):
         yield f"not compatible with allocated devices of counter set {name}"

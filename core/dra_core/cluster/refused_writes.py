@@ -33,7 +33,7 @@ def last_refusal(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
 
     An Event outlives its cause, so call this only while the claim waits for a condition.
     """
-    return _last(claim, _events(claim, cluster))
+    return _quote_latest(claim, _events(claim, cluster))
 
 
 def missing_data(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
@@ -45,10 +45,10 @@ def missing_data(claim: Claim, cluster: ClusterSnapshot) -> Finding | None:
         for event in _events(claim, cluster)
         if event["reason"] == OF_DRIVER and event.get("reportingComponent") not in writers
     ]
-    return _last(claim, events)
+    return _quote_latest(claim, events)
 
 
-def _last(claim: Claim, events: Sequence[JSON]) -> Finding | None:
+def _quote_latest(claim: Claim, events: Sequence[JSON]) -> Finding | None:
     if not events:
         return None
     last = max(events, key=lambda event: str(event.get("eventTime")))

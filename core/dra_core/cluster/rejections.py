@@ -70,7 +70,8 @@ def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
     published = _published(cluster)
     current = []
     for event in sorted(events, key=lambda event: str(event.get("eventTime")), reverse=True):
-        involved, driver = event.get("involvedObject") or {}, str(event.get("reportingComponent"))
+        involved = event.get("involvedObject") or {}
+        driver = str(event.get("reportingComponent"))
         node = str(involved.get("name")) if involved.get("kind") == "Node" else ""
         if node and cluster.knows_nodes and not cluster.find("Node", "default", node):
             continue
@@ -86,19 +87,19 @@ def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
     return current
 
 
-def text(own: Sequence[Report]) -> str:
+def text(driver_reports: Sequence[Report]) -> str:
     """Describes the reports of one driver."""
     parts = []
     for offers_others in (False, True):
-        alike = [item for item in own if item.offers_others is offers_others]
-        if not alike:
+        group = [report for report in driver_reports if report.offers_others is offers_others]
+        if not group:
             continue
-        nodes = listed(sorted({item.node for item in alike} - {""}))
+        nodes = listed(sorted({report.node for report in group} - {""}))
         if offers_others:
-            what = f"leaves out some devices on {nodes}" if nodes else "leaves out some devices"
+            effect = f"leaves out some devices on {nodes}" if nodes else "leaves out some devices"
         else:
-            what = f"offers no devices on {nodes or 'any node'}"
-        parts.append(f"{what}; {alike[0].quote}")
+            effect = f"offers no devices on {nodes or 'any node'}"
+        parts.append(f"{effect}; {group[0].quote}")
     return "; it also ".join(parts)
 
 

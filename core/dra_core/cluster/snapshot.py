@@ -57,7 +57,7 @@ class ClusterSnapshot:
         #: When the objects were read. The output of ``dra snapshot`` brings its own time.
         self.now = now
         self.devices = Devices(gates_off)
-        self.devices.describe_user = self._user
+        self.devices.describe_user = self._describe_holder
         self.devices.left_over = self._left_over
         self.devices.terminating = self._terminating
         self.classes: dict[str, DeviceClass] = {}
@@ -78,7 +78,7 @@ class ClusterSnapshot:
         self.server_gates: Callable[[], Mapping[str, bool]] = dict
         #: By namespace, what counts against quotas without being among the objects.
         self.unseen_use: dict[str, Amounts] = {}
-        self._numbers = itertools.count(1)
+        self._uid_numbers = itertools.count(1)
         self._generated: Counter[tuple[str, str, str]] = Counter()
         self._kinds: set[str] = set()
         #: By namespace and name of a pod, its Events. Built on demand.
@@ -86,7 +86,7 @@ class ClusterSnapshot:
         self._fleet: Fleet | None = None
         self._kueue: KueueIndex | None = None
         #: By PodGroup, the names of its pods.
-        self._members: dict[Key, set[str]] = {}
+        self._group_members: dict[Key, set[str]] = {}
 
     @property
     def minor(self) -> int:
@@ -104,7 +104,8 @@ class ClusterSnapshot:
 
     def change(self, event: str, item: JSON) -> None:
         """Applies an ADDED, MODIFIED or DELETED event. Raises InvalidObject for a missing field."""
-        kind, metadata = str(item.get("kind")), item.get("metadata") or {}
+        kind = str(item.get("kind"))
+        metadata = item.get("metadata") or {}
         deleted = event == "DELETED"
         self._kinds.add(kind)
         if kind == "ResourceSlice" and not self.knows_nodes:
@@ -153,9 +154,9 @@ class ClusterSnapshot:
         """Records the PodGroup to which a pod belongs. "" means none."""
         namespace, name = pod
         if previous := self.find("Pod", namespace, name):
-            self._members.get((namespace, pod_group_of(previous)), set()).discard(name)
+            self._group_members.get((namespace, pod_group_of(previous)), set()).discard(name)
         if group:
-            self._members.setdefault((namespace, group), set()).add(name)
+            self._group_members.setdefault((namespace, group), set()).add(name)
 
     def _read_header(self, spec: JSON) -> None:
         self.header = spec
@@ -186,8 +187,10 @@ class ClusterSnapshot:
 
         Unlike for :meth:`knows`, a manifest that is passed along with a snapshot does not count.
         """
-        if self.whole or self.header:
-            return kind not in self.unlisted if self.whole else kind in self.header["kinds"]
+        if self.whole:
+            return kind not in self.unlisted
+        if self.header:
+            return kind in self.header["kinds"]
         return kind in self._kinds
 
     def has_listed(self, kind: str, namespace: str) -> bool:
@@ -201,7 +204,7 @@ class ClusterSnapshot:
 
     def new_uid(self) -> str:
         """Returns a UID for an object that a simulation makes up."""
-        return f"00000000-0000-4000-8000-{next(self._numbers):012d}"
+        return f"00000000-0000-4000-8000-{next(self._uid_numbers):012d}"
 
     def generated_name(self, kind: str, namespace: str, prefix: str) -> str:
         """Returns a name for an object with ``generateName``: the prefix, numbered from 2 on."""
@@ -322,7 +325,7 @@ class ClusterSnapshot:
                 eviction.SCHEDULING_GROUP, "PodGroup", group, ""
             )
             in_use = replace(in_use, namespace=namespace, controller=owner)
-            for member in sorted(self._members.get((namespace, group), ())):
+            for member in sorted(self._group_members.get((namespace, group), ())):
                 pod = reduced.pod(self.objects["Pod"][namespace, member])
                 if eviction.uses(in_use, replace(pod, namespace=namespace)):
                     pods.append(member)
@@ -357,7 +360,7 @@ class ClusterSnapshot:
         users = status_of(stored).get("reservedFor") or []
         return [user["name"] for user in users if user.get("resource") == "pods" and is_gone(user)]
 
-    def _claim(self, claim: str) -> tuple[JSON, list[JSON], bool]:
+    def _claim_usage(self, claim: str) -> tuple[JSON, list[JSON], bool]:
         """Returns a claim's metadata and users, and whether these are pods that are all gone."""
         namespace, _, name = claim.partition("/")
         stored = self.find("ResourceClaim", namespace, name) or {"metadata": {}}
@@ -365,9 +368,9 @@ class ClusterSnapshot:
         are_gone = len(self.ended_users(claim)) == len(users) if users else is_deleting(stored)
         return stored["metadata"], users, are_gone
 
-    def _user(self, claim: str) -> str:
+    def _describe_holder(self, claim: str) -> str:
         """Names the PodGroup or the only pod that holds the claim, or else the claim."""
-        metadata, users, gone = self._claim(claim)
+        metadata, users, gone = self._claim_usage(claim)
         if gone:
             noun = "the deleted claim" if "deletionTimestamp" in metadata else "claim"
             return f"{noun} {claim} (no pods)"
@@ -393,7 +396,7 @@ class ClusterSnapshot:
 
     def _left_over(self, claim: str) -> str:
         """Explains a claim that keeps its devices although its pods are gone, or returns ""."""
-        metadata, users, gone = self._claim(claim)
+        metadata, users, gone = self._claim_usage(claim)
         if not gone:
             return ""
         pods = listed(user["name"] for user in users)

@@ -12,11 +12,11 @@ from dra_core.pools import cards
 
 #: For each way of grouping, a function that returns the groups to which a device belongs.
 GROUPS: Final[Mapping[str, Callable[[ListedDevice], Iterable[str]]]] = {
-    "node": lambda found: [found.published.node_selection[0] or ""],
-    "pool": lambda found: [found.published.id.pool],
+    "node": lambda device: [device.published.node_selection[0] or ""],
+    "pool": lambda device: [device.published.id.pool],
     "driver": lambda _: [""],
-    "model": lambda found: [found.model],
-    "namespace": lambda found: [claim.partition("/")[0] for claim in found.claims],
+    "model": lambda device: [device.model],
+    "namespace": lambda device: [claim.partition("/")[0] for claim in device.claims],
 }
 
 
@@ -37,15 +37,16 @@ class Total:
 
 
 def totals(
-    found: Sequence[ListedDevice], by: str, wanted: Callable[[ListedDevice], bool]
+    devices: Sequence[ListedDevice], by: str, wanted: Callable[[ListedDevice], bool]
 ) -> list[Total]:
     """Counts the cards that have a ``wanted`` partition, grouped ``by`` a key of ``GROUPS``.
 
     A card's state depends on all its partitions, wanted or not.
     """
     rows: dict[tuple[str, str], Total] = {}
-    for parts in by_card(without_copies(found)):
-        driver, states = parts[0].published.id.driver, _states(parts)
+    for parts in by_card(without_copies(devices)):
+        driver = parts[0].published.id.driver
+        states = _states(parts)
         keys = {key for part in parts if wanted(part) for key in GROUPS[by](part)}
         if by != "namespace" and len(keys) > 1:  # partitions can have a model of their own
             whole = max(parts, key=lambda part: part.published.size)
@@ -71,14 +72,16 @@ def _states(parts: Sequence[ListedDevice]) -> set[State]:
     return {state, *marks}
 
 
-def by_card(found: Sequence[ListedDevice]) -> Iterator[list[ListedDevice]]:
+def by_card(devices: Sequence[ListedDevice]) -> Iterator[list[ListedDevice]]:
     """Yields the published entries of each card."""
     pools: dict[tuple[str, str], list[ListedDevice]] = defaultdict(list)
-    for item in found:
-        pools[item.published.id[:2]].append(item)
-    for items in pools.values():
-        card_of = cards.cards({item.published.id: item.published.traits for item in items})
+    for device in devices:
+        pools[device.published.id[:2]].append(device)
+    for pool_devices in pools.values():
+        card_of = cards.cards(
+            {device.published.id: device.published.traits for device in pool_devices}
+        )
         groups: dict[cards.Card, list[ListedDevice]] = defaultdict(list)
-        for item in items:
-            groups[card_of[item.published.id]].append(item)
+        for device in pool_devices:
+            groups[card_of[device.published.id]].append(device)
         yield from groups.values()

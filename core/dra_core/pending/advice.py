@@ -60,12 +60,12 @@ class Replicated:
         results = []
         for finding in findings:
             if finding.code in (Code.CHANGE, Code.POD_CHANGE):
-                results += self._judge(finding)
+                results += self._check_change(finding)
             else:
                 results.append(replace(finding, details=self.checked(finding.details)))
         return tuple(results)
 
-    def _judge(self, change: Finding) -> list[Finding]:
+    def _check_change(self, change: Finding) -> list[Finding]:
         """Tries one change on all replicas, and returns the findings that replace it."""
         running = max(len(list(filter(node_of, self.pods))), self.running_before)
         others = [
@@ -75,7 +75,7 @@ class Replicated:
             return [change]
         with self.cluster.trial():
             ahead = competing_pods.schedule(self.cluster, ahead_of=self.pod, without=self.pods)
-            fitting, winners = self._try(change, running)
+            fitting, winners = self._try_change(change, running)
         facts = {"replicas": self.wanted, "fitting": fitting}
         share = f"{fitting} of {counted(self.wanted, 'replica')}"
         if fitting < running or (fitting == running and fitting < self.wanted):
@@ -91,17 +91,15 @@ class Replicated:
             change = replace(change, facts={**change.facts, **facts})
         if fitting < self.wanted:
             change = replace(change, text=f"{share} {change.text}")
-        return (
-            [competing_pods.finding(winners, ", with the next change"), change]
-            if winners
-            else [change]
-        )
+        if winners:
+            return [competing_pods.finding(winners, ", with the next change"), change]
+        return [change]
 
-    def _try(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
+    def _try_change(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
         """Returns how many replicas run after the change, and the other pods that gain by it."""
         if self.roles:
             return self._try_on_roles(change, running)
-        pod = self._changed(self.pod, change)
+        pod = self._changed_replica(self.pod, change)
         most = self.wanted
         if self.deployment:
             rollout = Rollout(self.deployment, pod, self.wanted, self.pods, (), self.cluster)
@@ -119,7 +117,7 @@ class Replicated:
         return min(len(placed), most), winners
 
     def _try_on_roles(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
-        roles = [PodSet(self._changed(role.pod, change), role.count) for role in self.roles]
+        roles = [PodSet(self._changed_replica(role.pod, change), role.count) for role in self.roles]
         winners = self._remove_pods(running)
         # The pods of any role may reach the scheduler first, so the worse result counts.
         return min(self._fitting(roles), self._fitting(roles[::-1])), winners
@@ -142,7 +140,7 @@ class Replicated:
         evictions.evict(self.pods, self.cluster, for_good=True)
         return competing_pods.schedule(self.cluster, self.pods) if running else []
 
-    def _changed(self, pod: JSON, change: Finding) -> JSON:
+    def _changed_replica(self, pod: JSON, change: Finding) -> JSON:
         """Returns a new replica with the change, and adds what it refers to to the cluster.
 
         The change was found for ``self.pod``. The pod of another role gets it where it has the same

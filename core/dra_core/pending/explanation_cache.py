@@ -41,12 +41,12 @@ from dra_core.workloads import (
 )
 
 #: Findings whose facts differ from pod to pod, although the reason is the same.
-_OWN: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
+_WITH_POD_FACTS: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
 #: Findings whose text can quote the scheduler or another program. Their facts lack the quote.
 _OF_SCHEDULER: Final = frozenset({Code.SCHEDULER, Code.NO_CLAIMS, Code.VOLUME})
 _QUOTING: Final = _OF_SCHEDULER | {Code.AUTOSCALER, Code.QUEUED, Code.CONTAINER_FAILED}
 #: Facts with the names of a pod's claims or containers.
-_NAMES: Final = frozenset({"claim", "claims", "spec"})
+_NAME_FACTS: Final = frozenset({"claim", "claims", "spec"})
 _TRIED: Final = frozenset({Code.CHANGE, Code.POD_CHANGE, Code.NO_GAIN})
 #: Of pods that differ only in size, so many are explained before one without a size is tried.
 _SIZES_MAX: Final = 5
@@ -69,16 +69,18 @@ class Explanations:
         self._unstarted = UnstartedWorkloads(cluster, self._shape_of)
         self._nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
         self._anti_affinities: list[tuple[JSON, JSON]] = []
-        self._users: Counter[Key] = Counter()
+        self._claim_users: Counter[Key] = Counter()
         for pod in cluster.objects.get("Pod", {}).values():
-            self._users.update((namespace_of(pod), name) for name in set(claim_names(pod).values()))
+            self._claim_users.update(
+                (namespace_of(pod), name) for name in set(claim_names(pod).values())
+            )
             if node_of(pod):
                 terms = required_terms(pod, "podAntiAffinity")
                 self._anti_affinities += ((term, pod) for term in terms)
             self._nodes_of[workloads.owner_of(pod)][node_of(pod)] += 1
         self._sizes = PodSizes(cluster)
         #: By shape, and then by whatever else the explanation depends on.
-        self._known: defaultdict[str, dict[str, _Explained]] = defaultdict(dict)
+        self._cache: defaultdict[str, dict[str, _Explained]] = defaultdict(dict)
         #: By shape and size: the first explanation, which tells what the others depend on.
         self._first: dict[tuple[str, str], Finding] = {}
         self._of_any_size: dict[str, _Explained | None] = {}
@@ -90,47 +92,49 @@ class Explanations:
         if not node_of(pod):
             with contextlib.suppress(InvalidValue):  # its own explanation names the value
                 _check_workload(pod, self._cluster)
-                return self._shared(pod, self._shape_of(pod))
+                return self._cached_or_new(pod, self._shape_of(pod))
         return self._with_reasons(self._explain(pod), pod)
 
     def _shape_of(self, pod: JSON) -> str:
         """Returns the pod's shape, including which pods repel it and whether it is in an update."""
         claims = [*claim_names(pod).values()]
         own_claims = [
-            c for c in claims if _is_own((namespace_of(pod), c), self._users, self._cluster)
+            c for c in claims if _is_own((namespace_of(pod), c), self._claim_users, self._cluster)
         ]
         shape = _shape(pod, claims, own_claims, self._cluster)
         shape += str([applies(term, other, pod) for term, other in self._anti_affinities])
         owner = workloads.owner_of(pod)
         if owner in self._in_update:  # which may hang
-            shape += _replicas(pod, self._nodes_of)
+            shape += _replicas_key(pod, self._nodes_of)
         if owner in self._stateful_sets:  # its size does not count towards _SIZES_MAX of others
             shape += "StatefulSet"
         return shape
 
-    def _shared(self, pod: JSON, shape: str) -> _Explained:
+    def _cached_or_new(self, pod: JSON, shape: str) -> _Explained:
         """Returns a cached explanation that applies to the pod, or computes and caches one."""
         admitted = admission.admit(pod, self._cluster).pod
         size = self._sizes.size_of(admitted)
-        cached = self._known[shape]
+        cached = self._cache[shape]
         if first := self._first.get((shape, size)):
-            key = size + self._particulars(pod, first)
+            key = size + self._details_key(pod, first)
             if key in cached:
                 return cached[key]
             if same := self._with_same_result(pod, shape, first):
                 cached[key] = same
                 return same
-        if self._is_one_of_many(admitted, shape) and (general := self._for_any_size(pod, shape)):
-            return general
+        if self._is_one_of_many(admitted, shape):
+            general = self._for_any_size(pod, shape)
+            if general:
+                return general
         explanation = self._explain(pod)
         first = self._first.setdefault((shape, size), explanation)
-        key = size + self._particulars(pod, first)
+        key = size + self._details_key(pod, first)
         cached[key] = self._with_reasons(explanation, pod)
         return cached[key]
 
     def _is_one_of_many(self, pod: JSON, shape: str) -> bool:
         """Tells whether the pod may get the shorter explanation that holds for any size."""
-        if len(self._known[shape]) < _SIZES_MAX:
+        if len(self._cache[shape]) < _SIZES_MAX:
             return False
         if workloads.owner_of(pod) in self._stateful_sets:
             return False
@@ -155,16 +159,16 @@ class Explanations:
         names = dict(zip(claim_names(other).values(), claim_names(pod).values(), strict=True))
         checked = advice.checked_for(pod, _for_claims(unchecked, names), self._cluster)
         _, reasons = self._with_reasons(checked, pod)
-        return next((item for item in self._known[shape].values() if item[1] == reasons), None)
+        return next((item for item in self._cache[shape].values() if item[1] == reasons), None)
 
-    def _particulars(self, pod: JSON, like: Finding) -> str:
+    def _details_key(self, pod: JSON, like: Finding) -> str:
         """Returns a key for the details of the pod that matter to such an explanation."""
         codes = set(other_factors.codes([like]))
         text = ""
         if codes & _OF_SCHEDULER:
             text += _without_own_names(str(condition_of(pod, "PodScheduled").get("message")), pod)
         if codes & _TRIED:
-            text += self._unstarted.describe(pod) or _replicas(pod, self._nodes_of)
+            text += self._unstarted.describe(pod) or _replicas_key(pod, self._nodes_of)
             if self._has_replicas(pod) or _has_limits(pod, self._cluster):
                 text += exact_size(pod)
         if codes & {Code.POD_CHANGE, Code.NODE_RESOURCES} and _has_several_parts(pod):
@@ -195,11 +199,11 @@ class Explanations:
                 )
         return self._of_any_size[shape]
 
-    def _with_reasons(self, found: Finding, pod: JSON) -> _Explained:
+    def _with_reasons(self, explanation: Finding, pod: JSON) -> _Explained:
         """Pairs an explanation with its grouping key."""
-        claims = _stored(pod, [*claim_names(pod).values()], self._cluster)
-        asked = [claim["spec"] for claim in claims if claim]
-        return found, json.dumps([asked, *_reasons(found, pod)], default=str)
+        claims = _stored_claims(pod, [*claim_names(pod).values()], self._cluster)
+        specs = [claim["spec"] for claim in claims if claim]
+        return explanation, json.dumps([specs, *_reasons(explanation, pod)], default=str)
 
 
 def _check_workload(pod: JSON, cluster: ClusterSnapshot) -> None:
@@ -244,7 +248,7 @@ def _has_several_parts(pod: JSON) -> bool:
     return bool(spec["containers"][1:] or spec.get("initContainers") or spec.get("resources"))
 
 
-def _replicas(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
+def _replicas_key(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
     """Describes the pods of the same owner, since a change is tried on all of them."""
     if custom := custom_workloads.workload_of(pod):  # with all its roles
         return str(custom)
@@ -259,7 +263,7 @@ def _replicas(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
     return nodes
 
 
-def _stored(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> list[JSON | None]:
+def _stored_claims(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> list[JSON | None]:
     return [cluster.find("ResourceClaim", namespace_of(pod), name) for name in claims]
 
 
@@ -268,7 +272,7 @@ def _is_own(claim: Key, users: Counter[Key], cluster: ClusterSnapshot) -> bool:
     return users[claim] == 1 and cluster.find("ResourceClaim", *claim) is not None
 
 
-def _without_claim_names(spec: JSON, names: Mapping[str, str], own: Sequence[str]) -> None:
+def _without_claim_names(spec: JSON, names: Mapping[str, str], own_claims: Sequence[str]) -> None:
     """Replaces the names of claim entries and of unshared claims in ``spec`` with numbers."""
     entries = spec.get("resourceClaims") or []
     numbers = {entry["name"]: number for number, entry in enumerate(entries)}
@@ -276,8 +280,8 @@ def _without_claim_names(spec: JSON, names: Mapping[str, str], own: Sequence[str
     for entry in entries:
         claim = names.get(entry["name"])
         sources = {field: value for field, value in entry.items() if value and field != "name"}
-        if claim in own:
-            sources = dict.fromkeys(sources, own.index(claim))
+        if claim in own_claims:
+            sources = dict.fromkeys(sources, own_claims.index(claim))
         spec["resourceClaims"].append(sources)
     for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
         resources = container.get("resources") or {}
@@ -287,28 +291,31 @@ def _without_claim_names(spec: JSON, names: Mapping[str, str], own: Sequence[str
         container["resources"] = resources | {"claims": used}
 
 
-def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: ClusterSnapshot) -> str:
+def _shape(
+    pod: JSON, claims: Sequence[str], own_claims: Sequence[str], cluster: ClusterSnapshot
+) -> str:
     """Returns a text that is the same for pods that differ at most in size, such as replicas.
 
-    ``own`` has those of the ``claims`` that exist, and that no other pod names.
+    ``own_claims`` has those of the ``claims`` that exist, and that no other pod names.
     """
-    found = _stored(pod, claims, cluster)
-    parts = [
-        c and (c["spec"], c.get("status"), "deletionTimestamp" in c["metadata"]) for c in found
+    stored = _stored_claims(pod, claims, cluster)
+    claim_states = [
+        c and (c["spec"], c.get("status"), "deletionTimestamp" in c["metadata"]) for c in stored
     ]
-    dropped = [dropped_fields.lost_since_applied(claim, cluster) for claim in found if claim]
+    dropped = [dropped_fields.lost_since_applied(claim, cluster) for claim in stored if claim]
     reduced = workloads.reduced_pod(pod)
     if not (admission.is_manifest(pod) and _has_limits(pod, cluster)):  # these may refuse a size
         reduced = without_size(reduced)
-    spec, metadata = reduced["spec"], reduced["metadata"]
-    _without_claim_names(spec, claim_names(pod), own)
+    spec = reduced["spec"]
+    metadata = reduced["metadata"]
+    _without_claim_names(spec, claim_names(pod), own_claims)
     mounted = volumes.of_pod(pod, cluster)  # each pod of a StatefulSet has its own
     spec["volumes"] = [len(mounted.unknown), mounted.selectors, mounted.obstacles]
     labels = metadata.get("labels") if _selects_pods(spec) else None
-    made = extended_claim_status(pod)
+    extended_status = extended_claim_status(pod)
     namespace = namespace_of(pod)
     # The namespace matters if a claim is yet to be made from a template, or is shared.
-    has_own_claims = len(own) == len(spec["resourceClaims"])
+    has_own_claims = len(own_claims) == len(spec["resourceClaims"])
     if has_own_claims and not _depends_on_namespace(pod, cluster):
         namespace = ""
     remarks = (
@@ -317,7 +324,9 @@ def _shape(pod: JSON, claims: Sequence[str], own: Sequence[str], cluster: Cluste
         *omissions.of_pod(pod, cluster),
     )
     surroundings = [list(_reasons(remark, pod)) for remark in remarks]
-    return json.dumps([namespace, spec, labels, made, parts, dropped, surroundings], default=str)
+    return json.dumps(
+        [namespace, spec, labels, extended_status, claim_states, dropped, surroundings], default=str
+    )
 
 
 def _selects_pods(spec: JSON) -> bool:
@@ -342,8 +351,8 @@ def _has_limits(pod: JSON, cluster: ClusterSnapshot) -> bool:
 
 def _reasons(finding: Finding, pod: JSON) -> Iterator[object]:
     """Yields what two pods have in common if they wait for the same reason."""
-    facts = {} if finding.code in _OWN else finding.facts
-    yield finding.code, {name: value for name, value in facts.items() if name not in _NAMES}
+    facts = {} if finding.code in _WITH_POD_FACTS else finding.facts
+    yield finding.code, {name: value for name, value in facts.items() if name not in _NAME_FACTS}
     if finding.code in _QUOTING:
         yield _without_own_names(finding.text, pod)
     for detail in finding.details:

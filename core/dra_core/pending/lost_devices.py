@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.explaining import idle_nodes
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster import rejections
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -28,7 +28,10 @@ _DOCTOR: Final = "run dra doctor to check for lost devices and stopped drivers"
 
 
 def before_advice(
-    findings: Sequence[Finding], claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot
+    findings: Sequence[Finding],
+    claims: Sequence[Claim],
+    context: SchedulingContext,
+    cluster: ClusterSnapshot,
 ) -> list[Finding]:
     """Puts the visible faults before advice to give up devices, or else suggests ``dra doctor``."""
     if not any(map(_has_sacrifice, findings)):
@@ -36,11 +39,11 @@ def before_advice(
     faults = [item for item in findings if item.code in _FAULTS]
     reported = {node for item in faults for node in item.facts["nodes"]}
     stopped = [
-        *other_factors.stopped_drivers(findings, places, cluster, with_devices=True),
-        *_vanished_pools(findings, places, cluster),
+        *other_factors.stopped_drivers(findings, context, cluster, with_devices=True),
+        *_vanished_pools(findings, context, cluster),
     ]
     faults += (fault for fault in stopped if not reported.issuperset(fault.facts["nodes"]))
-    faults += _removed_devices(claims, places, cluster)
+    faults += _removed_devices(claims, context, cluster)
     others = [item for item in findings if item.code not in _FAULTS]
     if not faults:
         return _suggesting_doctor(others)
@@ -77,18 +80,18 @@ def _with_suggestion(finding: Finding) -> Finding:
 
 
 def _vanished_pools(
-    findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
+    findings: Sequence[Finding], context: SchedulingContext, cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
     """Finds nodes that have devices in use, but no slices of their driver.
 
     The kubelet deletes the slices of a driver that has stopped.
     """
     nodes_by_driver: dict[str, list[str]] = defaultdict(list)
-    for driver, pool in sorted({device.pool_id for device in places.devices.allocated()}):
+    for driver, pool in sorted({device.pool_id for device in context.devices.allocated()}):
         # A network interface leaves its node while a pod has it.
-        if pool not in places.nodes or NETWORK.search(driver):
+        if pool not in context.nodes or NETWORK.search(driver):
             continue
-        if all(other.id[0] != driver for other in places.devices.pools_for(places.nodes[pool])):
+        if all(other.id[0] != driver for other in context.devices.pools_for(context.nodes[pool])):
             nodes_by_driver[driver].append(pool)
     if not nodes_by_driver:
         return
@@ -104,20 +107,20 @@ def _vanished_pools(
 
 
 def _removed_devices(
-    claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot
+    claims: Sequence[Claim], context: SchedulingContext, cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
     """Finds requested devices that are only published because a claim still has them."""
     removed = [
         device
-        for pool in places.devices.pools()
+        for pool in context.devices.pools()
         for device in pool.devices
-        if rejections.is_removed(device.device, device.id.driver) and any(places.of(device))
+        if rejections.is_removed(device.device, device.id.driver) and any(context.nodes_for(device))
     ]
     if not removed:
         return
     interfaces = rejections.pod_interfaces(cluster)
     groups = defaultdict(list)
-    for device in idle_nodes.requested_among(removed, claims, places):
+    for device in idle_nodes.requested_among(removed, claims, context):
         is_unregistered = any(taint.key == UNREGISTERED_KEY for taint in device.device.taints)
         if device.id in interfaces and not is_unregistered:
             continue

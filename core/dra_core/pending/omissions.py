@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from dra_core.allocation.placement import extended_resources, node_problems, node_resources
-from dra_core.allocation.placement.feasible_nodes import Fleet, places_for
+from dra_core.allocation.placement.feasible_nodes import Fleet, scheduling_context
 from dra_core.allocation.placement.inter_pod_rules import keys_of, labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.reasons import Code, Finding
@@ -20,7 +20,7 @@ from dra_core.wire.pods import other_scheduler
 from dra_core.workloads import admission, namespaces, quotas, volumes, workloads
 from dra_core.workloads.pod_claims import PodClaims
 
-_NAME: Final = "kubernetes.io/metadata.name"
+_NAMESPACE_NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
 def omission(topic: str, text: str, **facts: Any) -> Finding:
@@ -47,7 +47,9 @@ def of_pod(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     terms = (
         term for kind in ("podAffinity", "podAntiAffinity") for term in required_terms(pod, kind)
     )
-    if any(keys_of(term.get("namespaceSelector") or {}) - {_NAME} for term in terms):
+    if any(
+        keys_of(term.get("namespaceSelector") or {}) - {_NAMESPACE_NAME_LABEL} for term in terms
+    ):
         yield omission("namespace-labels", "the labels of namespaces, which its affinity selects")
     if admission.is_manifest(pod):
         scoped = quotas.of_namespace(namespace_of(pod), cluster, scoped=True)
@@ -119,7 +121,8 @@ def _may_share_claims(pod: JSON) -> bool:
 
 def _group(pod: JSON) -> str:
     """Returns the name of the group with which the pod is scheduled, or ""."""
-    spec, metadata = pod["spec"], {**labels_of(pod), **(pod["metadata"].get("annotations") or {})}
+    spec = pod["spec"]
+    metadata = {**labels_of(pod), **(pod["metadata"].get("annotations") or {})}
     names = (
         (spec.get("schedulingGroup") or {}).get("podGroupName"),
         (spec.get("workloadRef") or {}).get("name"),
@@ -156,10 +159,12 @@ def on_nodes(used: Iterable[tuple[str, str]], cluster: ClusterSnapshot) -> Itera
 
     ``used`` has the node and the driver of each device that pods would get.
     """
-    outdated, plugin_nodes = set(), dict[str, set[str]]()
+    outdated = set()
+    plugin_nodes = dict[str, set[str]]()
     for name, driver in set(used):
         node = cluster.find("Node", "default", name) or {}
-        outdated.update([name] if node_problems.old_kubelet(node) else [])
+        if node_problems.old_kubelet(node):
+            outdated.add(name)
         for resource in node_problems.plugin_resources(node, driver):
             plugin_nodes.setdefault(resource, set()).add(name)
     if outdated:
@@ -180,11 +185,13 @@ def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding
 
     Their devices stay in use, since the scheduler does not preempt pods to free devices.
     """
-    pod, fleet = claims.pod, cluster.fleet()
+    pod = claims.pod
+    fleet = cluster.fleet()
     priority = admission.priority_of(pod, cluster)
     if claims.obstacles or pod["spec"].get("preemptionPolicy") == "Never":
         return
-    kept, lower = Fleet(fleet.nodes, fleet.known), []
+    kept = Fleet(fleet.nodes, fleet.known)
+    lower = []
     for other in fleet.pods:
         other_priority = admission.priority_of(other, cluster)
         if other_priority is not None and (priority is None or other_priority < priority):
@@ -194,7 +201,7 @@ def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding
     gone = set(map(id, lower))
     for other in (other for other in fleet.pods if id(other) not in gone):
         kept.add(other)
-    places = places_for(
+    context = scheduling_context(
         pod,
         claims.allocated,
         kept,
@@ -203,7 +210,7 @@ def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding
         pinned=claims.pinned,
         volumes=claims.volumes.selectors,
     )
-    if node := places.find_node(claims.waiting, places.nodes.values(), whole=True).node:
+    if node := context.find_node(claims.waiting, context.nodes.values(), whole=True).node:
         victims = [other for other in lower if other["spec"]["nodeName"] == node] or lower
         names = [f"{namespace_of(other)}/{other['metadata']['name']}" for other in victims]
         text = (

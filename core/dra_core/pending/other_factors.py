@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.placement.inter_pod_rules import labels_of, repelled_by
 from dra_core.allocation.placement.nodes import offered, requests
 from dra_core.allocation.reasons import Code, Finding
@@ -29,7 +29,7 @@ def codes(findings: Iterable[Finding]) -> Iterator[Code]:
 
 
 def rejected_devices(
-    findings: Sequence[Finding], places: Places, cluster: ClusterSnapshot
+    findings: Sequence[Finding], context: SchedulingContext, cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
     """Quotes the errors for which drivers of the classes in ``findings`` leave out devices.
 
@@ -41,20 +41,17 @@ def rejected_devices(
         if not may_select(findings, driver, cluster):
             continue
         of_driver = [report for report in reports if report.driver == driver]
-        with_room = [report for report in of_driver if report.node not in places.refused]
-        if of_driver := with_room or [report for report in of_driver if not report.offers_others]:
-            facts = {
-                "driver": driver,
-                "nodes": sorted({report.node for report in of_driver} - {""}),
-            }
-            yield Finding(
-                Code.DEVICES_REJECTED, f"driver {driver} {rejections.text(of_driver)}", facts
-            )
+        with_room = [report for report in of_driver if report.node not in context.refused]
+        relevant = with_room or [report for report in of_driver if not report.offers_others]
+        if relevant:
+            facts = {"driver": driver, "nodes": sorted({report.node for report in relevant} - {""})}
+            text = f"driver {driver} {rejections.text(relevant)}"
+            yield Finding(Code.DEVICES_REJECTED, text, facts)
 
 
 def stopped_drivers(
     findings: Sequence[Finding],
-    places: Places,
+    context: SchedulingContext,
     cluster: ClusterSnapshot,
     *,
     with_devices: bool = False,
@@ -63,8 +60,10 @@ def stopped_drivers(
 
     ``with_devices`` selects the nodes on which the failing driver still has devices instead.
     """
-    all_pods = list(filter(driver_pods.is_driver, places.fleet.pods))
-    failing = [pod for pod in all_pods if node_of(pod) in places.nodes and driver_pods.failure(pod)]
+    all_pods = list(filter(driver_pods.is_driver, context.fleet.pods))
+    failing = [
+        pod for pod in all_pods if node_of(pod) in context.nodes and driver_pods.failure(pod)
+    ]
     if not failing:
         return
     known_drivers = cluster.drivers()
@@ -102,11 +101,11 @@ def _drivers_of_others(pod: JSON, samples: Mapping[str, JSON], known: Collection
     return drivers
 
 
-def pauses(places: Places) -> Iterator[Finding]:
+def pauses(context: SchedulingContext) -> Iterator[Finding]:
     """Names the repairs that keep the pod off a node."""
-    for pod in filter(repair_phases.pause_role, places.fleet.repelling):
+    for pod in filter(repair_phases.pause_role, context.fleet.repelling):
         node = node_of(pod)
-        if places.refused.get(node) == repelled_by(pod):
+        if context.refused.get(node) == repelled_by(pod):
             repair = labels_of(pod).get(REPAIR_LABEL)
             text = f"node {node} takes no new pods while DeviceRepair {repair} resets a card; wait"
             yield Finding(Code.NODE_PAUSED, text, {"node": node, "repair": repair})
@@ -127,22 +126,22 @@ def _class_names(findings: Iterable[Finding]) -> Iterator[str]:
         yield from _class_names(finding.details)
 
 
-def device_plugins(pod: JSON, places: Places) -> Iterator[Finding]:
+def device_plugins(pod: JSON, context: SchedulingContext) -> Iterator[Finding]:
     """Names the pods that use up an extended resource which device plugins offer."""
     for resource, amount in requests(pod).items():
         full = (
-            n for n in sorted(places.refused) if "/" in resource and places.lacks(n) == resource
+            n for n in sorted(context.refused) if "/" in resource and context.lacks(n) == resource
         )
-        nodes = [places.fleet.nodes[n] for n in full if offered(places.fleet.nodes[n], resource)]
+        nodes = [context.fleet.nodes[n] for n in full if offered(context.fleet.nodes[n], resource)]
         if not nodes:
             continue
         names = [node["metadata"]["name"] for node in nodes]
         most_free = max(
-            offered(node, resource) - places.fleet.used_on(node)[resource] for node in nodes
+            offered(node, resource) - context.fleet.used_on(node)[resource] for node in nodes
         )
         users = [
             f"pod {namespace_of(other)}/{other['metadata']['name']}"
-            for other in places.fleet.pods
+            for other in context.fleet.pods
             if other["spec"]["nodeName"] in names and requests(other)[resource]
         ]
         remaining = (
@@ -150,16 +149,17 @@ def device_plugins(pod: JSON, places: Places) -> Iterator[Finding]:
         )
         text = f"a device plugin offers {resource} on {listed(names)}: {remaining}"
         text += f", requested {amount // 10**9}"
-        text += f"; in use by {listed(users)}" if users else ""
+        if users:
+            text += f"; in use by {listed(users)}"
         yield Finding(Code.DEVICE_PLUGIN, text, {"resource": resource, "nodes": len(names)})
 
 
-def priority(pod: JSON, found: Sequence[Finding]) -> Iterator[Finding]:
+def priority(pod: JSON, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Points out that a high priority does not help a pod whose devices are in use."""
     spec = pod["spec"]
     named = spec.get("priorityClassName")
     is_high = spec["priority"] > 0 if "priority" in spec else bool(named)
-    if is_high and not _TAKEN.isdisjoint(codes(found)):
+    if is_high and not _TAKEN.isdisjoint(codes(findings)):
         text = (
             f"its priority ({named or spec['priority']}) does not help: the scheduler does not "
             "preempt pods to free devices"

@@ -19,7 +19,7 @@ from dra_core.allocation.explaining import idle_nodes, pod_changes, shortages
 from dra_core.allocation.explaining.explanation import explain_claims
 from dra_core.allocation.explaining.trials import Trials
 from dra_core.allocation.placement.extended_resources import dropped_name
-from dra_core.allocation.placement.feasible_nodes import Places, places_for
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext, scheduling_context
 from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
 from dra_core.cluster import refused_writes, terminating
@@ -50,7 +50,7 @@ _NO_DEVICES: Final = (
     "cannot allocate all claims", "timed out trying to allocate", "invalid resource pools",
     "CEL runtime error", "asks for all devices", "device(s) of class", "no devices satisfy",
 )  # fmt: skip
-_REASONS: Final = 3
+_REASONS_SHOWN: Final = 3
 #: Errors that end the scheduler's attempt for all nodes.
 _EVERYWHERE: Final = (Code.SELECTOR_ERROR, Code.ALLOCATOR_ERROR, Code.INVALID_REQUEST)
 
@@ -60,11 +60,13 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
 
     A ``planned`` pod does not exist yet. Raises InvalidObject if one of its claims is malformed.
     """
-    metadata, spec, phase = pod["metadata"], pod["spec"], phase_of(pod)
+    metadata = pod["metadata"]
+    spec = pod["spec"]
+    phase = phase_of(pod)
     exists = not planned and cluster.find("Pod", namespace_of(pod), metadata["name"]) is not None
     name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
     if is_deleting(pod):
-        return _deleted(name, pod, cluster)
+        return _explain_deleted(name, pod, cluster)
     if has_ended(pod):
         text = f"{name} has ended ({phase}){_why_ended(pod)}; its devices are free for other pods"
         return Finding(Code.POD_FINISHED, text, {"phase": phase})
@@ -73,7 +75,10 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     claims = pod_claims(admitted.pod, cluster, planned=planned)
     if node_of(pod) and not admitted.refusals:
         return explain_on_node(name, claims, cluster)
-    details = [*admitted.refusals] or _unscheduled(claims, cluster, exists=exists)
+    if admitted.refusals:
+        details = list(admitted.refusals)
+    else:
+        details = _explain_unscheduled(claims, cluster, exists=exists)
     if cause_of(details) and not admitted.refusals:
         details += admitted.changes
     details += other_factors.autoscaler(pod, cluster)
@@ -85,7 +90,8 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
             "are removed"
         )
         obstacles = [d for d in details if d.code not in REMARKS]
-        text += f", and it would not fit then either: {cause_of(obstacles)}" if obstacles else ""
+        if obstacles:
+            text += f", and it would not fit then either: {cause_of(obstacles)}"
         queued = kueue.admission(pod, cluster)
         return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *obstacles))
     cause = cause_of(details)
@@ -116,24 +122,32 @@ def explain_new_pod(
     """
     pod = pod | {"spec": {k: v for k, v in pod["spec"].items() if k != "schedulingGates"}}
 
-    def reasons(own: JSON) -> list[Finding]:
-        found = explain_pod(own, cluster, planned=True).details
-        return [item for item in found if item.code not in (Code.SCHEDULER, Code.NO_CLAIMS)]
+    def reasons(new_pod: JSON) -> list[Finding]:
+        details = explain_pod(new_pod, cluster, planned=True).details
+        return [item for item in details if item.code not in (Code.SCHEDULER, Code.NO_CLAIMS)]
 
-    if not nodes or (admitted := admission.admit(pod, cluster)).refusals:
+    if not nodes:
         return reasons(pod)
-    refused = pod_claims(admitted.pod, cluster, planned=True).places(cluster).refused
-    alike: dict[object, list[str]] = {}
+    admitted = admission.admit(pod, cluster)
+    if admitted.refusals:
+        return reasons(pod)
+    refused = pod_claims(admitted.pod, cluster, planned=True).context(cluster).refused
+    similar_nodes: dict[object, list[str]] = {}
     for name in nodes:
         pools = cluster.devices.pools_for(cluster.fleet().nodes[name])
-        alike.setdefault((refused.get(name), *{pool.id[0] for pool in pools}), []).append(name)
-    found, remarks = [], dict[str, Finding]()
-    for names in sorted(alike.values(), key=len, reverse=True)[: 2 * _REASONS]:
-        own = reasons(workloads.pinned(pod, names))
-        remarks |= {item.text: item for item in own if item.code in REMARKS - {Code.FITS}}
-        if cause := cause_of(own):
-            details = tuple(item for item in own if item.code not in {*REMARKS, Code.NO_DEVICES})
-            found.append(
+        similar_nodes.setdefault((refused.get(name), *{pool.id[0] for pool in pools}), []).append(
+            name
+        )
+    findings = []
+    remarks = dict[str, Finding]()
+    for names in sorted(similar_nodes.values(), key=len, reverse=True)[: 2 * _REASONS_SHOWN]:
+        node_findings = reasons(workloads.pinned(pod, names))
+        remarks |= {item.text: item for item in node_findings if item.code in REMARKS - {Code.FITS}}
+        if cause := cause_of(node_findings):
+            details = tuple(
+                item for item in node_findings if item.code not in {*REMARKS, Code.NO_DEVICES}
+            )
+            findings.append(
                 Finding(
                     Code.NODE,
                     f"on {listed(names)}: {cause}",
@@ -141,17 +155,23 @@ def explain_new_pod(
                     details,
                 )
             )
-    return [*found, *remarks.values()]
+    return [*findings, *remarks.values()]
 
 
-def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> list[Finding]:
+def _explain_unscheduled(
+    claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool
+) -> list[Finding]:
     """Explains a pod without a node: first by quotas, then by nodes and devices."""
     room = claims.quota_room(cluster, exists=exists)
-    if room and not room[0]:
-        return [room[1]]
-    findings = list(_pending(claims, cluster))
-    if not cause_of(findings) and (full := claims.quota_refusal_of_devices(cluster, exists=exists)):
-        return [full]
+    if room:
+        allowed, refusal = room
+        if not allowed:
+            return [refusal]
+    findings = list(_explain_placement(claims, cluster))
+    if not cause_of(findings):
+        exceeded = claims.quota_refusal_of_devices(cluster, exists=exists)
+        if exceeded:
+            return [exceeded]
     if any(
         item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME)
         for item in findings
@@ -162,7 +182,7 @@ def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -
     return findings
 
 
-def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
+def _explain_deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     """Explains a pod that is being deleted or evicted."""
     code = Code.POD_DELETED
     removal = "deleted"
@@ -183,9 +203,10 @@ def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     return Finding(deleted.code, f"{name} {terminating.describe(pod, cluster)}", facts, details)
 
 
-def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Yields what keeps the pod off the nodes, or else what the scheduler says about it."""
-    pod, anywhere = claims.pod, claims.places(cluster, anywhere=True)
+    pod = claims.pod
+    anywhere = claims.context(cluster, anywhere=True)
     if not anywhere.nodes:
         yield from claims.volumes.obstacles
         if not claims.obstacles and (
@@ -198,38 +219,42 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
         yield from other_factors.device_plugins(pod, anywhere)
         yield from _unknown_resources(pod, anywhere, cluster)
         return
-    places = claims.places(cluster) if claims.allocated else anywhere
+    context = claims.context(cluster) if claims.allocated else anywhere
     findings = [*claims.obstacles]
     findings += filter(None, (_not_usable(claim, anywhere, cluster) for claim in claims.allocated))
-    if not places.nodes:
+    if not context.nodes:
         names = listed(claim.metadata.name for claim in claims.allocated)
         text = f"the devices of the claims {names} are on different nodes; use other claims"
         yield from findings or [Finding(Code.OTHER_NODES, text)]
         return
-    if claims.waiting or places.backed or (claims.allocated and not findings):
-        findings += _devices(claims.waiting, places, cluster, blocked=bool(findings))
+    if claims.waiting or context.backed or (claims.allocated and not findings):
+        findings += _explain_devices(claims.waiting, context, cluster, blocked=bool(findings))
     yield from findings
     if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in findings):
         yield from other_factors.priority(pod, findings)
         if Code.NOT_SEARCHED in other_factors.codes(findings):
-            yield Finding(Code.SCHEDULER, _said(pod))
+            yield Finding(Code.SCHEDULER, _quote_scheduler(pod))
     else:
-        yield _scheduler(pod, cluster, findings)
+        yield _scheduler_finding(pod, cluster, findings)
 
 
-def _devices(
-    claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot, *, blocked: bool = False
+def _explain_devices(
+    claims: Sequence[Claim],
+    context: SchedulingContext,
+    cluster: ClusterSnapshot,
+    *,
+    blocked: bool = False,
 ) -> Iterator[Finding]:
     """Explains the claims, and adds findings on drivers and nodes. The main cause comes first."""
     if claims and not cluster.whole and not cluster.knows("DeviceClass"):
         yield unknown("DeviceClass", "devices cannot be matched to the request")
         return
     knows_slices = cluster.whole or cluster.knows("ResourceSlice")
-    findings = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)
+    findings = explain_claims(claims, context, blocked=blocked, knows_slices=knows_slices)
     if all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in findings):
         yield from findings
         return
-    plugins = [*other_factors.device_plugins(places.pod, places)] if places.pod else []
+    plugins = [*other_factors.device_plugins(context.pod, context)] if context.pod else []
     # A resource of a device plugin can have a class although no DRA driver is meant to run.
     of_plugins = [plugin.facts["resource"] for plugin in plugins]
     of_requests = [
@@ -238,20 +263,20 @@ def _devices(
         if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins
     ]
     of_drivers = [
-        *other_factors.rejected_devices(findings, places, cluster),
-        *other_factors.stopped_drivers(findings, places, cluster),
+        *other_factors.rejected_devices(findings, context, cluster),
+        *other_factors.stopped_drivers(findings, context, cluster),
     ]
     troubled = {node for item in of_drivers for node in item.facts["nodes"]}
-    idle = idle_nodes.find(claims, places, troubled)
+    idle = idle_nodes.find(claims, context, troubled)
     others = () if findings[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
-    of_claims = [item for item in findings if item.facts.get("request") not in places.backed]
+    of_claims = [item for item in findings if item.facts.get("request") not in context.backed]
     if idle.suspect and not any(map(_holds_on_any_node, findings)):
         ordered = [*idle.suspect, *of_drivers, *plugins, *of_requests, *others]
     elif cause_of(of_claims):  # it holds on the nodes with room, too
         ordered = [*of_requests, *idle.suspect, *others, *of_drivers, *plugins]
     else:
         ordered = [*plugins, *of_requests, *idle.suspect, *others, *of_drivers]
-    ordered = lost_devices.before_advice(ordered, claims, places, cluster)
+    ordered = lost_devices.before_advice(ordered, claims, context, cluster)
     for trace in dropped_fields.traces(claims, cluster):
         # The first finding is the cause, and only derived attributes explain an unmet constraint.
         if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in other_factors.codes(findings):
@@ -259,7 +284,7 @@ def _devices(
         else:
             ordered.append(trace)
     yield from ordered
-    yield from other_factors.pauses(places)
+    yield from other_factors.pauses(context)
 
 
 def _holds_on_any_node(finding: Finding) -> bool:
@@ -267,9 +292,11 @@ def _holds_on_any_node(finding: Finding) -> bool:
     return finding.code in _EVERYWHERE or "mostOnOneNode" in finding.facts
 
 
-def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:
+def _unknown_resources(
+    pod: JSON, context: SchedulingContext, cluster: ClusterSnapshot
+) -> Iterator[Finding]:
     """Explains the pod's extended resources that neither a class nor a device plugin provides."""
-    provided = set(places.backed)
+    provided = set(context.backed)
     provided.update(*map(allocatable_of, cluster.nodes()))
     provided.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
     for name in sorted(name for name in requests(pod).keys() - provided if "/" in name):
@@ -287,7 +314,7 @@ def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> I
         yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
 
 
-def _said(pod: JSON) -> str:
+def _quote_scheduler(pod: JSON) -> str:
     """Quotes the scheduler's message in the pod's PodScheduled condition."""
     name = other_scheduler(pod)
     scheduler = f"scheduler {name}" if name else "the scheduler"
@@ -297,9 +324,9 @@ def _said(pod: JSON) -> str:
     return f"{scheduler} has not reported a reason{doubt}"
 
 
-def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
+def _scheduler_finding(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
     """Quotes the scheduler about a pod for which we have found no obstacle."""
-    quote = _said(pod)
+    quote = _quote_scheduler(pod)
     if not devices:
         return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {quote}")
     if devices[-1].code is Code.SLOW_SEARCH:
@@ -318,52 +345,59 @@ def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) 
     return Finding(Code.SCHEDULER, f"but {quote.rstrip('. ')}; {doubt}")
 
 
-def _volume_problem(said: str, volumes: Sequence[str]) -> str:
+def _volume_problem(message: str, volumes: Sequence[str]) -> str:
     """Summarizes the scheduler's message about a volume."""
-    if named := re.search(r'persistentvolumeclaim "(\S+)" (not found|is being deleted)', said):
-        problem = "does not exist; create it" if named[2] == "not found" else named[2]
-        return f"PersistentVolumeClaim {named[1]} {problem}"
-    which = f"its volume {listed(volumes)}" if volumes else "a volume"
-    if "unbound immediate" in said:
-        return f"{which} is not bound"
-    return f"{which} keeps it off the nodes that have its devices"
+    if match := re.search(r'persistentvolumeclaim "(\S+)" (not found|is being deleted)', message):
+        problem = "does not exist; create it" if match[2] == "not found" else match[2]
+        return f"PersistentVolumeClaim {match[1]} {problem}"
+    volume = f"its volume {listed(volumes)}" if volumes else "a volume"
+    if "unbound immediate" in message:
+        return f"{volume} is not bound"
+    return f"{volume} keeps it off the nodes that have its devices"
 
 
-def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Finding:
+def _no_node(claims: PodClaims, context: SchedulingContext, labels: Iterable[str]) -> Finding:
     """Explains a pod that no node can run, by the most common reasons."""
-    trials = Trials(claims.waiting, replace(places, allocated=claims.allocated))
-    with_devices = set(places.devices.node_names())
+    trials = Trials(claims.waiting, replace(context, allocated=claims.allocated))
+    with_devices = set(context.devices.node_names())
     details = []
-    for reason, count in Counter(places.refused.values()).most_common(_REASONS):
-        nodes = [name for name, why in places.refused.items() if why == reason]
+    for reason, count in Counter(context.refused.values()).most_common(_REASONS_SHOWN):
+        nodes = [name for name, why in context.refused.items() if why == reason]
         nodes.sort(key=lambda name: name not in with_devices)
-        edits = (pod_changes.for_node(places, name) for name in nodes[:10])
+        edits = (pod_changes.for_node(context, name) for name in nodes[:10])
         tried = (
             trials.tried(node_edits) for node_edits in edits if node_edits and not claims.obstacles
         )
-        text = f"{count} of {counted(len(places.refused), 'node')}: {reason}"
-        suggestions = (*pod_changes.largest_users(places, nodes[0]), *next(filter(None, tried), ()))
+        text = f"{count} of {counted(len(context.refused), 'node')}: {reason}"
+        suggestions = (
+            *pod_changes.largest_users(context, nodes[0]),
+            *next(filter(None, tried), ()),
+        )
         details.append(Finding(Code.NODE, text, {"nodes": count, "reason": reason}, suggestions))
     reasons = "; ".join(item.facts["reason"] for item in details)
-    subject = "its node cannot" if places.pinned else "no node can"
-    summary = f"{subject} take the pod ({reasons})" if places.refused else ""
+    subject = "its node cannot" if context.pinned else "no node can"
+    summary = f"{subject} take the pod ({reasons})" if context.refused else ""
     details += [Finding(Code.NODE, text) for text in labels]
     text = "no node can run the pod, whatever devices it gets"
-    text = text if places.refused else "there are no nodes"
+    if not context.refused:
+        text = "there are no nodes"
     return Finding(Code.NO_NODE, text, details=tuple(details), summary=summary)
 
 
-def _not_usable(claim: Claim, places: Places, cluster: ClusterSnapshot) -> Finding | None:
+def _not_usable(
+    claim: Claim, context: SchedulingContext, cluster: ClusterSnapshot
+) -> Finding | None:
     """Returns why the pod cannot use an allocated claim yet, or None if it can."""
-    name, selector = claim.metadata.name, claim.allocation and claim.allocation.node_selector
-    if not selector or any(matches_node(selector, node) for node in places.nodes.values()):
+    name = claim.metadata.name
+    selector = claim.allocation and claim.allocation.node_selector
+    if not selector or any(matches_node(selector, node) for node in context.nodes.values()):
         return explain_binding(claim, cluster)
     reasons = [
         f"{node}: {why}"
-        for node, why in places.refused.items()
-        if matches_node(selector, places.fleet.nodes[node])
+        for node, why in context.refused.items()
+        if matches_node(selector, context.fleet.nodes[node])
     ]
-    if not reasons and places.fleet.known:
+    if not reasons and context.fleet.known:
         names = [v for term in selector.terms for item in term.match_fields for v in item.values]
         consumers = claim.status.reserved_for if claim.status else ()
         users = [user.name for user in consumers]
@@ -376,7 +410,8 @@ def _not_usable(claim: Claim, places: Places, cluster: ClusterSnapshot) -> Findi
         )
         return Finding(Code.NODE_DELETED, text, {"claim": name, "users": users})
     text = f"claim {name} is allocated on a node where the pod cannot run"
-    text += f" ({'; '.join(reasons[:_REASONS])})" if reasons else ""
+    if reasons:
+        text += f" ({'; '.join(reasons[:_REASONS_SHOWN])})"
     return Finding(Code.OTHER_NODES, text, {"claim": name})
 
 
@@ -389,7 +424,8 @@ def explain_claim(
 
     ``explain`` is asked about a pod that waits for it. Raises InvalidObject if it is malformed.
     """
-    namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
+    namespace = claim["metadata"].get("namespace") or "default"
+    name = claim["metadata"]["name"]
     decoded = find_claim(namespace, name, cluster)
     if isinstance(decoded, Finding):
         return decoded
@@ -403,21 +439,20 @@ def explain_claim(
         marked = [f"{user} (ended)" if user in ended else user for user in users]
         usage = f" and in use by pod {', '.join(marked)}" if users else ", but no pod uses it"
         if left_over := cluster.devices.left_over(f"{namespace}/{name}"):
-            usage, details = (
-                ", but no pod uses it",
-                [*details, Finding(Code.CLAIM_LEFT_OVER, left_over)],
-            )
+            usage = ", but no pod uses it"
+            details = [*details, Finding(Code.CLAIM_LEFT_OVER, left_over)]
         if groups := cluster.groups_of_claim(f"{namespace}/{name}"):
             usage += f"; PodGroup {listed(groups)} holds it"
-        usage += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
+        if waiting:
+            usage += f"; waiting: pod {', '.join(waiting)}"
         return Finding(Code.ALLOCATED, f"{title} is allocated{usage}", details=tuple(details))
     if waiting:
         text = f"{title} is not allocated; pod {waiting[0]} waits for it"
         pod = cluster.objects["Pod"][namespace, waiting[0]]
         reasons = (d for d in explain(pod, cluster).details if d.code is not Code.SCHEDULER)
         return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, tuple(reasons))
-    places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
-    findings = tuple(_devices([decoded], places, cluster))
+    context = scheduling_context(None, (), cluster.fleet(), cluster.devices, cluster.classes)
+    findings = tuple(_explain_devices([decoded], context, cluster))
     text = f"{title} is not allocated, because no pod uses it"
     return Finding(Code.CLAIM_UNUSED, text, details=findings)
 

@@ -82,7 +82,7 @@ def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
     for strategy in _other_strategies(rollout, at_best):
         end = rollout.tried(strategy)
         if not end.old and rollout.updated(end) >= at_best:
-            fix = _fix(rollout, strategy, end)
+            fix = _strategy_change(rollout, strategy, end)
             return [competing_pods.finding(end.winners), fix] if end.winners else [fix]
         blocking = end.winners or blocking
     if not blocking:
@@ -94,7 +94,7 @@ def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
     return [competing_pods.finding(blocking, consequence)]
 
 
-def _fix(rollout: Rollout, strategy: Strategy, end: Progress) -> Finding:
+def _strategy_change(rollout: Rollout, strategy: Strategy, end: Progress) -> Finding:
     """Describes a change of strategy, with the ``kubectl patch`` command that makes it."""
     workload = rollout.workload
     limits = {"maxUnavailable": strategy.unavailable}
@@ -148,12 +148,12 @@ def hanging_among(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Iterator[tu
     A workload that was not read is reconstructed from its pods.
     """
     for (kind, namespace, name), pod in workloads.in_update(pods, cluster).items():
-        workload = cluster.find(kind, namespace, name) or _guessed(kind, name, pod, cluster)
+        workload = cluster.find(kind, namespace, name) or _guess_workload(kind, name, pod, cluster)
         if hang := hanging(workload, cluster):
             yield workload, hang
 
 
-def _guessed(kind: str, name: str, pod: JSON, cluster: ClusterSnapshot) -> JSON:
+def _guess_workload(kind: str, name: str, pod: JSON, cluster: ClusterSnapshot) -> JSON:
     """Reconstructs a workload from its pods. Pending new pods are taken to be its surge."""
     workload: JSON = {"kind": kind, "metadata": {"name": name, "namespace": namespace_of(pod)}}
     pods = workloads.pods_of(workload | {"spec": {}}, cluster)

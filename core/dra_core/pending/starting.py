@@ -33,9 +33,10 @@ _EDITS: Final = re.compile(r"cdi|device|/dev/|hook|mount", re.IGNORECASE)
 _STARTING: Final = (None, "ContainerCreating", "PodInitializing")
 
 
-def explain_on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> Finding:
+def explain_on_node(name: str, pod_claims: PodClaims, cluster: ClusterSnapshot) -> Finding:
     """Says that the pod runs, or why it does not. ``name`` is how messages refer to it."""
-    pod, claims = wanted.pod, wanted.allocated
+    pod = pod_claims.pod
+    claims = pod_claims.allocated
     node = pod["spec"]["nodeName"]
     devices = tuple(map(devices_of, claims))
     if cluster.knows_nodes and not cluster.find("Node", "default", node):
@@ -45,22 +46,25 @@ def explain_on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> F
         text = f"{name} cannot start a container: {blocked}"
         return Finding(Code.FORMER_PLUGIN, text, {"node": node}, devices)
     faults = tuple(
-        Finding(Code.DEVICE_UNHEALTHY, f"the kubelet reports {item.subject} as {item.state}")
-        for item in health.of_pod(pod, cluster)
+        Finding(Code.DEVICE_UNHEALTHY, f"the kubelet reports {report.subject} as {report.state}")
+        for report in health.of_pod(pod, cluster)
     )
     devices += faults
-    old = tuple(_old_kubelet(node, cluster)) if claims else ()
+    old_kubelet = tuple(_old_kubelet(node, cluster)) if claims else ()
     if failure := failed_container(pod):
-        text, said = f"{name} is on {node}, but {failure}", container_failure(pod)[1]
-        advice = _about_edits(str(said.get("message")), node, claims)
-        facts = {"node": node, "reason": said.get("reason") or "waiting"}
-        return Finding(Code.CONTAINER_FAILED, text, facts, (*devices, *advice, *old))
+        text = f"{name} is on {node}, but {failure}"
+        state = container_failure(pod)[1]
+        advice = _about_edits(str(state.get("message")), node, claims)
+        facts = {"node": node, "reason": state.get("reason") or "waiting"}
+        return Finding(Code.CONTAINER_FAILED, text, facts, (*devices, *advice, *old_kubelet))
     if phase_of(pod) == "Running":
         text = f"{name} runs on {node}"
         if faults:
             text += ", but a device is unhealthy"
-        return Finding(Code.POD_RUNNING, text, {"node": node}, (*devices, *_unused(wanted), *old))
-    return _starting(name, wanted, (*devices, *old), cluster)
+        return Finding(
+            Code.POD_RUNNING, text, {"node": node}, (*devices, *_unused(pod_claims), *old_kubelet)
+        )
+    return _starting(name, pod_claims, (*devices, *old_kubelet), cluster)
 
 
 def _unused(claims: PodClaims) -> Iterator[Finding]:
@@ -82,31 +86,37 @@ def _unused(claims: PodClaims) -> Iterator[Finding]:
 
 
 def _starting(
-    name: str, wanted: PodClaims, details: tuple[Finding, ...], cluster: ClusterSnapshot
+    name: str, claims: PodClaims, details: tuple[Finding, ...], cluster: ClusterSnapshot
 ) -> Finding:
     """Explains a pod whose containers have not started, by its claims and its last Event."""
-    pod, node = wanted.pod, node_of(wanted.pod)
-    if obstacles := tuple(_not_scheduled(wanted, cluster)):
+    pod = claims.pod
+    node = node_of(claims.pod)
+    if obstacles := tuple(_not_scheduled(claims, cluster)):
         text = f"{name} is on {node}, but cannot start: {cause_of(obstacles)}"
         return Finding(Code.POD_BLOCKED, text, {"node": node}, obstacles, cause_of(obstacles))
-    old = next((item for item in details if item.code is Code.KUBELET_OLD), None)
+    old_kubelet = next((item for item in details if item.code is Code.KUBELET_OLD), None)
     scheduling = ("Scheduled", "FailedScheduling")
     events = [event for event in cluster.events(pod) if event.get("reason") not in scheduling]
-    reason, message = (events[-1].get(key) if events else None for key in ("reason", "message"))
+    last_event = events[-1] if events else {}
+    reason = last_event.get("reason")
+    message = last_event.get("message")
     facts = {"node": node} | ({"reason": reason} if reason else {})
     if reason == "FailedPrepareDynamicResources":
-        if old and "fetch ResourceClaim" in str(message):
-            text = f"{name} is on {node}, but its driver is never called: {old.text}"
-            said = Finding(Code.PREPARE_FAILED, f"the kubelet says: {message}", {"node": node})
+        if old_kubelet and "fetch ResourceClaim" in str(message):
+            text = f"{name} is on {node}, but its driver is never called: {old_kubelet.text}"
+            quote = Finding(Code.PREPARE_FAILED, f"the kubelet says: {message}", {"node": node})
             return Finding(
-                Code.KUBELET_OLD, text, old.facts, (said, *(d for d in details if d is not old))
+                Code.KUBELET_OLD,
+                text,
+                old_kubelet.facts,
+                (quote, *(d for d in details if d is not old_kubelet)),
             )
         text = f"{name} is on {node}, but its devices are not prepared: {message}"
-        details += tuple(_advice(str(message), node, wanted.allocated, cluster))
+        details += tuple(_prepare_advice(str(message), node, claims.allocated, cluster))
         return Finding(Code.PREPARE_FAILED, text, {"node": node, "message": message}, details)
-    text = f"{name} is starting on {node}" + (
-        f"; last Event: {reason}: {message}" if events else ""
-    )
+    text = f"{name} is starting on {node}"
+    if events:
+        text += f"; last Event: {reason}: {message}"
     return Finding(Code.POD_STARTING, text, facts, details)
 
 
@@ -118,7 +128,7 @@ def failed_container(pod: JSON) -> str:
     waits = (state.get("waiting") or {} for state in container_states(pod))
     state = next((state for state in waits if state.get("reason") not in _STARTING), {})
     why = ": ".join(filter(None, (state.get("reason"), state.get("message"))))
-    return why and f"a container does not run: {why}"
+    return f"a container does not run: {why}" if why else ""
 
 
 def _about_edits(message: str, node: str, claims: Sequence[Claim]) -> Iterator[Finding]:
@@ -148,10 +158,8 @@ def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Find
     node = cluster.find("Node", "default", name) or unknown_node(name)
     hostname = labels_of(node).get("kubernetes.io/hostname", name)  # it can differ from the name
     fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {hostname}}}"
-    why, other_node_hint = (
-        f"only the scheduler allocates them; {fix}",
-        "remove nodeName, or use another claim",
-    )
+    why = f"only the scheduler allocates them; {fix}"
+    other_node_hint = "remove nodeName, or use another claim"
     scheduler = spec.get("schedulerName") or "default-scheduler"
     was_scheduled = any(event.get("reason") == "Scheduled" for event in cluster.events(claims.pod))
     if was_scheduled or scheduler != "default-scheduler":
@@ -164,7 +172,8 @@ def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Find
             yield obstacle
     for claim in (*claims.waiting, *claims.allocated):
         allocation = claim.allocation
-        title, facts = f"claim {claim.metadata.name}", {"claim": claim.metadata.name}
+        title = f"claim {claim.metadata.name}"
+        facts = {"claim": claim.metadata.name}
         if allocation is None:
             yield Finding(Code.NOT_ALLOCATED, f"{title} has no devices: {why}", facts)
         elif allocation.node_selector and not matches_node(allocation.node_selector, node):
@@ -173,7 +182,7 @@ def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Find
             )
 
 
-def _advice(
+def _prepare_advice(
     message: str, node: str, claims: Sequence[Claim], cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
     """Yields the next steps for a pod whose devices the kubelet fails to prepare."""
@@ -204,11 +213,13 @@ def _advice(
 def devices_of(claim: Claim) -> Finding:
     """Returns a finding that lists the claim's allocated devices."""
     results = claim.results or ()
-    text = ", ".join(f"{result.request} {_device(result)}" for result in results) or "no devices"
+    text = (
+        ", ".join(f"{result.request} {_device_text(result)}" for result in results) or "no devices"
+    )
     facts = {"claim": claim.metadata.name, "devices": [str(r.device_id) for r in results]}
     return Finding(Code.ALLOCATED, f"claim {claim.metadata.name}: {text}", facts)
 
 
-def _device(result: AllocationResult) -> str:
+def _device_text(result: AllocationResult) -> str:
     amounts = ", ".join(f"{name} {amount}" for name, amount in result.consumed_capacity.items())
     return f"{result.device_id}{f' ({amounts})' if amounts else ''}"

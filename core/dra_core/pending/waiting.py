@@ -36,14 +36,12 @@ def explain_one(pod: JSON, cluster: ClusterSnapshot) -> Finding:
     It also recognises a pod that is pending because an update hangs.
     """
     explanation = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
-    for workload, hang in (
-        stalled_rollouts.hanging_among([pod], cluster)
-        if explanation.summary and not node_of(pod)
-        else ()
-    ):
+    if not explanation.summary or node_of(pod):
+        return explanation
+    for workload, hang in stalled_rollouts.hanging_among([pod], cluster):
         cause = f"it belongs to {workloads.title(workload)}, and {hang.summary}"
         text = f"pod {namespace_of(pod)}/{pod['metadata']['name']} is pending: {cause}"
-        # Waiting does not end it, and an old pod that is deleted is made again.
+        # The usual advice is wrong here: waiting does not help, and a deleted old pod is recreated.
         details = (hang, *without_advice(explanation.details))
         return replace(explanation, text=text, details=details, summary=cause)
     return explanation
@@ -53,7 +51,7 @@ def explain_waiting(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Finding:
     """Groups those of the pods that wait for devices by their reason."""
     groups = _groups(list(filter(workloads.is_held_up, pods)), cluster, devices_only=True)
     count = sum(len(group.facts["pods"]) for group in groups)
-    text = f"{_pods(count)} {'wait' if count > 1 else 'waits'} for devices"
+    text = f"{_pod_count(count)} {'wait' if count > 1 else 'waits'} for devices"
     return Finding(Code.PODS, text, {"waiting": count}, groups)
 
 
@@ -85,17 +83,16 @@ def _job_outcome(workload: JSON) -> str:
 
 
 def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
-    pods, name = workloads.pods_of(workload, cluster), workloads.title(workload)
-    failures = list(_failures(workload, len(pods), cluster))
+    pods = workloads.pods_of(workload, cluster)
+    name = workloads.title(workload)
+    failures = list(_creation_failures(workload, len(pods), cluster))
     details = list(failures)
     if not any(map(kueue.is_queued, pods)):  # otherwise the pods quote Kueue
         details = [*kueue.admission(workload, cluster), *failures]
     if not pods:
         state = "is suspended" if workload["spec"].get("suspend") else "has no pods"
-        text, reasons = (
-            f"{name} {state}; this is what a new pod would find",
-            _new(workload, cluster),
-        )
+        text = f"{name} {state}; this is what a new pod would find"
+        reasons = _explain_new_pods(workload, cluster)
         if cause := cause_of(failures):
             text = f"{name} has no pods: {cause}"
             reasons = [item for item in reasons if item.code not in REMARKS]
@@ -109,32 +106,35 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     facts = {"pods": len(pods), "waiting": len(waiting)}
     groups = _groups(waiting, cluster, devices_only=False)
     count = len(waiting)
-    text = f"{name}: {count or 'none'} of {_pods(len(pods))} {'are' if count > 1 else 'is'} pending"
+    verb = "are" if count > 1 else "is"
+    text = f"{name}: {count or 'none'} of {_pod_count(len(pods))} {verb} pending"
     stuck = (item for group in groups for item in group.details if item.code is Code.ROLLOUT_HANGS)
     hang = next(stuck, None)
     if hang is None and not admission.is_manifest(workload):  # a quota may allow no new pod
         hang = stalled_rollouts.hanging(workload, cluster)
     if hang:
-        text, details, cause = f"{name}: {hang.summary}", [hang, *details], hang.summary
-        groups = tuple(_apart_from(hang, group) for group in groups)
+        text = f"{name}: {hang.summary}"
+        details = [hang, *details]
+        cause = hang.summary
+        groups = tuple(_without_hang(hang, group) for group in groups)
     elif cause := cause_of(failures):
-        text = f"{name} has only {_pods(len(pods))}: {cause}"
+        text = f"{name} has only {_pod_count(len(pods))}: {cause}"
     elif len(groups) == 1 and groups[0].code is Code.POD_PENDING and (cause := groups[0].summary):
         text += f": {cause}"
-        groups = (replace(groups[0], text=_pending(groups[0].facts["pods"], "")),)
+        groups = (replace(groups[0], text=_pending_text(groups[0].facts["pods"], "")),)
     return Finding(Code.PODS, text, facts, (*details, *groups), cause)
 
 
-def _apart_from(hang: Finding, group: Finding) -> Finding:
+def _without_hang(hang: Finding, group: Finding) -> Finding:
     """Removes a stuck update from a group's details, since it is shown for the whole workload."""
     if hang not in group.details:
         return group
     details = tuple(item for item in group.details if item != hang)
-    text = _pending(group.facts["pods"], cause_of(details))
+    text = _pending_text(group.facts["pods"], cause_of(details))
     return replace(group, text=text, details=details, summary=cause_of(details))
 
 
-def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
+def _explain_new_pods(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
     """Explains a new pod; for a DaemonSet, those that would not fit on their nodes."""
     pod = workloads.new_pod(workload)
     if workload["kind"] == "StatefulSet":
@@ -143,7 +143,8 @@ def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
     admitted = admission.admit(pod, cluster).pod
     nodes = workloads.daemon_nodes(workload, cluster)
     wanted = max(workloads.wanted(workload, cluster), 1)
-    placed, lacks_quota = [], False
+    placed = []
+    lacks_quota = False
     if nodes:
         with cluster.trial():
             replicas = Replicas(admitted, cluster, nodes)
@@ -157,7 +158,7 @@ def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
     return list(replicated.checked(findings))
 
 
-def _failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[Finding]:
+def _creation_failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Yields why the workload's controller cannot create pods.
 
     An Event outlives its cause, so it counts only while pods are missing.
@@ -176,7 +177,7 @@ def _failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[F
         yield Finding(Code.PODS_NOT_CREATED, text, {"message": message})
 
 
-def _pods(count: int) -> str:
+def _pod_count(count: int) -> str:
     return counted(count, "pod") if count else "no pod"
 
 
@@ -184,7 +185,7 @@ def _groups(
     pods: Sequence[JSON], cluster: ClusterSnapshot, *, devices_only: bool
 ) -> tuple[Finding, ...]:
     """Groups pods by their reason. Each group has one pod's explanation and the names of all."""
-    explanations = Explanations(pods, cluster, lambda pod: _explained(pod, cluster))
+    explanations = Explanations(pods, cluster, lambda pod: _explain_or_report(pod, cluster))
     groups: dict[str, tuple[Finding, list[str]]] = {}
     for pod in pods:
         if devices_only and not workloads.uses_devices(pod):
@@ -192,30 +193,31 @@ def _groups(
         name = f"{namespace_of(pod)}/{pod['metadata']['name']}"
         explanation, reasons = explanations.of(pod)
         if not (devices_only and explanation.code is Code.POD_STARTING):
-            groups.setdefault(reasons, (explanation, []))[1].append(name)
+            _, members = groups.setdefault(reasons, (explanation, []))
+            members.append(name)
     return tuple(
         replace(
             explanation,
-            text=_for_all(explanation, names),
+            text=_group_text(explanation, names),
             facts={**explanation.facts, "pods": names},
         )
         for explanation, names in sorted(groups.values(), key=lambda group: -len(group[1]))
     )
 
 
-def _for_all(found: Finding, names: Sequence[str]) -> str:
+def _group_text(explanation: Finding, names: Sequence[str]) -> str:
     """Rewords the first line of one pod's explanation for a group of pods."""
-    if found.code is Code.POD_PENDING:
-        return _pending(names, found.summary)
-    return found.text + (f"; likewise {listed(names[1:])}" if names[1:] else "")
+    if explanation.code is Code.POD_PENDING:
+        return _pending_text(names, explanation.summary)
+    return explanation.text + (f"; likewise {listed(names[1:])}" if names[1:] else "")
 
 
-def _pending(names: Sequence[str], cause: str) -> str:
+def _pending_text(names: Sequence[str], cause: str) -> str:
     text = f"pods {listed(names)} are pending" if names[1:] else f"pod {names[0]} is pending"
     return f"{text}: {cause}" if cause else text
 
 
-def _explained(pod: JSON, cluster: ClusterSnapshot) -> Finding:
+def _explain_or_report(pod: JSON, cluster: ClusterSnapshot) -> Finding:
     """Like :func:`explain_one`, but an invalid object becomes a finding instead of an error."""
     try:
         return explain_one(pod, cluster)

@@ -37,7 +37,7 @@ from dra_core.workloads.replicas import (
     placed_already,
 )
 from dra_core.workloads.rollouts import Progress, Rollout
-from dra_core.workloads.tie_breaks import LIKELY, Chances
+from dra_core.workloads.tie_breaks import LIKELY, TieBreaks
 
 _CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
 #: So many replicas that find no node are added to the cluster, to compete with other workloads.
@@ -54,29 +54,29 @@ class Application:
     :meth:`finish`. The outcome is explained only in the run with the likely tie-breaks.
     """
 
-    def __init__(self, item: Wanted, cluster: ClusterSnapshot, chances: Chances) -> None:
+    def __init__(self, item: Wanted, cluster: ClusterSnapshot, tie_breaks: TieBreaks) -> None:
         self._item = item
         self._workload = item.workload
         self._kind = item.workload["kind"]
         self._cluster = cluster
-        self._chances = chances
-        self._nodes = workloads.daemon_nodes(item.workload, cluster)
+        self._tie_breaks = tie_breaks
+        self._daemon_nodes = workloads.daemon_nodes(item.workload, cluster)
         #: A new pod before admission. For a StatefulSet, it later gets the volumes of the first pod
         #: that finds no node.
-        self._given = item.workload
+        self._new_pod = item.workload
         #: The pods that it had before.
-        self._before: list[JSON] = []
+        self._previous_pods: list[JSON] = []
         if not item.is_displaced:
-            self._given = workloads.new_pod(item.workload, min(item.up_to_date, default="new"))
+            self._new_pod = workloads.new_pod(item.workload, min(item.up_to_date, default="new"))
             pods = workloads.pods_of(item.workload, cluster)
-            self._before = [pod for pod in pods if not is_deleting(pod)]
-        self.admitted = admission.admit(self._given, cluster)
+            self._previous_pods = [pod for pod in pods if not is_deleting(pod)]
+        self.admitted = admission.admit(self._new_pod, cluster)
         self.pending: list[Key] = []
         #: The old pods that the update of a Deployment or DaemonSet leaves.
-        self._stuck: list[JSON] = []
+        self._stuck_pods: list[JSON] = []
         #: Whether a new pod would be pending with any strategy.
         self._lacks_room = False
-        self._needs_explanation = chances is LIKELY
+        self._needs_explanation = tie_breaks is LIKELY
         wanted = workloads.wanted(item.workload, cluster)
         if item.stored and self._kind == "Job":
             wanted = workloads.left_to_run(item.stored, wanted)
@@ -86,28 +86,30 @@ class Application:
 
     @classmethod
     def of_roles(
-        cls, item: Wanted, cluster: ClusterSnapshot, chances: Chances
+        cls, item: Wanted, cluster: ClusterSnapshot, tie_breaks: TieBreaks
     ) -> list[Application]:
         """Returns an application for each of ``item.pod_sets``."""
-        roles = [cls(part, cluster, chances) for part in item.pod_sets]
+        roles = [cls(part, cluster, tie_breaks) for part in item.pod_sets]
         for role in roles:
             role.roles = roles
         return roles
 
     @property
     def is_update(self) -> bool:
-        return any(map(self._is_old, self._before))
+        return any(map(self._is_old, self._previous_pods))
 
     @property
     def depends_on_nodes(self) -> bool:
         """Whether the nodes of its first pods can decide about the others."""
-        spread = self._given["spec"].get("topologySpreadConstraints") or ()
+        spread = self._new_pod["spec"].get("topologySpreadConstraints") or ()
         return self.is_update or self._kind == "StatefulSet" or len(spread) > 1
 
     @property
     def is_at_rest(self) -> bool:
         """Whether it has just the pods that it wants, so that nothing happens."""
-        has_all = len(self._before) == self.outcome.wanted and all(map(node_of, self._before))
+        has_all = len(self._previous_pods) == self.outcome.wanted and all(
+            map(node_of, self._previous_pods)
+        )
         return has_all and not self.is_update
 
     def _is_old(self, pod: JSON) -> bool:
@@ -121,7 +123,7 @@ class Application:
     def _remove(self, pods: Sequence[JSON]) -> None:
         evictions.evict(pods, self._cluster, for_good=True)
 
-    def _doubt(self, topic: str, text: str) -> None:
+    def _add_caveat(self, topic: str, text: str) -> None:
         self.outcome.caveats.append(omissions.omission(topic, text))
 
     def scale_down(self) -> list[JSON]:
@@ -129,32 +131,32 @@ class Application:
         surplus = []
         if self._kind == "StatefulSet":
             wanted = stateful_sets.ordinals(self._workload, self.outcome.wanted)
-            pods = stateful_sets.by_ordinal(self._before)
+            pods = stateful_sets.by_ordinal(self._previous_pods)
             surplus = [pod for ordinal, pod in pods.items() if ordinal not in wanted]
         elif self._kind not in ("DaemonSet", "CronJob"):
-            current = [pod for pod in self._before if not self._is_old(pod)]
+            current = [pod for pod in self._previous_pods if not self._is_old(pod)]
             count = max(len(current) - self.outcome.wanted, 0)
-            surplus = self._chances.in_order_of_removal(current)[:count]
+            surplus = self._tie_breaks.in_order_of_removal(current)[:count]
         self._remove(surplus)
         return surplus
 
     def start(self) -> None:
         """Creates the pods that are missing, and replaces those of another template."""
-        pods = self._existing([key_of(pod) for pod in self._before])
+        pods = self._existing([key_of(pod) for pod in self._previous_pods])
         old = list(filter(self._is_old, pods))
         current = [pod for pod in pods if not self._is_old(pod)]
         if old and (why := revisions.why_held(self._workload)):
             text = f"{why}, so its old pods stay for now; the answer is for when they are gone"
-            self._doubt("rollout", text)
+            self._add_caveat("rollout", text)
             self._remove(old)
             old = []
         if self._kind == "StatefulSet" and not self.admitted.refusals:
-            self._start_in_order([*old, *current])
+            self._start_stateful_set([*old, *current])
             return
         self._remove([pod for pod in current if not node_of(pod)])
         kept = list(filter(node_of, current))
-        if self._nodes is not None:  # a pod on a tainted node stays, but does not count
-            kept = [pod for pod in kept if node_of(pod) in self._nodes]
+        if self._daemon_nodes is not None:  # a pod on a tainted node stays, but does not count
+            kept = [pod for pod in kept if node_of(pod) in self._daemon_nodes]
         self.outcome.placed += (
             placed_already(pod, self._cluster) for pod in kept[: self.outcome.wanted]
         )
@@ -183,9 +185,9 @@ class Application:
 
     def _lacking_nodes(self) -> set[str] | None:
         """Returns the nodes on which a DaemonSet still needs a pod. None for other kinds."""
-        if self._nodes is None:
+        if self._daemon_nodes is None:
             return None
-        return self._nodes - {placed.node for placed in self.outcome.placed}
+        return self._daemon_nodes - {placed.node for placed in self.outcome.placed}
 
     def _create(self) -> None:
         """Places the missing replicas, as far as nodes and quotas allow."""
@@ -196,18 +198,18 @@ class Application:
         count = allowed_by_quota(pod, self._missing, self._cluster)
         if count < self._missing and _has_several_templates(pod):
             text = "pods that get only some of their claims use up the quota, so fewer may run"
-            self._doubt("quota-order", text)
+            self._add_caveat("quota-order", text)
         kept = len(outcome.placed)
-        replicas = Replicas(pod, self._cluster, self._lacking_nodes(), self._chances)
+        replicas = Replicas(pod, self._cluster, self._lacking_nodes(), self._tie_breaks)
         placed = replicas.placed(numbered=self._kind != "Pod", first=kept)
         outcome.placed += itertools.islice(placed, count)
         outcome.reasons += slow_search(Result(hard=replicas.hard))
         if replicas.lacks_quota and len(outcome.placed) > kept and _has_resources(pod):
             text = "pods that wait use up quota that the devices of others need, so fewer may run"
-            self._doubt("quota-order", text)
+            self._add_caveat("quota-order", text)
         if replicas.follow_first and outcome.placed and outcome.wanted > 1 and not kept:
             text = "which node the scheduler chooses for the first replica; the others must follow"
-            self._doubt("first-node", text)
+            self._add_caveat("first-node", text)
 
     def _keep_pending(self, pod: JSON, count: int) -> None:
         """Adds replicas that found no node as pending pods, which use quota and compete."""
@@ -221,12 +223,12 @@ class Application:
             name = f"{pod['metadata']['name']} (replica {number})"
             self.pending.append(key_of(add_pending(replica, name, self._cluster)))
 
-    def _start_in_order(self, pods: Sequence[JSON]) -> None:
+    def _start_stateful_set(self, pods: Sequence[JSON]) -> None:
         """Creates and replaces the pods of a StatefulSet."""
         outcome = self.outcome
         pod = self.admitted.pod
         controller = stateful_sets.StatefulSet(
-            self._workload, pod, outcome.wanted, self._cluster, self._chances
+            self._workload, pod, outcome.wanted, self._cluster, self._tie_breaks
         )
         controller.play(pods, self._item.up_to_date)
         outcome.placed += controller.placed
@@ -243,17 +245,19 @@ class Application:
         if outcome.rollout:
             outcome.reasons.append(outcome.rollout)
         if controller.is_cut:
-            self._doubt("rollout", _LATER_STEPS)
+            self._add_caveat("rollout", _LATER_STEPS)
         if self.is_update and not controller.is_ordered and controller.old:
-            self._doubt("rollout", "how many pods its controller replaces while others are pending")
+            self._add_caveat(
+                "rollout", "how many pods its controller replaces while others are pending"
+            )
         if controller.pending and controller.winners:
             outcome.reasons.append(competing_pods.finding(controller.winners))
         for ordinal in controller.pending[:_PENDING_MAX]:
             replica = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
             self._keep_pending(replica, 1)
         if controller.pending:
-            self._given = stateful_sets.with_volumes(
-                self._given, self._workload, controller.pending[0], self._cluster
+            self._new_pod = stateful_sets.with_volumes(
+                self._new_pod, self._workload, controller.pending[0], self._cluster
             )
 
     def _update(self, old: list[JSON], kept: Sequence[JSON]) -> None:
@@ -263,23 +267,23 @@ class Application:
             old = old + self._scale_old_template(old)
         pod = self.admitted.pod
         rollout = Rollout(
-            self._workload, pod, outcome.wanted, old, kept, self._cluster, self._chances
+            self._workload, pod, outcome.wanted, old, kept, self._cluster, self._tie_breaks
         )
         end = rollout.tried(rollout.strategy)
         self._lacks_room = not end.finishes and rollout.at_best() < outcome.wanted
-        outcome.rollout = self._describe(rollout, end)
+        outcome.rollout = self._rollout_finding(rollout, end)
         end = rollout.play(rollout.strategy)
         outcome.placed += end.placed
-        self._stuck = end.old
+        self._stuck_pods = end.old
         if end.is_cut:
-            self._doubt("rollout", _LATER_STEPS)
+            self._add_caveat("rollout", _LATER_STEPS)
         if outcome.hangs:
             outcome.reasons.append(outcome.rollout)
         elif end.winners and not end.finishes:
             outcome.reasons.append(competing_pods.finding(end.winners))
         self._keep_pending(pod, rollout.most_new(rollout.strategy, end) - len(outcome.placed))
 
-    def _describe(self, rollout: Rollout, end: Progress) -> Finding:
+    def _rollout_finding(self, rollout: Rollout, end: Progress) -> Finding:
         facts = rollout.facts(finishes=end.finishes)
         if end.finishes:
             return Finding(Code.ROLLOUT, f"its update can finish with {rollout.strategy}", facts)
@@ -300,16 +304,16 @@ class Application:
         """
         stored = self._item.stored
         added = self.outcome.wanted - (workloads.replicas(stored) if stored else len(old))
-        if len(set(map(revisions.revision, self._before))) > 1:
+        if len(set(map(revisions.revision, self._previous_pods))) > 1:
             if added and stored:
-                self._doubt("rollout", "how its ReplicaSets share a new number of replicas")
+                self._add_caveat("rollout", "how its ReplicaSets share a new number of replicas")
             return []
         if added <= 0:
             return []
         pod = evictions.recreated(old[0], self._cluster)
         pod["metadata"]["name"] = f"{self._workload['metadata']['name']}-old"
-        count = 0 if self._chances.is_reversed else added
-        placed = place(pod, count, self._cluster, first=len(old), chances=self._chances)
+        count = 0 if self._tie_breaks.is_reversed else added
+        placed = place(pod, count, self._cluster, first=len(old), tie_breaks=self._tie_breaks)
         return [item.pod for item in placed] + [dict(pod) for _ in range(added - len(placed))]
 
     def finish(self) -> Outcome:
@@ -318,8 +322,8 @@ class Application:
         late = list(filter(node_of, self._existing(self.pending)))
         outcome.placed += (placed_already(pod, self._cluster) for pod in late)
         if late and (outcome.rollout or self._kind == "StatefulSet"):
-            self._doubt("order", "how it goes on once other workloads have made room for it")
-        running = {key_of(pod) for pod in self._before if node_of(pod)}
+            self._add_caveat("order", "how it goes on once other workloads have made room for it")
+        running = {key_of(pod) for pod in self._previous_pods if node_of(pod)}
         outcome.kept = sum(key_of(placed.pod) in running for placed in outcome.placed)
         outcome.is_unchanged = self._item.is_unchanged
         self._explain()
@@ -358,7 +362,7 @@ class Application:
         concurrent = [placed.pod for placed in outcome.placed]
         outcome.caveats += omissions.refused_binding(concurrent, self._cluster)
         if outcome.rollout and outcome.rollout.facts["maxSurge"]:
-            concurrent += self._before
+            concurrent += self._previous_pods
         outcome.caveats += omissions.shared_volumes(concurrent, self._cluster)
         outcome.caveats += self._item.caveats
 
@@ -382,23 +386,23 @@ class Application:
         with cluster.trial():
             pending = [key for role in self.roles for key in role.pending]
             self._remove([pod for pod in self._existing(pending) if not node_of(pod)])
-            placed = [*outcome.placed, *self._instead_of_old_pods()]
-            nodes = (self._nodes or set()) - {item.node for item in placed}
-            findings = explain_new_pod(self._given, cluster, sorted(nodes))
+            placed = [*outcome.placed, *self._replace_stuck_pods()]
+            nodes = (self._daemon_nodes or set()) - {item.node for item in placed}
+            findings = explain_new_pod(self._new_pod, cluster, sorted(nodes))
             others = [role for role in self.roles if role is not self]
             placed += (item for role in others for item in role.outcome.placed)
             if placed or outcome.hangs:  # it would be advised to wait for its own replicas
                 findings = list(without_advice(findings))
-            if findings and outcome.hangs and self._stuck:
+            if findings and outcome.hangs and self._stuck_pods:
                 findings[0] = replace(findings[0], text=f"without the old pods: {findings[0].text}")
-            workload_pods = [*self._before, *(item.pod for item in placed)]
+            workload_pods = [*self._previous_pods, *(item.pod for item in placed)]
             replicated = Replicated(
-                pod=admission.admit(self._given, cluster).pod,
+                pod=admission.admit(self._new_pod, cluster).pod,
                 pods=self._existing(list(dict.fromkeys(map(key_of, workload_pods)))),
                 wanted=outcome.wanted,
                 cluster=cluster,
-                nodes=self._nodes,
-                running_before=min(len(list(filter(node_of, self._before))), outcome.wanted),
+                nodes=self._daemon_nodes,
+                running_before=min(len(list(filter(node_of, self._previous_pods))), outcome.wanted),
             )
             if others:
                 roles = [PodSet(role.admitted.pod, role.outcome.wanted) for role in self.roles]
@@ -409,11 +413,11 @@ class Application:
                 replicated = replace(replicated, roles=roles, wanted=wanted)
             return list(replicated.checked(findings))
 
-    def _instead_of_old_pods(self) -> list[Placed]:
+    def _replace_stuck_pods(self) -> list[Placed]:
         """Replaces the old pods, which would hide why not all new ones fit."""
-        if not self._lacks_room or not self._stuck:
+        if not self._lacks_room or not self._stuck_pods:
             return []
-        self._remove(self._existing([key_of(pod) for pod in self._stuck]))
+        self._remove(self._existing([key_of(pod) for pod in self._stuck_pods]))
         first = len(self.outcome.placed)
         nodes = self._lacking_nodes()
         return place(self.admitted.pod, self._missing, self._cluster, nodes=nodes, first=first)

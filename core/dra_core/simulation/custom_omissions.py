@@ -45,9 +45,9 @@ _BUILT_IN_LABELS: Final = (
 )  # fmt: skip
 
 
-def of_workload(item: JSON, kind: Kind, parts: Sequence[JSON]) -> Iterator[Finding]:
+def of_workload(workload: JSON, kind: Kind, parts: Sequence[JSON]) -> Iterator[Finding]:
     """Yields the caveats for a workload. ``parts`` are its sets of equal pods."""
-    if features := list(dict.fromkeys(_features(item))):
+    if features := list(dict.fromkeys(_features(workload))):
         text = f"what its controller does besides creating the pods: {', '.join(features)}"
         yield omission("controller", text)
     if keys := _unknown_labels(kind, parts):
@@ -55,16 +55,16 @@ def of_workload(item: JSON, kind: Kind, parts: Sequence[JSON]) -> Iterator[Findi
         yield omission("labels", text, labels=keys)
 
 
-def _features(item: JSON) -> Iterator[str]:
+def _features(workload: JSON) -> Iterator[str]:
     """Yields each feature that the manifest uses and that is not modelled."""
-    fields = list(_fields(workloads.only(item, ("metadata", "spec"))))
+    fields = list(_fields(workloads.only(workload, ("metadata", "spec"))))
     for name, value in fields:
         if value and name in _FEATURES:
             yield f"{_FEATURES[name]} ({name})"
         elif (name, value) in _IN_ORDER:
             yield f"{_WAITING} ({name})"
     needs_no_submitter = dict(fields).get("submissionMode") in ("HTTPMode", "InteractiveMode")
-    if item["kind"] in ("RayJob", "RayCronJob") and not needs_no_submitter:
+    if workload["kind"] in ("RayJob", "RayCronJob") and not needs_no_submitter:
         yield "the pod or container that submits the job (submissionMode)"
 
 

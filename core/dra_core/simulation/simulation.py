@@ -22,14 +22,14 @@ from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import has_ended, is_deleting, node_of
 from dra_core.workloads import admission, competing_pods, evictions, quotas, revisions, workloads
 from dra_core.workloads.replicas import place
-from dra_core.workloads.tie_breaks import LIKELY, OTHERS, Chances
+from dra_core.workloads.tie_breaks import LIKELY, OTHERS, TieBreaks
 
 #: Further replicas are counted up to this number.
 ROOM_MAX: Final = 1000
 #: A workload with more pods is not simulated.
 REPLICAS_MAX: Final = 100_000
 #: Limits the runs with other tie-breaks: together they look at about this many nodes and pods.
-_WORK: Final = 400_000
+_WORK_MAX: Final = 400_000
 
 
 def is_recreated(pod: JSON) -> bool:
@@ -83,7 +83,7 @@ class Simulation:
         ]
         recreated = [item for item in evicted if is_recreated(item.workload)]
         unmanaged = [item for item in evicted if not is_recreated(item.workload)]
-        outcomes = iter(self._apply_with_doubts([*recreated, *valid]))
+        outcomes = iter(self._apply_with_caveats([*recreated, *valid]))
         results = [
             _skipped(item) if item.obstacles else next(outcomes) for item in (*recreated, *wanted)
         ]
@@ -94,22 +94,22 @@ class Simulation:
         compute_domains.add_caveats(results, self.cluster)
         return results + self._apply(unmanaged, LIKELY)
 
-    def _apply_with_doubts(self, items: Sequence[Wanted]) -> list[Outcome]:
+    def _apply_with_caveats(self, items: Sequence[Wanted]) -> list[Outcome]:
         """Applies the workloads, and adds a caveat to each outcome that depends on chance."""
         alternatives = {}
-        for chances in self._other_chances(items):
+        for tie_breaks in self._other_tie_breaks(items):
             with self.cluster.trial():
-                alternatives[chances] = self._apply(items, chances)
+                alternatives[tie_breaks] = self._apply(items, tie_breaks)
         outcomes = self._apply(items, LIKELY)
         for index, outcome in enumerate(outcomes):
-            for chances, others in alternatives.items():
+            for tie_breaks, others in alternatives.items():
                 if _verdict(others[index]) != _verdict(outcome):
-                    text = f"{chances.text}; it may also be that {_verdict(others[index])}"
-                    outcome.caveats.append(omissions.omission(chances.topic, text))
+                    text = f"{tie_breaks.text}; it may also be that {_verdict(others[index])}"
+                    outcome.caveats.append(omissions.omission(tie_breaks.topic, text))
                     break
         return outcomes
 
-    def _other_chances(self, items: Sequence[Wanted]) -> Sequence[Chances]:
+    def _other_tie_breaks(self, items: Sequence[Wanted]) -> Sequence[TieBreaks]:
         """Returns the other tie-breaks that are worth a run.
 
         How many equal pods fit does not depend on their order, so one new workload usually needs
@@ -124,18 +124,18 @@ class Simulation:
             return ()
         steps = sum(item.outcome.wanted if item.is_update else 1 for item in active)
         work = steps * (len(fleet.nodes) + len(fleet.pods))
-        return OTHERS[: max(3, _WORK // (work or 1))]
+        return OTHERS[: max(3, _WORK_MAX // (work or 1))]
 
-    def _apply(self, items: Sequence[Wanted], chances: Chances) -> list[Outcome]:
+    def _apply(self, items: Sequence[Wanted], tie_breaks: TieBreaks) -> list[Outcome]:
         """Runs the simulation once. Each phase is done for all workloads before the next."""
         if not items:
             return []
         applications = [
-            role for item in items for role in Application.of_roles(item, self.cluster, chances)
+            role for item in items for role in Application.of_roles(item, self.cluster, tie_breaks)
         ]
         removed = [pod for item in applications for pod in item.scale_down()]
-        competing_pods.schedule(self.cluster, removed, chances=chances)
-        for item in reversed(applications) if chances.is_reversed else applications:
+        competing_pods.schedule(self.cluster, removed, tie_breaks=tie_breaks)
+        for item in reversed(applications) if tie_breaks.is_reversed else applications:
             item.start()
         for item in applications:
             item.follow()
@@ -148,7 +148,9 @@ class Simulation:
         if admitted.refusals:
             return 0
         with self.cluster.trial():
-            more = place(admitted.pod, ROOM_MAX, self.cluster, first=outcome.wanted, chances=None)
+            more = place(
+                admitted.pod, ROOM_MAX, self.cluster, first=outcome.wanted, tie_breaks=None
+            )
         return len(more)
 
     def pods_using(
@@ -225,7 +227,7 @@ class Simulation:
         return displaced
 
 
-def _stated(workload: JSON) -> int:
+def _stated_replicas(workload: JSON) -> int:
     """Returns the number of replicas of a manifest that may be invalid."""
     spec = workload.get("spec")
     count = spec.get("replicas", spec.get("parallelism")) if isinstance(spec, Mapping) else None
@@ -233,7 +235,7 @@ def _stated(workload: JSON) -> int:
 
 
 def _skipped(item: Wanted) -> Outcome:
-    wanted = _stated(item.workload)
+    wanted = _stated_replicas(item.workload)
     exists = item.stored is not None
     return Outcome(item.workload, wanted, reasons=[*item.obstacles], is_skipped=True, exists=exists)
 

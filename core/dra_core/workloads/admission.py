@@ -19,8 +19,11 @@ from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of
 from dra_core.workloads import namespaces
 
-_BUILT_IN: Final = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
-_CLASSES: Final = {"RuntimeClass": "runtimeClassName", "PriorityClass": "priorityClassName"}
+_BUILT_IN_PRIORITIES: Final = {
+    "system-cluster-critical": 2_000_000_000,
+    "system-node-critical": 2_000_001_000,
+}
+_CLASS_FIELDS: Final = {"RuntimeClass": "runtimeClassName", "PriorityClass": "priorityClassName"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,14 +47,18 @@ def admit(pod: JSON, cluster: ClusterSnapshot) -> Admitted:
     """Applies admission to a new pod. A pod that exists is returned unchanged."""
     if not is_manifest(pod):
         return Admitted(pod)
-    spec, changes = pod["spec"] | _priority(pod["spec"], cluster), []
+    spec = pod["spec"] | _priority(pod["spec"], cluster)
+    changes = []
     if runtime := _runtime_class(spec, cluster):
-        spec, added = _with_runtime(spec, runtime), _runtime_effects(runtime)
-        changes += [f"RuntimeClass {spec['runtimeClassName']} adds {added}"] if added else []
+        spec = _with_runtime(spec, runtime)
+        added = _runtime_effects(runtime)
+        if added:
+            changes += [f"RuntimeClass {spec['runtimeClassName']} adds {added}"]
     for name, rule in _limit_rules(pod, cluster):
-        before, spec = spec, _with_defaults(spec, rule)
+        before = spec
+        spec = _with_defaults(spec, rule)
         if parts_requests({"spec": spec}) != parts_requests({"spec": before}):
-            amounts = _amounts(_default_requests(rule))
+            amounts = _format_map(_default_requests(rule))
             changes.append(f"LimitRange {name} gives containers the default requests {amounts}")
     admitted = pod | {"spec": spec}
     texts = (
@@ -72,8 +79,8 @@ def unchecked(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
         return
     missing = {
         kind: f"{kind} {name}"
-        for kind, field in _CLASSES.items()
-        if (name := pod["spec"].get(field)) and name not in _BUILT_IN
+        for kind, field in _CLASS_FIELDS.items()
+        if (name := pod["spec"].get(field)) and name not in _BUILT_IN_PRIORITIES
         if not cluster.has_all(kind) and not cluster.find(kind, "default", name)
     }
     if cluster.whole or cluster.header:
@@ -87,16 +94,20 @@ def unchecked(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 
 def not_checked(what: str, kinds: list[str], cluster: ClusterSnapshot) -> Finding:
     """Reports that ``what`` could not be checked, because these kinds were not read."""
-    why = "not in the snapshot; take a new one with" if cluster.header else "not in the files"
-    why = "not allowed to list; apply" if cluster.whole else why
-    role = " the current role dra-explain" if cluster.whole or cluster.header else ""
-    return Finding(Code.NOT_CHECKED, f"not checked: {what} ({why}{role})", {"kinds": kinds})
+    if cluster.whole:
+        why = "not allowed to list; apply the current role dra-explain"
+    elif cluster.header:
+        why = "not in the snapshot; take a new one with the current role dra-explain"
+    else:
+        why = "not in the files"
+    return Finding(Code.NOT_CHECKED, f"not checked: {what} ({why})", {"kinds": kinds})
 
 
 def _missing_classes(spec: JSON, cluster: ClusterSnapshot) -> Iterator[str]:
-    for kind, field in _CLASSES.items():
-        name, existing = spec.get(field), cluster.names(kind, "default")
-        if name and cluster.has_all(kind) and name not in (*existing, *_BUILT_IN):
+    for kind, field in _CLASS_FIELDS.items():
+        name = spec.get(field)
+        existing = cluster.names(kind, "default")
+        if name and cluster.has_all(kind) and name not in (*existing, *_BUILT_IN_PRIORITIES):
             yield f"{kind} {name} does not exist" + (
                 f"; there is {listed(existing)}" if existing else ""
             )
@@ -104,12 +115,14 @@ def _missing_classes(spec: JSON, cluster: ClusterSnapshot) -> Iterator[str]:
 
 def _priority(spec: JSON, cluster: ClusterSnapshot) -> JSON:
     """Returns the fields of ``spec`` that the pod's PriorityClass, or the global default, sets."""
-    name, classes = spec.get("priorityClassName"), cluster.objects.get("PriorityClass", {}).values()
-    if name in _BUILT_IN:
-        return {"priority": _BUILT_IN[name]}
-    fitting = (
-        c for c in classes if (c["metadata"]["name"] == name if name else c.get("globalDefault"))
-    )
+    name = spec.get("priorityClassName")
+    classes = cluster.objects.get("PriorityClass", {}).values()
+    if name in _BUILT_IN_PRIORITIES:
+        return {"priority": _BUILT_IN_PRIORITIES[name]}
+    if name:
+        fitting = [item for item in classes if item["metadata"]["name"] == name]
+    else:
+        fitting = [item for item in classes if item.get("globalDefault")]
     priority_class = min(fitting, key=lambda item: item.get("value") or 0, default=None)
     if priority_class is None:
         return {}
@@ -134,8 +147,10 @@ def _runtime_class(spec: JSON, cluster: ClusterSnapshot) -> JSON:
 
 def _runtime_parts(runtime: JSON) -> tuple[JSON, list[JSON], JSON]:
     """Returns the nodeSelector, tolerations and overhead of a RuntimeClass."""
-    scheduling, overhead = runtime.get("scheduling") or {}, runtime.get("overhead") or {}
-    selector, tolerations = scheduling.get("nodeSelector"), scheduling.get("tolerations")
+    scheduling = runtime.get("scheduling") or {}
+    overhead = runtime.get("overhead") or {}
+    selector = scheduling.get("nodeSelector")
+    tolerations = scheduling.get("tolerations")
     return selector or {}, tolerations or [], overhead.get("podFixed") or {}
 
 
@@ -151,10 +166,10 @@ def _with_runtime(spec: JSON, runtime: JSON) -> JSON:
 def _runtime_effects(runtime: JSON) -> str:
     selector, _, overhead = _runtime_parts(runtime)
     parts = {"nodeSelector": selector, "overhead": overhead}
-    return " and ".join(f"the {name} {_amounts(part)}" for name, part in parts.items() if part)
+    return " and ".join(f"the {name} {_format_map(part)}" for name, part in parts.items() if part)
 
 
-def _amounts(values: JSON) -> str:
+def _format_map(values: JSON) -> str:
     return "{" + ", ".join(f"{name}: {value}" for name, value in values.items()) + "}"
 
 
@@ -185,7 +200,8 @@ def _with_defaults(spec: JSON, rule: JSON) -> JSON:
 
     def filled(container: JSON) -> JSON:
         resources = container.get("resources") or {}
-        own_limits, own_requests = resources.get("limits") or {}, resources.get("requests") or {}
+        own_limits = resources.get("limits") or {}
+        own_requests = resources.get("requests") or {}
         amounts = {
             "limits": _default_limits(rule) | own_limits,
             "requests": _default_requests(rule) | own_limits | own_requests,
@@ -225,9 +241,8 @@ def _above_limits(container: JSON, written: JSON) -> Iterator[str]:
 
     ``written`` is the container without defaults.
     """
-    admitted_limits, written_limits = (
-        (item.get("resources") or {}).get("limits") or {} for item in (container, written)
-    )
+    admitted_limits = (container.get("resources") or {}).get("limits") or {}
+    written_limits = (written.get("resources") or {}).get("limits") or {}
     for resource, amount in container_requests(container).items():
         asks = f"container {container.get('name')} requests {amount} of {resource}"
         limit = stored_quantity(admitted_limits[resource]) if resource in admitted_limits else None
@@ -240,19 +255,20 @@ def _above_limits(container: JSON, written: JSON) -> Iterator[str]:
             yield f"{asks}; for such a resource, set a limit that equals the request"
 
 
-def _out_of_range(rule: JSON, asked: Amounts, most: Amounts) -> Iterator[str]:
+def _out_of_range(rule: JSON, asked: Amounts, limited: Amounts) -> Iterator[str]:
     """Yields how requests and limits violate a LimitRange entry."""
     for resource, value in (rule.get("min") or {}).items():
         least = stored_quantity(value)
         if asked[resource] < least.nanos:
             yield f"needs at least {least} of {resource}, not {of_nanos(asked[resource], least)},"
     for resource, value in (rule.get("max") or {}).items():
-        bound, amount = stored_quantity(value), max(asked[resource], most[resource])
+        bound = stored_quantity(value)
+        amount = max(asked[resource], limited[resource])
         if amount > bound.nanos:
             yield f"allows at most {bound} of {resource}, not {of_nanos(amount, bound)},"
-        elif not most[resource]:
+        elif not limited[resource]:
             yield f"needs a limit of {resource}"
     for resource, value in (rule.get("maxLimitRequestRatio") or {}).items():
         allowed = asked[resource] * stored_quantity(value).nanos
-        if not most[resource] or most[resource] * 10**9 > allowed:
+        if not limited[resource] or limited[resource] * 10**9 > allowed:
             yield f"needs a limit of {resource} that is at most {value} times the request"

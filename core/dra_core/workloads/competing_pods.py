@@ -17,7 +17,7 @@ from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, is_pending, node_of
 from dra_core.workloads import admission, workloads
 from dra_core.workloads.replicas import Placed, Replicas
-from dra_core.workloads.tie_breaks import LIKELY, Chances
+from dra_core.workloads.tie_breaks import LIKELY, TieBreaks
 
 #: All nodes are tried as long as nodes times waiting pods does not exceed this number.
 _ATTEMPTS_MAX: Final = 1000
@@ -45,7 +45,7 @@ def schedule(
     *,
     ahead_of: JSON | None = None,
     without: Iterable[JSON] = (),
-    chances: Chances = LIKELY,
+    tie_breaks: TieBreaks = LIKELY,
 ) -> list[Placed]:
     """Gives nodes to the waiting pods that fit, except those of a lower priority than ``ahead_of``.
 
@@ -56,7 +56,7 @@ def schedule(
     queue = waiting(cluster)
     if len(cluster.fleet().nodes) * len(queue) > _ATTEMPTS_MAX:
         nodes = set(filter(None, map(node_of, removed)))
-    if not chances.rivals_win or nodes == set():
+    if not tie_breaks.pending_first or nodes == set():
         return []
     excluded = set(map(key_of, without))
     unschedulable: set[str] = set()
@@ -68,7 +68,7 @@ def schedule(
         if key_of(pod) in excluded or shape in unschedulable:
             continue
         try:
-            placed = next(Replicas(pod, cluster, nodes, chances).placed(numbered=False), None)
+            placed = next(Replicas(pod, cluster, nodes, tie_breaks).placed(numbered=False), None)
         except InvalidValue:  # the scheduler cannot place a pod with a malformed claim either
             placed = None
         if placed:

@@ -261,10 +261,10 @@ class RoleSpec:
     size: int
 
 
-def role_specs(item: JSON, kind: Kind) -> Iterator[RoleSpec]:
+def role_specs(workload: JSON, kind: Kind) -> Iterator[RoleSpec]:
     """Yields the roles that a manifest defines. Raises InvalidField if one is malformed."""
     for role in kind.roles:
-        field = Field(item).at(role.path)
+        field = Field(workload).at(role.path)
         if field.value is None:
             continue
         entries = field.items() if role.name_field else [field]
@@ -286,38 +286,40 @@ def _template(entry: Field, role: Role) -> Field:
     return template
 
 
-def parts(item: JSON, kind: Kind) -> Iterator[JSON]:
+def parts(workload: JSON, kind: Kind) -> Iterator[JSON]:
     """Yields a workload for each set of equal pods. The templates must be valid."""
-    specs = list(role_specs(item, kind))
+    specs = list(role_specs(workload, kind))
     selected = {key for spec in specs for key in selected_keys(spec.template.value)}
     may_split = sum(spec.groups for spec in specs) <= _GROUPS_MAX
     for spec in specs:
         groups = spec.role.groups
         if groups and spec.groups == 1:
-            yield _part(item, kind, spec, _group_labels(item, spec, groups, 0))
+            yield _part(workload, kind, spec, _group_labels(workload, spec, groups, 0))
         elif (
             groups and spec.groups and may_split and selected & {groups.index_label, *groups.labels}
         ):
             for index in range(spec.groups):
-                part = _part(item, kind, spec, _group_labels(item, spec, groups, index))
+                part = _part(workload, kind, spec, _group_labels(workload, spec, groups, index))
                 part["metadata"]["name"] += f"-{index}"
                 part["spec"]["replicas"] = spec.size
                 part[POD_LABELS][groups.index_label] = str(index)
                 yield part
         else:
-            yield _part(item, kind, spec, {})
+            yield _part(workload, kind, spec, {})
 
 
-def _group_labels(item: JSON, spec: RoleSpec, groups: Groups, index: int) -> dict[str, str]:
-    group = groups.name.format(name=item["metadata"]["name"], role=spec.name, index=index)
-    key = hashlib.sha1(f"{namespace_of(item)}/{group}".encode(), usedforsecurity=False).hexdigest()
+def _group_labels(workload: JSON, spec: RoleSpec, groups: Groups, index: int) -> dict[str, str]:
+    group = groups.name.format(name=workload["metadata"]["name"], role=spec.name, index=index)
+    key = hashlib.sha1(
+        f"{namespace_of(workload)}/{group}".encode(), usedforsecurity=False
+    ).hexdigest()
     labels = {label: value.format(group=group, key=key) for label, value in groups.labels.items()}
     return labels | {groups.index_label: str(index)}
 
 
-def _part(item: JSON, kind: Kind, spec: RoleSpec, group_labels: Mapping[str, str]) -> JSON:
+def _part(workload: JSON, kind: Kind, spec: RoleSpec, group_labels: Mapping[str, str]) -> JSON:
     """Builds the part for one role, in the shape of a ReplicaSet."""
-    name = item["metadata"]["name"]
+    name = workload["metadata"]["name"]
     role_labels = {key: value.format(role=spec.name) for key, value in spec.role.labels.items()}
     labels = {
         **spec.role.more_labels,
@@ -328,13 +330,13 @@ def _part(item: JSON, kind: Kind, spec: RoleSpec, group_labels: Mapping[str, str
     }
     patterns = {key: re.escape(value) for key, value in role_labels.items()}
     return {
-        "kind": item["kind"],
-        "metadata": item["metadata"] | {"name": f"{name}-{spec.name}"},
+        "kind": workload["kind"],
+        "metadata": workload["metadata"] | {"name": f"{name}-{spec.name}"},
         "spec": {
             "replicas": spec.groups * spec.size,
             "selector": {"matchLabels": labels},
             "template": spec.template.value,
-            "suspend": Field(item).at(kind.suspend).value,
+            "suspend": Field(workload).at(kind.suspend).value,
         },
         POD_LABELS: {**_name_pattern(kind, name), **patterns, **spec.role.label_patterns},
     }

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from dra_core.allocation.allocator import gates
-from dra_core.allocation.placement.feasible_nodes import Places, places_for
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext, scheduling_context
 from dra_core.allocation.placement.node_resources import replaces_requests, uses_of
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.reasons import Code, Finding
@@ -21,7 +21,8 @@ from dra_core.workloads import admission, quotas, volumes
 from dra_core.workloads.claim_references import renamed_hint
 from dra_core.workloads.volumes import PodVolumes
 
-_CLAIM, _TEMPLATE = "ResourceClaim", "ResourceClaimTemplate"
+_CLAIM = "ResourceClaim"
+_TEMPLATE = "ResourceClaimTemplate"
 #: The field with which a pod refers to each kind.
 _FIELDS: Final = {_CLAIM: "resourceClaimName", _TEMPLATE: "resourceClaimTemplateName"}
 _OTHER_KIND: Final = {_CLAIM: _TEMPLATE, _TEMPLATE: _CLAIM}
@@ -47,28 +48,26 @@ class PodClaims:
     def pinned(self) -> frozenset[str]:
         return pinned_nodes(self.pod)
 
-    def places(
+    def context(
         self,
         cluster: ClusterSnapshot,
         *,
         anywhere: bool = False,
         alone: bool = False,
         only: frozenset[str] = frozenset(),
-    ) -> Places:
+    ) -> SchedulingContext:
         """Finds the nodes on which the pod can run, apart from its unallocated claims.
 
         With ``anywhere``, it does not matter where the allocated claims have their devices. With
         ``alone``, rules about other pods are not checked. ``only`` restricts the nodes.
         """
-        known = (
-            () if anywhere else self.allocated,
+        allocated = () if anywhere else self.allocated
+        context = scheduling_context(
+            self.pod,
+            allocated,
             cluster.fleet(),
             cluster.devices,
             cluster.classes,
-        )
-        context = places_for(
-            self.pod,
-            *known,
             pinned=only or self.pinned,
             alone=alone,
             volumes=self.volumes.selectors,
@@ -78,7 +77,8 @@ class PodClaims:
     def _admits(self, cluster: ClusterSnapshot, pod: JSON, claims: Sequence[Claim]) -> bool:
         """Returns whether admission and quotas would accept the pod and claims after a change."""
         if pod is not self.pod:
-            runtime, selector = pod["spec"].get("runtimeClassName"), pod["spec"].get("nodeSelector")
+            runtime = pod["spec"].get("runtimeClassName")
+            selector = pod["spec"].get("nodeSelector")
             is_unknown = runtime and not cluster.find("RuntimeClass", "default", runtime)
             if is_unknown and selector != self.pod["spec"].get("nodeSelector"):
                 return False
@@ -112,7 +112,7 @@ class PodClaims:
         """Returns why a quota has no room for what the pod's devices need of their node."""
         if not quotas.counts_devices(namespace_of(self.pod), cluster):
             return None
-        attempt = self.places(cluster).place(self.waiting).attempt
+        attempt = self.context(cluster).place(self.waiting).attempt
         if attempt is None or not attempt.statuses:
             return None
         quota = quotas.DevicesQuota(namespace_of(self.pod), cluster)
@@ -155,7 +155,8 @@ def _claims(
 
     A claim that was built from a template comes with the name of its entry, and others with "".
     """
-    namespace, status = namespace_of(pod), status_of(pod)
+    namespace = namespace_of(pod)
+    status = status_of(pod)
     generated = {
         item["name"]: item.get("resourceClaimName")
         for item in status.get("resourceClaimStatuses") or []
@@ -265,7 +266,8 @@ def _creation_failure(pod: JSON, cluster: ClusterSnapshot) -> str:
 
 def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot) -> Finding:
     """Explains why no claim has been created from a template."""
-    kind, facts = "ResourceClaimTemplate", {"template": template}
+    kind = "ResourceClaimTemplate"
+    facts = {"template": template}
     if kind not in cluster.unlisted and not cluster.find(kind, namespace_of(pod), template):
         return _missing(kind, namespace_of(pod), template, cluster)
     if failure := _creation_failure(pod, cluster):
@@ -280,7 +282,8 @@ def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot)
 
 def _not_shared(claim: Claim, pod: JSON, cluster: ClusterSnapshot) -> Finding | None:
     """Returns why the pod cannot join the pods that use an allocated claim, if it cannot."""
-    name, users = claim.metadata.name, claim.status.reserved_for if claim.status else ()
+    name = claim.metadata.name
+    users = claim.status.reserved_for if claim.status else ()
     if not users or pod["metadata"].get("uid") in {user.uid for user in users}:
         return None
     if len(users) >= PODS_MAX:

@@ -45,12 +45,14 @@ _REQUIRED: Final = tuple(f"{p}{r}" for p in ("", "requests.", "limits.") for r i
 
 def of_namespace(namespace: str, cluster: ClusterSnapshot, *, scoped: bool = False) -> list[JSON]:
     """Returns the namespace's ResourceQuotas without scopes or, if ``scoped``, those with."""
-    return [
-        item
-        for (space, _), item in cluster.objects.get("ResourceQuota", {}).items()
-        for spec in [item.get("spec") or {}]
-        if space == namespace and bool(spec.get("scopes") or spec.get("scopeSelector")) == scoped
-    ]
+    quotas = []
+    for (quota_namespace, _), quota in cluster.objects.get("ResourceQuota", {}).items():
+        if quota_namespace != namespace:
+            continue
+        spec = quota.get("spec") or {}
+        if bool(spec.get("scopes") or spec.get("scopeSelector")) == scoped:
+            quotas.append(quota)
+    return quotas
 
 
 def claims_usage(claims: Iterable[Claim], cluster: ClusterSnapshot) -> Amounts:
@@ -63,13 +65,13 @@ def claims_usage(claims: Iterable[Claim], cluster: ClusterSnapshot) -> Amounts:
             for exact in filter(None, (request.exactly, *request.first_available)):
                 count = DEVICES_MAX if exact.allocation_mode == "All" else exact.device_count
                 largest |= Counter(
-                    dict.fromkeys(_names(exact.device_class_name, cluster), count * _ONE)
+                    dict.fromkeys(_quota_resources(exact.device_class_name, cluster), count * _ONE)
                 )
             total += largest
     return total
 
 
-def _names(device_class: str, cluster: ClusterSnapshot) -> Iterator[str]:
+def _quota_resources(device_class: str, cluster: ClusterSnapshot) -> Iterator[str]:
     """Yields the quota resources against which a device of this class counts."""
     yield f"{device_class}{_DEVICES}"
     stored = cluster.classes.get(device_class)
@@ -128,7 +130,8 @@ class DevicesQuota:
     """
 
     def __init__(self, namespace: str, cluster: ClusterSnapshot) -> None:
-        self._namespace, self._cluster = namespace, cluster
+        self._namespace = namespace
+        self._cluster = cluster
         self._used = _used(namespace, cluster)
 
     def add(self, pod: JSON) -> None:
@@ -147,11 +150,14 @@ class DevicesQuota:
         else:
             whole = _pod_usage(placed, (), self._cluster)
             need = Counter({name: whole[name] for name in need})
-        found = room(self._namespace, need, self._cluster, self._used)
-        if found is None or found[0]:
+        tightest = room(self._namespace, need, self._cluster, self._used)
+        if tightest is None:
+            return None
+        fitting, finding = tightest
+        if fitting:
             return None
         ending = "more for its devices" if exists else "with its devices"
-        return replace(found[1], text=f"{found[1].text} {ending}")
+        return replace(finding, text=f"{finding.text} {ending}")
 
 
 def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) -> Amounts:
@@ -165,7 +171,7 @@ def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) ->
     return _pod_usage(pod, extended, cluster) + claims_usage(made, cluster)
 
 
-def _counted(namespace: str, cluster: ClusterSnapshot) -> Amounts:
+def _known_usage(namespace: str, cluster: ClusterSnapshot) -> Amounts:
     """Adds up the quota that the known pods and claims of a namespace use."""
     claims = {
         name: claim_from_json(to_v1(item))
@@ -193,12 +199,12 @@ def note_unseen_use(cluster: ClusterSnapshot) -> None:
                 {name: stored_quantity(amount).nanos for name, amount in used.items()}
             )
         cluster.unseen_use[namespace] = (
-            reported - _counted(namespace, cluster) if reported else reported
+            reported - _known_usage(namespace, cluster) if reported else reported
         )
 
 
 def _used(namespace: str, cluster: ClusterSnapshot) -> Amounts:
-    return _counted(namespace, cluster) + cluster.unseen_use.get(namespace, Counter())
+    return _known_usage(namespace, cluster) + cluster.unseen_use.get(namespace, Counter())
 
 
 def room(
@@ -219,20 +225,24 @@ def room(
         return None
     if used is None:
         used = _used(namespace, cluster)
-    found = [
-        (max(left, 0) // (need[resource] or 1), _full(name, resource, most, used, need))
-        for name, resource, most in hard
-        if (left := most.nanos - used[resource]) < 0 or need[resource]
-    ]
-    return min(found, key=lambda item: item[0], default=None)
+    bounds = []
+    for name, resource, limit in hard:
+        free = limit.nanos - used[resource]
+        if free < 0 or need[resource]:
+            fitting = max(free, 0) // (need[resource] or 1)
+            bounds.append((fitting, _exceeded_finding(name, resource, limit, used, need)))
+    return min(bounds, key=lambda bound: bound[0], default=None)
 
 
-def _full(name: str, resource: str, most: Quantity, used: Amounts, need: Amounts) -> Finding:
-    taken, wanted = (of_nanos(amounts[resource], most) for amounts in (used, need))
+def _exceeded_finding(
+    name: str, resource: str, limit: Quantity, used: Amounts, need: Amounts
+) -> Finding:
+    taken, wanted = (of_nanos(amounts[resource], limit) for amounts in (used, need))
     state = f"the namespace uses {taken}, and the pod needs {wanted}"
-    state = state if need[resource] else f"with the new claim there would be {taken}"
-    text = f"ResourceQuota {name} allows {most} of {resource}; {state}"
-    amounts = {"hard": str(most), "used": str(taken), "requested": str(wanted)}
+    if not need[resource]:
+        state = f"with the new claim there would be {taken}"
+    text = f"ResourceQuota {name} allows {limit} of {resource}; {state}"
+    amounts = {"hard": str(limit), "used": str(taken), "requested": str(wanted)}
     return Finding(Code.QUOTA, text, {"quota": name, "resource": resource, **amounts})
 
 

@@ -12,7 +12,7 @@ from typing import Final
 from dra_core import wire
 from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.placement.feasible_nodes import COMPARED, Attempt
-from dra_core.allocation.placement.inter_pod_rules import Neighbours, own_topologies
+from dra_core.allocation.placement.inter_pod_rules import InterPodRules, own_topologies
 from dra_core.allocation.placement.node_resources import with_statuses
 from dra_core.allocation.placement.nodes import offered, requests, shortages
 from dra_core.allocation.placement.scores import Scores, node_preference
@@ -23,10 +23,10 @@ from dra_core.wire import JSON, model_codecs
 from dra_core.wire.pods import claim_names, extended_claim_status, generated_claims
 from dra_core.workloads import quotas
 from dra_core.workloads.pod_claims import pod_claims
-from dra_core.workloads.tie_breaks import LIKELY, Chances
+from dra_core.workloads.tie_breaks import LIKELY, TieBreaks
 
 #: The creation time of simulated pods, which are younger than all others.
-_LAST: Final = "9999-01-01T00:00:00Z"
+_FAR_FUTURE: Final = "9999-01-01T00:00:00Z"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,13 +74,15 @@ def place(
     *,
     nodes: Collection[str] | None = None,
     first: int = 0,
-    chances: Chances | None = LIKELY,
+    tie_breaks: TieBreaks | None = LIKELY,
 ) -> list[Placed]:
     """Adds up to ``count`` replicas, as far as nodes and quotas allow. See :class:`Replicas`."""
     if count <= 0:
         return []
     count = allowed_by_quota(pod, count, cluster)
-    return list(itertools.islice(Replicas(pod, cluster, nodes, chances).placed(first=first), count))
+    return list(
+        itertools.islice(Replicas(pod, cluster, nodes, tie_breaks).placed(first=first), count)
+    )
 
 
 def add_pending(pod: JSON, name: str, cluster: ClusterSnapshot) -> JSON:
@@ -95,7 +97,7 @@ def add_pending(pod: JSON, name: str, cluster: ClusterSnapshot) -> JSON:
         cluster.add([wire.write(claim) | {"metadata": metadata}])
         statuses.append(entry | {"resourceClaimName": metadata["name"]})
     pending = pod | {
-        "metadata": pod["metadata"] | {"name": name, "uid": uid, "creationTimestamp": _LAST},
+        "metadata": pod["metadata"] | {"name": name, "uid": uid, "creationTimestamp": _FAR_FUTURE},
         "status": {"resourceClaimStatuses": statuses},
     }
     cluster.add([pending])
@@ -107,7 +109,7 @@ class Replicas:
 
     The result for a node is cached until a replica changes it.
 
-    For a DaemonSet, ``nodes`` are those that are to get one pod each. Without ``chances``, nodes
+    For a DaemonSet, ``nodes`` are those that are to get one pod each. Without ``tie_breaks``, nodes
     are not scored, which is quicker. If ``pod`` is a pending pod of the cluster, it gets the node.
     """
 
@@ -116,45 +118,48 @@ class Replicas:
         pod: JSON,
         cluster: ClusterSnapshot,
         nodes: Collection[str] | None = None,
-        chances: Chances | None = LIKELY,
+        tie_breaks: TieBreaks | None = LIKELY,
     ) -> None:
         self._cluster = cluster
         self._pod = pod
-        self._each_node = nodes is not None
+        self._one_per_node = nodes is not None
         self._nodes = frozenset(nodes or ())
-        self._chances = chances
+        self._tie_breaks = tie_breaks
         self._scores: Scores | None = None
-        self._own: Counter[str] = Counter()
+        self._replicas_on: Counter[str] = Counter()
         self._needs = requests(pod)
-        self._full = set() if nodes is None else set(cluster.fleet().nodes).difference(nodes)
-        self._stopped = 0
+        self._excluded_nodes = (
+            set() if nodes is None else set(cluster.fleet().nodes).difference(nodes)
+        )
+        self._stopped_searches = 0
+        #: The first attempts whose search took long.
         self.hard: list[Attempt] = []
         #: Whether a quota has no room for what the devices of the next replica need of their node.
         self.lacks_quota = False
         self._quota: quotas.DevicesQuota | None = None
         self._claims = pod_claims(pod, cluster, planned=True)
         fleet = cluster.fleet()
-        self._neighbours = Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
-        self._read()
+        self._pod_rules = InterPodRules(pod, fleet.nodes, fleet.pods, fleet.repelling)
+        self._find_nodes()
         #: Whether the first pod has a choice of nodes, and all others must follow it.
         self.follow_first = len(self._order) > 1 and bool(
             own_topologies(pod, "podAffinity") or len(self._claims.waiting) > len(self._claims.made)
         )
 
-    def _read(self) -> None:
+    def _find_nodes(self) -> None:
         """Finds the nodes on which the pod can run, and drops all cached results."""
-        self._places = self._claims.places(self._cluster, alone=True, only=self._nodes)
+        self._context = self._claims.context(self._cluster, alone=True, only=self._nodes)
         self._attempts: dict[str, Attempt] = {}
-        self._loads = {name: self._load(name) for name in self._places.nodes}
+        self._loads = {name: self._load(name) for name in self._context.nodes}
         self._order = sorted(self._loads.values())
 
     def _load(self, name: str) -> tuple[int, int, float, int, str]:
         """Returns a sort key that puts promising nodes first. It ends with the node's name."""
-        node = self._places.nodes[name]
-        used = self._places.fleet.used_on(node)
+        node = self._context.nodes[name]
+        used = self._context.fleet.used_on(node)
         share = sum(used[r] / (offered(node, r) or 1) for r in ("cpu", "memory"))
         preference = node_preference(self._pod, node)
-        return -preference, self._own[name], round(share, 2), used["pods"], name
+        return -preference, self._replicas_on[name], round(share, 2), used["pods"], name
 
     def placed(self, *, numbered: bool = True, first: int = 0) -> Iterator[Placed]:
         """Places and yields replicas until no more fit. Their numbers start after ``first``."""
@@ -162,7 +167,7 @@ class Replicas:
         for number in itertools.count(first + 1):
             replica_name = f"{name} (replica {number})" if numbered else name
             try:
-                attempt = self._best(replica_name)
+                attempt = self._best_attempt(replica_name)
             except Aborted:
                 return
             if attempt is None:
@@ -174,54 +179,55 @@ class Replicas:
             yield placed
             if self._claims.volumes.is_exclusive:
                 return
-            self._neighbours.add(placed.pod)
+            self._pod_rules.add(placed.pod)
             if self._scores:
                 self._scores.add(placed.pod)
-            self._after(attempt)
+            self._update_after(attempt)
 
-    def _best(self, pod_name: str) -> Attempt | None:
+    def _best_attempt(self, pod_name: str) -> Attempt | None:
         """Returns the allocation on the node that the next replica gets, or None if none fits."""
         node_name = self._pod["spec"].get("nodeName")
         if self._claims.obstacles or (node_name and self._claims.waiting):
             return None
         names = (load[-1] for load in self._order if node_name in (None, "", load[-1]))
         attempts = filter(None, map(self._attempt, names))
-        if self._chances is None and not self._claims.waiting and not self._places.backed:
+        if self._tie_breaks is None and not self._claims.waiting and not self._context.backed:
             return next(attempts, None)  # without scores and devices, all nodes rank alike
         fitting = list(itertools.islice(attempts, COMPARED))
-        if self._chances is None or self._each_node or len(fitting) < 2:
+        if self._tie_breaks is None or self._one_per_node or len(fitting) < 2:
             return min(fitting, key=lambda attempt: attempt.rank, default=None)
         if self._scores is None:
-            self._scores = Scores(self._pod, self._places.fleet)
-        return self._attempts[self._chances.node(self._scores.of(fitting), pod_name)]
+            self._scores = Scores(self._pod, self._context.fleet)
+        return self._attempts[self._tie_breaks.node(self._scores.of(fitting), pod_name)]
 
     def _attempt(self, name: str) -> Attempt | None:
         """Returns the allocation on one node, or None if the next replica does not fit there."""
-        node = self._places.nodes[name]
-        if name in self._full or (
-            self._places.fleet.known and self._neighbours.refusal(node, is_brief=True)
+        node = self._context.nodes[name]
+        if name in self._excluded_nodes or (
+            self._context.fleet.known and self._pod_rules.refusal(node, is_brief=True)
         ):
             return None
-        if name not in self._attempts and self._stopped < 3:
+        if name not in self._attempts and self._stopped_searches < 3:
             try:
-                attempt = self._places.attempt(self._claims.waiting, node)
+                attempt = self._context.attempt(self._claims.waiting, node)
             except Aborted:
                 raise
             except AllocatorFailed as error:
-                self._stopped += isinstance(error, SearchStopped)
-                self._full.add(name)
+                self._stopped_searches += isinstance(error, SearchStopped)
+                self._excluded_nodes.add(name)
                 return None
             if attempt.answer.hard and len(self.hard) < 3:
                 self.hard.append(attempt)
             if attempt.fits:
                 self._attempts[name] = attempt
             else:
-                self._full.add(name)
+                self._excluded_nodes.add(name)
         return self._attempts.get(name)
 
     def _exceeds_quota(self, name: str, attempt: Attempt) -> bool:
         """Returns whether the node resources that the chosen devices need exceed a quota."""
-        cluster, namespace = self._cluster, namespace_of(self._pod)
+        cluster = self._cluster
+        namespace = namespace_of(self._pod)
         if not attempt.statuses:
             return False
         if self._quota is None:
@@ -284,24 +290,25 @@ class Replicas:
         whole = wire.write(claim) if self._cluster.objects.get("ResourceQuota") else {}
         return whole | {"kind": "ResourceClaim", "metadata": metadata}
 
-    def _after(self, attempt: Attempt) -> None:
+    def _update_after(self, attempt: Attempt) -> None:
         """Updates the cached results and the order of nodes after a replica was placed."""
-        name, places = attempt.node, self._places
-        self._own[name] += 1
-        if self._each_node:
-            self._full.add(name)
+        name = attempt.node
+        context = self._context
+        self._replicas_on[name] += 1
+        if self._one_per_node:
+            self._excluded_nodes.add(name)
         if len(self._claims.made) < len(self._claims.waiting) + len(self._claims.allocated):
             waiting = len(self._claims.waiting)
             self._claims = pod_claims(self._pod, self._cluster, planned=True)
             if len(self._claims.waiting) < waiting:  # a shared claim now ties the pods to its nodes
-                self._read()
+                self._find_nodes()
                 return
         del self._attempts[name]
         if any(not device.slice.node_name for _, device in attempt.answer.choices):
             self._attempts.clear()
-        node = places.nodes[name]
-        lacking = shortages(self._needs, node, places.fleet.used_on(node), places.backed)
+        node = context.nodes[name]
+        lacking = shortages(self._needs, node, context.fleet.used_on(node), context.backed)
         del self._order[bisect.bisect_left(self._order, self._loads[name])]
-        if name not in self._full and not (places.fleet.known and next(lacking, None)):
+        if name not in self._excluded_nodes and not (context.fleet.known and next(lacking, None)):
             self._loads[name] = self._load(name)
             bisect.insort(self._order, self._loads[name])

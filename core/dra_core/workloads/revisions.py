@@ -19,7 +19,7 @@ STRATEGY: Final = {"Deployment": "strategy", "DaemonSet": "updateStrategy"}
 UPDATED: Final = (*STRATEGY, "StatefulSet")
 #: Where ``dra snapshot`` keeps the result of :func:`stated_revision` in a workload.
 CURRENT: Final = "currentRevision"
-_NUMBER: Final = "deployment.kubernetes.io/revision"
+_REVISION_ANNOTATION: Final = "deployment.kubernetes.io/revision"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,14 +64,16 @@ def strategy_of(workload: JSON, replicas: int) -> Strategy:
         return Strategy(stated["type"])
     limits = rolling_update(workload)
     is_daemon_set = workload["kind"] == "DaemonSet"
-    surge = _number(limits, "maxSurge", 0 if is_daemon_set else "25%", replicas, up=True)
-    unavailable = _number(
+    surge = _pod_count(limits, "maxSurge", 0 if is_daemon_set else "25%", replicas, up=True)
+    unavailable = _pod_count(
         limits, "maxUnavailable", 1 if is_daemon_set else "25%", replicas, up=is_daemon_set
     )
-    return Strategy("RollingUpdate", surge, unavailable if surge or unavailable else 1)
+    if not surge and not unavailable:
+        unavailable = 1
+    return Strategy("RollingUpdate", surge, unavailable)
 
 
-def _number(limits: JSON, name: str, default: int | str, replicas: int, *, up: bool) -> int:
+def _pod_count(limits: JSON, name: str, default: int | str, replicas: int, *, up: bool) -> int:
     """Converts a limit to a number of pods. ``up`` says whether a percentage is rounded up."""
     value = default if limits.get(name) is None else limits[name]
     if isinstance(value, int):
@@ -91,7 +93,8 @@ def is_available(pod: JSON) -> bool:
 
 def revision(pod: JSON) -> str:
     """Returns the hash of the pod's template, or else the name of its owner, or ""."""
-    labels, owners = pod["metadata"].get("labels") or {}, pod["metadata"].get("ownerReferences")
+    labels = pod["metadata"].get("labels") or {}
+    owners = pod["metadata"].get("ownerReferences")
     template_hash = labels.get("pod-template-hash") or labels.get("controller-revision-hash")
     return str(template_hash or (owners[0]["name"] if owners else ""))
 
@@ -129,7 +132,7 @@ def stated_revision(workload: JSON, cluster: ClusterSnapshot) -> str:
     numbered = {}
     for name, item in history(workload, cluster).items():
         annotations = item["metadata"].get("annotations") or {}
-        number = str(item.get("revision") or annotations.get(_NUMBER))
+        number = str(item.get("revision") or annotations.get(_REVISION_ANNOTATION))
         if number.isdecimal():
             numbered[int(number)] = name
     if numbered:

@@ -18,18 +18,18 @@ from dra_core.workloads import competing_pods, revisions, workloads
 from dra_core.workloads.evictions import evict
 from dra_core.workloads.replicas import Placed, place
 from dra_core.workloads.revisions import RECREATE, Strategy, is_available
-from dra_core.workloads.tie_breaks import LIKELY, OTHERS, Chances
+from dra_core.workloads.tie_breaks import LIKELY, OTHERS, TieBreaks
 
 #: Limits the work for one update: its steps times the nodes and pods, which each step looks at.
-_WORK: Final = 100_000
+_WORK_MAX: Final = 100_000
 
 
-def affordable_steps(cluster: ClusterSnapshot, chances: Chances) -> int:
+def affordable_steps(cluster: ClusterSnapshot, tie_breaks: TieBreaks) -> int:
     """Returns how many steps of an update are simulated one by one.
 
     All runs with other tie-breaks together get as much work as the likely run.
     """
-    work = _WORK if chances is LIKELY else _WORK // len(OTHERS)
+    work = _WORK_MAX if tie_breaks is LIKELY else _WORK_MAX // len(OTHERS)
     fleet = cluster.fleet()
     return max(8, work // (len(fleet.nodes) + len(fleet.pods) or 1))
 
@@ -60,7 +60,7 @@ class Rollout:
     old: Sequence[JSON]
     done: Sequence[JSON]
     cluster: ClusterSnapshot
-    chances: Chances = LIKELY
+    tie_breaks: TieBreaks = LIKELY
 
     @property
     def strategy(self) -> Strategy:
@@ -76,21 +76,21 @@ class Rollout:
         if is_node_by_node and self.tried(RECREATE).finishes:
             strategy = RECREATE  # it ends in the same way, in one step
         progress = Progress(list(self.old))
-        steps_left = affordable_steps(self.cluster, self.chances)
+        steps_left = affordable_steps(self.cluster, self.tie_breaks)
         while True:
             new = [*self.done, *(item.pod for item in progress.placed)]
             if steps_left <= 0 and progress.old:
                 progress.is_cut = True
             steps_left -= 1
-            leaving = self._leaving(RECREATE if progress.is_cut else strategy, progress.old, new)
+            leaving = self._deletable(RECREATE if progress.is_cut else strategy, progress.old, new)
             self._remove(leaving, strategy, progress)
             added = place(
                 self.pod,
                 self.most_new(strategy, progress) - len(new),
                 self.cluster,
-                nodes=self._lacking(new if strategy.surge else [*new, *progress.old]),
+                nodes=self._nodes_without(new if strategy.surge else [*new, *progress.old]),
                 first=len(new),
-                chances=self.chances,
+                tie_breaks=self.tie_breaks,
             )
             if not added and not leaving:
                 progress.finishes = not progress.old and len(new) >= self.wanted
@@ -112,7 +112,7 @@ class Rollout:
 
     def at_best(self) -> int:
         """Returns how many new pods fit once the old ones are gone, if no other pod waits."""
-        alone = replace(self, chances=replace(self.chances, rivals_win=False))
+        alone = replace(self, tie_breaks=replace(self.tie_breaks, pending_first=False))
         return self.updated(alone.tried(RECREATE))
 
     def hangs(self, end: Progress) -> bool:
@@ -133,18 +133,18 @@ class Rollout:
             "maxUnavailable": self.strategy.unavailable,
         }
 
-    def _leaving(self, strategy: Strategy, old: list[JSON], new: Sequence[JSON]) -> list[JSON]:
+    def _deletable(self, strategy: Strategy, old: list[JSON], new: Sequence[JSON]) -> list[JSON]:
         """Returns the old pods that the controller may delete now."""
         if strategy.type != "RollingUpdate":
             return old
         if self.is_per_node:
-            lacking = self._lacking(new) or set()
+            lacking = self._nodes_without(new) or set()
             leaving = [pod for pod in old if node_of(pod) not in lacking or not is_available(pod)]
             serving = [pod for pod in old if node_of(pod) in lacking and is_available(pod)]
             allowed = strategy.unavailable - (len(lacking) - len(serving))
-            return leaving + self.chances.in_order_of_removal(serving)[: max(allowed, 0)]
+            return leaving + self.tie_breaks.in_order_of_removal(serving)[: max(allowed, 0)]
         surplus = len(old) + len(new) - (self.wanted - strategy.unavailable)
-        return self.chances.in_order_of_removal(old)[: max(surplus, 0)]
+        return self.tie_breaks.in_order_of_removal(old)[: max(surplus, 0)]
 
     def _remove(self, leaving: Sequence[JSON], strategy: Strategy, progress: Progress) -> None:
         """Deletes old pods, and lets waiting pods take what they free."""
@@ -158,10 +158,12 @@ class Rollout:
                 # Without surge, no new pod is in the queue yet, so its priority does not count.
                 ahead_of=self.pod if strategy.surge else None,
                 without=progress.old,
-                chances=self.chances,
+                tie_breaks=self.tie_breaks,
             )
 
-    def _lacking(self, pods: Sequence[JSON]) -> set[str] | None:
+    def _nodes_without(self, pods: Sequence[JSON]) -> set[str] | None:
         """Returns the nodes of a DaemonSet that have none of these pods. None for a Deployment."""
         nodes = workloads.daemon_nodes(self.workload, self.cluster)
-        return nodes and nodes.difference(map(node_of, pods))
+        if not nodes:
+            return nodes
+        return nodes.difference(map(node_of, pods))

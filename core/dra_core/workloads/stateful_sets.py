@@ -13,7 +13,7 @@ from dra_core.wire.pods import container_states, node_of, phase_of
 from dra_core.workloads import admission, competing_pods, evictions, revisions, volumes, workloads
 from dra_core.workloads.replicas import Placed, place, placed_already
 from dra_core.workloads.rollouts import affordable_steps
-from dra_core.workloads.tie_breaks import Chances
+from dra_core.workloads.tie_breaks import TieBreaks
 
 
 def ordinals(workload: JSON, wanted: int) -> range:
@@ -48,12 +48,17 @@ class StatefulSet:
     """Creates and replaces the pods of a StatefulSet in ``cluster``. ``pod`` is a new one."""
 
     def __init__(
-        self, workload: JSON, pod: JSON, wanted: int, cluster: ClusterSnapshot, chances: Chances
+        self,
+        workload: JSON,
+        pod: JSON,
+        wanted: int,
+        cluster: ClusterSnapshot,
+        tie_breaks: TieBreaks,
     ) -> None:
         self._workload = workload
         self._pod = pod
         self._cluster = cluster
-        self._chances = chances
+        self._tie_breaks = tie_breaks
         self._ordinals = ordinals(workload, wanted)
         self.is_ordered = workload["spec"].get("podManagementPolicy") != "Parallel"
         #: The pods that stay, and the new ones that get a node.
@@ -62,9 +67,11 @@ class StatefulSet:
         self.old: dict[int, JSON] = {}
         #: The ordinals whose pods are made and find no node.
         self.pending: list[int] = []
+        #: The waiting pods of other workloads that got a node during the update.
         self.winners: list[Placed] = []
         #: An old pod for which the controller waits in vain.
         self.blocker: JSON | None = None
+        #: Whether the last steps of the update were simulated as one, to save time.
         self.is_cut = False
 
     def play(self, pods: Sequence[JSON], up_to_date: Collection[str]) -> None:
@@ -79,7 +86,8 @@ class StatefulSet:
             elif pod and node_of(pod):
                 self.placed.append(placed_already(pod, self._cluster))
             else:
-                evictions.evict([pod] if pod else [], self._cluster, for_good=True)
+                if pod:
+                    evictions.evict([pod], self._cluster, for_good=True)
                 missing.append(ordinal)
         unready = [ordinal for ordinal, pod in self.old.items() if _is_stuck(pod)]
         if unready and self.is_ordered:
@@ -99,7 +107,7 @@ class StatefulSet:
             group_ordinals = list(group)
             first = group_ordinals[0] - self._ordinals.start
             placed = place(
-                pod, len(group_ordinals), self._cluster, first=first, chances=self._chances
+                pod, len(group_ordinals), self._cluster, first=first, tie_breaks=self._tie_breaks
             )
             self.placed += placed
             self.pending += group_ordinals[len(placed) :]
@@ -109,7 +117,7 @@ class StatefulSet:
 
     def _update(self) -> None:
         """Replaces pods from the highest ordinal down, until a new one finds no node."""
-        steps_left = affordable_steps(self._cluster, self._chances)
+        steps_left = affordable_steps(self._cluster, self._tie_breaks)
         while self.old and not self.pending:
             self.is_cut = steps_left <= 0
             step = sorted(self.old) if self.is_cut else [max(self.old)]
@@ -117,7 +125,7 @@ class StatefulSet:
             leaving = [self.old.pop(ordinal) for ordinal in step]
             evictions.evict(leaving, self._cluster, for_good=True)
             self.winners += competing_pods.schedule(
-                self._cluster, leaving, without=self.old.values(), chances=self._chances
+                self._cluster, leaving, without=self.old.values(), tie_breaks=self._tie_breaks
             )
             self._create(step)
 
@@ -145,7 +153,7 @@ def hang(blocker: JSON, updated: int, *, is_planned: bool) -> Finding:
     )
     text = f"once the new template is applied, delete the pod: {command}"
     fix = Finding(Code.ADVICE, text, {"command": command})
-    return _hang(summary, updated, [blocker], fix)
+    return _hang_finding(summary, updated, [blocker], fix)
 
 
 def stall(
@@ -167,7 +175,7 @@ def stall(
         f"until it runs, the controller does not replace {names}"
     )
     fix = Finding(Code.ADVICE, "make room for the pending pod, or use fewer replicas")
-    return _hang(summary, updated, old, fix)
+    return _hang_finding(summary, updated, old, fix)
 
 
 def _fits(workload: JSON, ordinal: int, cluster: ClusterSnapshot) -> bool:
@@ -177,7 +185,7 @@ def _fits(workload: JSON, ordinal: int, cluster: ClusterSnapshot) -> bool:
         return bool(place(with_volumes(pod, workload, ordinal, cluster), 1, cluster))
 
 
-def _hang(summary: str, updated: int, old: Sequence[JSON], fix: Finding) -> Finding:
+def _hang_finding(summary: str, updated: int, old: Sequence[JSON], fix: Finding) -> Finding:
     facts = {
         "finishes": False,
         "strategy": "RollingUpdate",

@@ -38,7 +38,7 @@ def images(pod: JSON) -> set[str]:
 
 def is_made_from(template: JSON, pod: JSON) -> bool:
     """Returns whether a pod, or a stored template, has all that ``template`` has."""
-    return _is_within(_essence(template), _essence(pod))
+    return _is_within(_normalized(template), _normalized(pod))
 
 
 def has_fewer_fields(template: JSON, other: JSON) -> bool:
@@ -52,26 +52,29 @@ def digest(workload: JSON) -> str:
 
 
 def digest_of(value: object) -> str:
-    text = json.dumps(_essence(value), sort_keys=True)
+    text = json.dumps(_normalized(value), sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
-def _essence(value: Any, name: str = "") -> Any:
+def _normalized(value: Any, name: str = "") -> Any:
     """Normalizes a template: drops defaults and empty values, and converts amounts to numbers."""
     if isinstance(value, list):
-        return [_essence(item) for item in value]
+        return [_normalized(item) for item in value]
     if not isinstance(value, dict):
         return value
     if name in ("requests", "limits"):
         return {key: stored_quantity(amount).nanos for key, amount in value.items()}
     tag = str(value.get("image")).rpartition("/")[2].partition(":")[2]
-    pull = "Always" if tag in ("", "latest") else "IfNotPresent"
-    parts = ((key, _essence(item, key)) for key, item in value.items() if key not in _IGNORED)
-    return {
-        key: item
-        for key, item in parts
-        if item not in (None, "", [], {}, pull if key == "imagePullPolicy" else _DEFAULTS.get(key))
-    }
+    default_pull_policy = "Always" if tag in ("", "latest") else "IfNotPresent"
+    normalized = {}
+    for key, child in value.items():
+        if key in _IGNORED:
+            continue
+        item = _normalized(child, key)
+        default = default_pull_policy if key == "imagePullPolicy" else _DEFAULTS.get(key)
+        if item not in (None, "", [], {}, default):
+            normalized[key] = item
+    return normalized
 
 
 def _is_within(part: Any, whole: Any) -> bool:

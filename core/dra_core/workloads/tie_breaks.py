@@ -29,7 +29,7 @@ class NodeChoice(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Chances:
+class TieBreaks:
     """One way of deciding everything that is left to chance.
 
     ``topic`` and ``text`` form the caveat if the result differs from the likely one.
@@ -42,7 +42,7 @@ class Chances:
     #: Whether the pods that are made last reach the scheduler first.
     is_reversed: bool = False
     #: Whether pods that already wait get free devices before new pods do.
-    rivals_win: bool = True
+    pending_first: bool = True
 
     def node(self, scores: Mapping[str, int], pod_name: str) -> str:
         """Chooses a pod's node, given the score of each node on which it fits."""
@@ -71,25 +71,27 @@ class Chances:
     def _ordered(self, nodes: Sequence[str], salt: str) -> list[str]:
         """Sorts node names as ``choice`` says. The random order is fixed by seed and salt."""
 
-        def lot(node: str) -> bytes:
+        def random_key(node: str) -> bytes:
             return hashlib.sha256(repr((self.seed, salt, node)).encode()).digest()
 
         if self.choice is NodeChoice.RANDOM:
-            return sorted(nodes, key=lot)
+            return sorted(nodes, key=random_key)
         return sorted(nodes, reverse=self.choice is NodeChoice.LAST_NAME)
 
 
 _NODES: Final = "which of several suitable nodes get or lose pods"
 _ORDER: Final = "which of the new pods reach the scheduler first"
-LIKELY: Final = Chances()
+LIKELY: Final = TieBreaks()
 #: The alternatives most likely to change a result come first, since a large cluster leaves time for
 #: only some.
 OTHERS: Final = (
-    Chances("node-choice", _NODES, NodeChoice.LAST_NAME),
-    Chances("order", _ORDER, is_reversed=True),
-    Chances("rivals", "whether pods that already wait get free devices first", rivals_win=False),
-    Chances("node-choice", _NODES, NodeChoice.FIRST_NAME),
-    *(Chances("node-choice", _NODES, NodeChoice.RANDOM, seed) for seed in range(3)),
-    Chances("order", _ORDER, NodeChoice.LAST_NAME, is_reversed=True),
-    Chances("order", _ORDER, NodeChoice.FIRST_NAME, is_reversed=True),
+    TieBreaks("node-choice", _NODES, NodeChoice.LAST_NAME),
+    TieBreaks("order", _ORDER, is_reversed=True),
+    TieBreaks(
+        "rivals", "whether pods that already wait get free devices first", pending_first=False
+    ),
+    TieBreaks("node-choice", _NODES, NodeChoice.FIRST_NAME),
+    *(TieBreaks("node-choice", _NODES, NodeChoice.RANDOM, seed) for seed in range(3)),
+    TieBreaks("order", _ORDER, NodeChoice.LAST_NAME, is_reversed=True),
+    TieBreaks("order", _ORDER, NodeChoice.FIRST_NAME, is_reversed=True),
 )

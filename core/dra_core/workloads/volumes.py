@@ -44,23 +44,25 @@ def of_pod(pod: JSON, cluster: ClusterSnapshot) -> PodVolumes:
     return pod_volumes
 
 
-def _add_claim(found: PodVolumes, name: str, pod: JSON, cluster: ClusterSnapshot) -> None:
+def _add_claim(pod_volumes: PodVolumes, name: str, pod: JSON, cluster: ClusterSnapshot) -> None:
     namespace = namespace_of(pod)
     claim = cluster.find(CLAIM, namespace, name)
     if claim is None and not cluster.has_listed(CLAIM, namespace):
-        found.unknown.append(name)
+        pod_volumes.unknown.append(name)
         return
-    problem = f"does not exist in namespace {namespace}; create it"
-    if claim is None or (problem := _problem(claim, cluster)):
-        found.obstacles.append(
-            Finding(Code.VOLUME, f"{CLAIM} {name} {problem}", {"volumes": [name]})
-        )
-        return
-    found.is_exclusive |= "ReadWriteOncePod" in _access_modes(claim)
-    if volume := _volume_of(claim, cluster):
-        found.selectors += [(name, selector) for selector in _selectors(volume)]
+    if claim is None:
+        problem = f"does not exist in namespace {namespace}; create it"
     else:
-        found.unknown.append(name)
+        problem = _problem(claim, cluster)
+    if claim is None or problem:
+        text = f"{CLAIM} {name} {problem}"
+        pod_volumes.obstacles.append(Finding(Code.VOLUME, text, {"volumes": [name]}))
+        return
+    pod_volumes.is_exclusive |= "ReadWriteOncePod" in _access_modes(claim)
+    if volume := _volume_of(claim, cluster):
+        pod_volumes.selectors += [(name, selector) for selector in _selectors(volume)]
+    else:
+        pod_volumes.unknown.append(name)
 
 
 def _problem(claim: JSON, cluster: ClusterSnapshot) -> str:

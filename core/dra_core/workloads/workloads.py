@@ -53,26 +53,26 @@ _DAEMON_TAINTS: Final = {
     "pid-pressure": "NoSchedule",
     "unschedulable": "NoSchedule",
 }
-_METADATA: Final = (
+_METADATA_FIELDS: Final = (
     "name", "namespace", "uid", "labels", "ownerReferences", "finalizers", "creationTimestamp",
     "deletionTimestamp",
 )  # fmt: skip
-_SPEC: Final = (
+_POD_SPEC_FIELDS: Final = (
     "nodeName", "nodeSelector", "affinity", "tolerations", "topologySpreadConstraints", "overhead",
     "resources", "resourceClaims", "schedulerName", "schedulingGates", "priority",
     "priorityClassName", "preemptionPolicy", "runtimeClassName", "schedulingGroup", "workloadRef",
     "hostNetwork", "serviceAccountName",
 )  # fmt: skip
-_OF_WORKLOAD: Final = (
+_WORKLOAD_SPEC_FIELDS: Final = (
     "replicas", "parallelism", "completions", "selector", "suspend", "strategy", "updateStrategy",
     "paused", "podManagementPolicy", "ordinals",
 )  # fmt: skip
-_STATUS: Final = (
+_POD_STATUS_FIELDS: Final = (
     "phase", "reason", "message", "conditions", "resourceClaimStatuses",
     "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses",
     "extraNodeAllocatableResources", "startTime",
 )  # fmt: skip
-_WORKLOAD_STATUS: Final = (
+_WORKLOAD_STATUS_FIELDS: Final = (
     "conditions", "succeeded", "desiredNumberScheduled", "currentNumberScheduled",
     "updatedNumberScheduled",
 )  # fmt: skip
@@ -120,7 +120,9 @@ def daemon_nodes(workload: JSON, cluster: ClusterSnapshot) -> set[str] | None:
     """
     if workload["kind"] != "DaemonSet":
         return None
-    pod, fleet, node_names = new_pod(workload), cluster.fleet(), set()
+    pod = new_pod(workload)
+    fleet = cluster.fleet()
+    node_names = set()
     for name, node in fleet.nodes.items():
         with contextlib.suppress(Unschedulable):
             if fleet.known:
@@ -166,14 +168,16 @@ def scaled(workload: JSON, count: int) -> JSON:
     template = only(new_pod(workload), ("metadata", "spec"))
     kind = "ReplicaSet" if workload["kind"] == "Pod" else workload["kind"]
     spec: JSON = {"replicas": count, "template": template} | only(workload["spec"], ["suspend"])
-    spec = {"jobTemplate": {"spec": spec}} if kind == "CronJob" else spec
+    if kind == "CronJob":
+        spec = {"jobTemplate": {"spec": spec}}
     return {"kind": kind, "metadata": workload["metadata"], "spec": spec}
 
 
 def new_pod(workload: JSON, revision: str = "new") -> JSON:
     """Returns a pod as the workload would create it, with the workload's name."""
     template = template_of(workload)
-    name, spec = workload["metadata"]["name"], template["spec"]
+    name = workload["metadata"]["name"]
+    spec = template["spec"]
     metadata = only(template.get("metadata"), ["annotations"])
     labels = dict((template.get("metadata") or {}).get("labels") or {})
     if workload["kind"] == "Deployment":
@@ -192,7 +196,8 @@ def new_pod(workload: JSON, revision: str = "new") -> JSON:
         added = _daemon_tolerations(spec)
         spec = spec | {"tolerations": [*(spec.get("tolerations") or []), *added]}
     metadata |= {"name": name, "namespace": namespace_of(workload), "labels": labels}
-    metadata |= only(template["metadata"], ["uid"]) if workload["kind"] == "Pod" else {}
+    if workload["kind"] == "Pod":
+        metadata |= only(template["metadata"], ["uid"])
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
@@ -318,26 +323,24 @@ def owner_of(pod: JSON) -> tuple[str, str, str] | None:
 
 def creation_failures(workload: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     """Returns the Events about pods that the workload failed to create, the oldest first."""
-    name, kind, uid = (
-        workload["metadata"]["name"],
-        workload["kind"],
-        workload["metadata"].get("uid"),
-    )
+    name = workload["metadata"]["name"]
+    kind = workload["kind"]
+    uid = workload["metadata"].get("uid")
 
-    def is_about(about: JSON) -> bool:
-        if (about.get("kind"), kind) in (("ReplicaSet", "Deployment"), ("Job", "CronJob")):
-            return bool(about["name"].rpartition("-")[0] == name)
-        is_same = not uid or about.get("uid") in (None, uid)
-        return is_same and (about.get("kind"), about.get("name")) == (kind, name)
+    def is_about(involved: JSON) -> bool:
+        if (involved.get("kind"), kind) in (("ReplicaSet", "Deployment"), ("Job", "CronJob")):
+            return bool(involved["name"].rpartition("-")[0] == name)
+        is_same = not uid or involved.get("uid") in (None, uid)
+        return is_same and (involved.get("kind"), involved.get("name")) == (kind, name)
 
-    found = (
+    events = (
         event
         for (namespace, _), event in cluster.objects.get("Event", {}).items()
         if namespace == namespace_of(workload)
         and event.get("reason") in CREATION_FAILURES
         and is_about(event.get("involvedObject") or {})
     )
-    return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
+    return sorted(events, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
 
 
 def is_held_up(pod: JSON) -> bool:
@@ -358,7 +361,7 @@ def only(data: JSON | None, names: Iterable[str]) -> JSON:
 
 def reduced_metadata(item: JSON) -> JSON:
     """Returns the metadata without annotations. Of ``managedFields``, only the times stay."""
-    metadata = only(item.get("metadata"), _METADATA)
+    metadata = only(item.get("metadata"), _METADATA_FIELDS)
     if writes := (item.get("metadata") or {}).get("managedFields"):
         metadata["managedFields"] = [only(entry, ("manager", "time")) for entry in writes]
     return metadata
@@ -369,7 +372,8 @@ def reduced_pod(pod: JSON) -> JSON:
 
     Of the volumes, only the names of PersistentVolumeClaims stay.
     """
-    spec, status = only(pod["spec"], _SPEC), only(pod.get("status"), _STATUS)
+    spec = only(pod["spec"], _POD_SPEC_FIELDS)
+    status = only(pod.get("status"), _POD_STATUS_FIELDS)
     if volume_claims(pod):
         spec["volumes"] = list(filter(None, map(_reduced_volume, pod["spec"]["volumes"])))
     for name in pod["spec"].keys() & {"containers", "initContainers"}:
@@ -377,7 +381,9 @@ def reduced_pod(pod: JSON) -> JSON:
         spec[name] = [only(container, fields) for container in pod["spec"][name] or []]
     for name in status_of(pod).keys() & {"containerStatuses", "initContainerStatuses"}:
         status[name] = list(filter(None, map(_container_status, pod["status"][name] or [])))
-    header = only(pod, ("apiVersion", "kind")) | {"metadata": only(pod.get("metadata"), _METADATA)}
+    header = only(pod, ("apiVersion", "kind")) | {
+        "metadata": only(pod.get("metadata"), _METADATA_FIELDS)
+    }
     return header | {"spec": spec} | ({"status": status} if status else {})
 
 
@@ -399,12 +405,14 @@ def _container_status(status: JSON) -> JSON:
     if failure := container_failure({"status": {"containerStatuses": [status]}})[1]:
         key = "lastState" if waiting else "state"
         reduced[key] = {"terminated": only(failure, ("reason", "message", "exitCode"))}
-    return reduced and only(status, ["name"]) | reduced
+    if not reduced:
+        return {}
+    return only(status, ["name"]) | reduced
 
 
 def reduced_workload(workload: JSON) -> JSON:
     """Returns the fields of a workload that a snapshot keeps."""
-    inner = only(_spec(workload), _OF_WORKLOAD)
+    inner = only(_spec(workload), _WORKLOAD_SPEC_FIELDS)
     if claims := workload["spec"].get("volumeClaimTemplates"):
         inner["volumeClaimTemplates"] = [
             {"metadata": only(c["metadata"], ["name"])} for c in claims
@@ -414,6 +422,6 @@ def reduced_workload(workload: JSON) -> JSON:
     reduced = only(workload, ("apiVersion", "kind")) | {"spec": spec}
     if workload["kind"] != "CronJob":
         reduced[templates.DIGEST] = templates.digest(workload)
-    metadata = only(workload["metadata"], _METADATA)
-    status = only(workload.get("status"), _WORKLOAD_STATUS)
+    metadata = only(workload["metadata"], _METADATA_FIELDS)
+    status = only(workload.get("status"), _WORKLOAD_STATUS_FIELDS)
     return reduced | {"metadata": metadata, "status": status}

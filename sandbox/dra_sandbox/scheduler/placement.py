@@ -12,7 +12,12 @@ from dra_core.allocation.allocator.requests import options
 from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.allocator.search import why_not
 from dra_core.allocation.placement.extended_resources import ExtendedClaim
-from dra_core.allocation.placement.feasible_nodes import COMPARED, Attempt, Places, places_for
+from dra_core.allocation.placement.feasible_nodes import (
+    COMPARED,
+    Attempt,
+    SchedulingContext,
+    scheduling_context,
+)
 from dra_core.allocation.reasons import Aborted, Unschedulable
 from dra_core.model.claims import Claim
 from dra_core.wire import model_codecs
@@ -55,12 +60,12 @@ def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
     compares = any(len(o) > 1 or o[0].request.selectors or o[0].needs_all for o in wanted)
     allocated = [claim for claim in claims if claim.results is not None]
     fleet = cluster.usage.fleet(cluster.nodes)
-    places = places_for(pod, allocated, fleet, cluster.devices, cluster.classes)
+    context = scheduling_context(pod, allocated, fleet, cluster.devices, cluster.classes)
     pods = cluster.usage.pods
     reasons, found = list[Unschedulable](), list[Attempt]()
     for name in sorted(cluster.nodes, key=lambda name: (pods[name], name)):
         try:
-            found.append(_attempt(missing, places, name))
+            found.append(_attempt(missing, context, name))
         except Aborted:
             raise
         except Unschedulable as reason:
@@ -79,12 +84,12 @@ def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
     return Placement(best.node, allocations, best.extended, best.statuses)
 
 
-def _attempt(claims: Sequence[Claim], places: Places, name: str) -> Attempt:
-    if name in places.refused:
-        raise Unschedulable(places.refused[name])
-    found = places.attempt(claims, places.nodes[name], limit=_CHECKS_MAX)
+def _attempt(claims: Sequence[Claim], context: SchedulingContext, name: str) -> Attempt:
+    if name in context.refused:
+        raise Unschedulable(context.refused[name])
+    found = context.attempt(claims, context.nodes[name], limit=_CHECKS_MAX)
     if found.answer.chosen is None:
-        raise why_not(found.answer.problem, places.devices)
+        raise why_not(found.answer.problem, context.devices)
     if found.short:
         raise Unschedulable(found.short)
     return found

@@ -10,21 +10,21 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 
-from dra_core.allocation.allocator.offers import Budget, Offer, Rule, Wish
-from dra_core.allocation.allocator.partial_allocation import Chosen
+from dra_core.allocation.allocator.offers import Budget, Demand, Offer, Rule
+from dra_core.allocation.allocator.partial_allocation import PartialAllocation
 
 
 @dataclass(slots=True, eq=False)
 class Need:
     """A request that needs ``count`` more devices. ``offers`` are those that it could get now."""
 
-    wish: Wish
+    demand: Demand
     count: int
     offers: list[Offer]
 
     def values(self, rule: Rule) -> Iterator[tuple[Offer, frozenset[Hashable]]]:
         """Yields each offer with its values of the constraint's attribute."""
-        rule_index = self.wish.rules.index(rule)
+        rule_index = self.demand.rules.index(rule)
         for offer in self.offers:
             values = offer.values[rule_index]
             assert isinstance(values, frozenset)  # noqa: S101 - for the type checker
@@ -35,7 +35,7 @@ class Need:
         masks: dict[Hashable, int] = defaultdict(int)
         for offer, values in self.values(rule):
             for value in values:
-                masks[value] |= 1 << offer.place
+                masks[value] |= 1 << offer.position
         return masks
 
 
@@ -47,13 +47,13 @@ def _merged(needs: Sequence[Need]) -> Need | None:
     first = needs[0]
     if len(needs) == 1:
         return first
-    if any(need.wish.rules != first.wish.rules for need in needs):
+    if any(need.demand.rules != first.demand.rules for need in needs):
         return None
-    offers = {(offer.place, offer.values): offer for need in needs for offer in need.offers}
-    return Need(first.wish, min(need.count for need in needs), list(offers.values()))
+    offers = {(offer.position, offer.values): offer for need in needs for offer in need.offers}
+    return Need(first.demand, min(need.count for need in needs), list(offers.values()))
 
 
-def can_fit(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
+def can_fit(requests: Sequence[Sequence[Need]], chosen: PartialAllocation) -> bool:
     """Returns False if the devices cannot suffice, whichever alternatives are chosen.
 
     True only means that counting does not rule out a solution.
@@ -66,19 +66,19 @@ def can_fit(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
         possible.append(viable)
     groups: dict[Rule, list[Need]] = defaultdict(list)
     for need in filter(None, map(_merged, possible)):
-        for rule in need.wish.rules:
+        for rule in need.demand.rules:
             groups[rule].append(need)
     return (
         all(_narrow(rule, needs) for rule, needs in groups.items())
         and _groups_fit(groups)
         and _budgets_suffice(possible, chosen)
-        and _each_has_own(possible, chosen)
+        and _can_assign_devices(possible, chosen)
     )
 
 
 def _is_exclusive(need: Need) -> bool:
     """Returns whether a device that this request gets is unavailable to other requests."""
-    return not need.wish.admin and not any(offer.shared for offer in need.offers)
+    return not need.demand.admin and not any(offer.shared for offer in need.offers)
 
 
 def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
@@ -88,25 +88,35 @@ def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
     """
     values = [need.by_value(rule) for need in needs]
     if rule.distinct:
-        numbers = {value: n for n, value in enumerate({v for found in values for v in found})}
+        numbers = {
+            value: index
+            for index, value in enumerate({v for available in values for v in available})
+        }
         wanted = [
-            (need.count, [numbers[value] for value in found])
-            for need, found in zip(needs, values, strict=True)
+            (need.count, [numbers[value] for value in available])
+            for need, available in zip(needs, values, strict=True)
         ]
         return _can_match(wanted, {})
-    own = [n for n, need in enumerate(needs) if _is_exclusive(need)]
-    total, enough = sum(needs[n].count for n in own), set()
+    exclusive = [index for index, need in enumerate(needs) if _is_exclusive(need)]
+    total = sum(needs[index].count for index in exclusive)
+    viable_values = set()
     for value in values[0]:
-        sets = [found.get(value, 0) for found in values]
+        masks = [available.get(value, 0) for available in values]
         together = 0
-        for n in own:
-            together |= sets[n]
-        each = all(bits.bit_count() >= need.count for need, bits in zip(needs, sets, strict=True))
-        if each and together.bit_count() >= total:
-            enough.add(value)
+        for index in exclusive:
+            together |= masks[index]
+        each_has_enough = all(
+            bits.bit_count() >= need.count for need, bits in zip(needs, masks, strict=True)
+        )
+        if each_has_enough and together.bit_count() >= total:
+            viable_values.add(value)
     for need in needs:
-        need.offers = [offer for offer, found in need.values(rule) if not enough.isdisjoint(found)]
-    return bool(enough)
+        need.offers = [
+            offer
+            for offer, available in need.values(rule)
+            if not viable_values.isdisjoint(available)
+        ]
+    return bool(viable_values)
 
 
 def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
@@ -128,13 +138,17 @@ def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
         shapes[frozenset(shape.items())] += 1
     for kinds, number in shapes.items():
         parts = [(dict(devices), count) for devices, count in kinds]
-        room = (min(d.get(v, 0).bit_count() // count for d, count in parts) for v in parts[0][0])
+        first_masks, _ = parts[0]
+        room = (
+            min(masks.get(value, 0).bit_count() // count for masks, count in parts)
+            for value in first_masks
+        )
         if sum(room) < number:
             return False
     return True
 
 
-def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
+def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: PartialAllocation) -> bool:
     """Returns whether the remaining counters and capacities cover the least that is needed.
 
     Those of the same name are added up, over all counter sets or devices.
@@ -161,24 +175,25 @@ def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool
     return all(amount <= sum(map(chosen.left, budgets[name])) for name, amount in total.items())
 
 
-def _each_has_own(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
+def _can_assign_devices(requests: Sequence[Sequence[Need]], chosen: PartialAllocation) -> bool:
     """Returns whether all requests can get devices without any device being overbooked."""
     wanted = []
     shares: dict[int, list[Offer]] = defaultdict(list)
     for needs in requests:
-        if any(need.wish.admin for need in needs):
+        if any(need.demand.admin for need in needs):
             continue
         offers = [offer for need in needs for offer in need.offers]
-        wanted.append((min(need.count for need in needs), sorted({o.place for o in offers})))
+        wanted.append((min(need.count for need in needs), sorted({o.position for o in offers})))
         for offer in offers:
             if offer.shared:
-                shares[offer.place].append(offer)
+                shares[offer.position].append(offer)
     return _can_match(
-        wanted, {place: _room(device_shares, chosen) for place, device_shares in shares.items()}
+        wanted,
+        {position: _room(device_shares, chosen) for position, device_shares in shares.items()},
     )
 
 
-def _room(offers: Sequence[Offer], chosen: Chosen) -> int:
+def _room(offers: Sequence[Offer], chosen: PartialAllocation) -> int:
     """Returns how many of these shares of one device fit at most."""
     amounts: dict[Budget, list[int]] = defaultdict(list)
     for offer in offers:

@@ -14,7 +14,7 @@ from dra_core.model.requests import ExactRequest
 from dra_core.quantity import Format, Quantity
 
 _NO_POLICY: Final = RequestPolicy()
-_NONE: Final = Quantity.parse("0")
+_ZERO: Final = Quantity.parse("0")
 _INT64_MAX: Final = 2**63 - 1
 
 
@@ -67,7 +67,8 @@ def _rounded(amount: Quantity, low: Quantity, allowed: RequestRange, fractions: 
         return amount
     milli = fractions and _counts_thousandths(allowed)
     to_integer = Quantity.milli_value if milli else Quantity.value
-    start, step = to_integer(low), to_integer(allowed.step)
+    start = to_integer(low)
+    step = to_integer(allowed.step)
     fits = _is_in_thousandths(amount) if milli else not Quantity.whole(_INT64_MAX) < amount
     if fits and step:
         rounded = start - (start - to_integer(amount)) // step * step
@@ -89,7 +90,7 @@ def _is_in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> bo
     if milli and not _is_in_thousandths(amount):
         return False
     to_integer = Quantity.milli_value if milli else Quantity.value
-    return not (to_integer(amount) - to_integer(allowed.minimum or _NONE)) % (
+    return not (to_integer(amount) - to_integer(allowed.minimum or _ZERO)) % (
         to_integer(allowed.step) or 1
     )
 
@@ -97,7 +98,7 @@ def _is_in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> bo
 def _counts_thousandths(allowed: RequestRange) -> bool:
     """Returns whether the range has a positive step, and all its values are whole thousandths."""
     limits = filter(None, (allowed.minimum, allowed.maximum, allowed.step))
-    return all(map(_is_in_thousandths, limits)) and (allowed.step or _NONE).sign() > 0
+    return all(map(_is_in_thousandths, limits)) and (allowed.step or _ZERO).sign() > 0
 
 
 def _is_in_thousandths(amount: Quantity) -> bool:
@@ -122,10 +123,10 @@ def qualified(request: ExactRequest, device: Device, driver: str) -> ExactReques
     return replace(request, capacity=replace(request.capacity, requests=amounts))
 
 
-def name_in(known: Container[str], name: str, driver: str) -> str:
-    """Returns ``name`` as ``known`` spells it: with or without the driver's domain."""
+def name_in(names: Container[str], name: str, driver: str) -> str:
+    """Returns ``name`` as ``names`` spells it: with or without the driver's domain."""
     short = name.removeprefix(f"{driver}/")
-    return next((form for form in (name, short, f"{driver}/{short}") if form in known), name)
+    return next((form for form in (name, short, f"{driver}/{short}") if form in names), name)
 
 
 def without_policies(device: Device) -> Device:
@@ -144,7 +145,7 @@ def total_refusals(
     amounts = wanted(request)
     for name in amounts:
         if name not in device.capacity:
-            yield _missing(name, device)
+            yield _missing_capacity(name, device)
     if not amounts.keys() <= device.capacity.keys():
         return
     for name, amount in consumption(request, device, fractions=fractions).items():
@@ -153,7 +154,7 @@ def total_refusals(
             continue
         asked = str(amounts.get(name, capacity.value))
         facts = {"capacity": name, "available": str(capacity.value), "requested": asked}
-        facts |= {"possible": str(_possible(capacity, consumed.get(name, 0)))}
+        facts |= {"possible": str(_largest_free(capacity, consumed.get(name, 0)))}
         if amount is None and not fractions and _fits_in_fractions(amounts.get(name), capacity):
             text = f"{name}: {asked} needs the feature gate {gates.FRACTIONS}, which is off"
             yield Reason(Code.FEATURE_GATE, text, text, facts={"gate": gates.FRACTIONS})
@@ -185,11 +186,12 @@ def _fits_in_fractions(amount: Quantity | None, capacity: Capacity) -> bool:
         return False
 
 
-def _missing(name: str, device: Device) -> Reason:
+def _missing_capacity(name: str, device: Device) -> Reason:
     """Builds the reason for a capacity that the device lacks, and suggests a similar name."""
     identifier = name.rpartition("/")[2]
     similar = [other for other in device.capacity if other.rpartition("/")[2] == identifier]
-    similar = similar or difflib.get_close_matches(name, device.capacity, 1)
+    if not similar:
+        similar = difflib.get_close_matches(name, device.capacity, 1)
     hint = f"the device has {', '.join(sorted(device.capacity)) or 'none'}"
     if similar:
         hint = f"did you mean {similar[0]}?"
@@ -207,18 +209,21 @@ def largest(capacity: Capacity) -> Quantity:
     return capacity.value if allowed is None else allowed.maximum or capacity.value
 
 
-def _possible(capacity: Capacity, consumed: int) -> Quantity:
+def _largest_free(capacity: Capacity, consumed: int) -> Quantity:
     """Returns the largest amount that the requestPolicy allows and that is still free, or 0."""
     free = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
     policy = capacity.request_policy or _NO_POLICY
     if policy.valid_values:
-        return max((v for v in policy.valid_values if not free < v), default=_NONE)
+        return max((v for v in policy.valid_values if not free < v), default=_ZERO)
     if policy.valid_range is None:
         return free
-    minimum, step = policy.valid_range.minimum or _NONE, policy.valid_range.step
+    minimum = policy.valid_range.minimum or _ZERO
+    step = policy.valid_range.step
     free = min(free, policy.valid_range.maximum or free)
-    if free < minimum or step is None:
-        return _NONE if free < minimum else free
+    if free < minimum:
+        return _ZERO
+    if step is None:
+        return free
     return of_nanos(free.nanos - (free.nanos - minimum.nanos) % step.nanos, capacity.value)
 
 
@@ -230,7 +235,8 @@ def left_refusals(
     ``consumed`` is the capacity already in use, in units of 10^-9.
     """
     for name, amount in consumption(request, device, fractions=fractions).items():
-        total, used = device.capacity[name].value, consumed.get(name, 0)
+        total = device.capacity[name].value
+        used = consumed.get(name, 0)
         if amount is None or total < amount or used + amount.nanos <= total.nanos:
             continue
         free = of_nanos(max(total.nanos - used, 0), total)
@@ -243,7 +249,7 @@ def left_refusals(
                 "capacity": name,
                 "available": str(free),
                 "requested": str(amount),
-                "possible": str(_possible(device.capacity[name], used)),
+                "possible": str(_largest_free(device.capacity[name], used)),
             },
             distance=_ratio(amount, free),
         )

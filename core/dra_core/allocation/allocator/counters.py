@@ -85,7 +85,11 @@ def incompatible(device: Device, others: Iterable[Device]) -> str | None:
         if not groups:
             continue
         device_groups = frozenset(consumed.compatibility_groups)
-        common = groups[0] and frozenset.intersection(*filter(None, groups))
-        if not (device_groups & common if groups[0] else not device_groups):
+        if groups[0]:
+            common = frozenset.intersection(*filter(None, groups))
+            is_compatible = bool(device_groups & common)
+        else:
+            is_compatible = not device_groups
+        if not is_compatible:
             return consumed.counter_set
     return None

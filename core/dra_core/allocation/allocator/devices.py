@@ -86,7 +86,7 @@ class Devices:
         if old_pool is not None:
             slices = self._slices[old_pool]
             node = slices.pop(name).spec.node_name or ""
-            self._forget(old_pool)
+            self._invalidate_pool(old_pool)
             if not slices:
                 del self._slices[old_pool]
                 self._with_counters.discard(old_pool)
@@ -98,15 +98,16 @@ class Devices:
             return
         self.add_slice(wire.read_shared_slice(item))
 
-    def add_slice(self, found: ResourceSlice) -> None:
+    def add_slice(self, resource_slice: ResourceSlice) -> None:
         """Adds a slice whose name is not known yet."""
-        name, pool = found.metadata.name, (found.spec.driver, found.spec.pool.name)
+        name = resource_slice.metadata.name
+        pool = (resource_slice.spec.driver, resource_slice.spec.pool.name)
         self._pool_of_slice[name] = pool
-        self._slices.setdefault(pool, {})[name] = PublishedSlice(found)
-        if found.spec.shared_counters:
+        self._slices.setdefault(pool, {})[name] = PublishedSlice(resource_slice)
+        if resource_slice.spec.shared_counters:
             self._with_counters.add(pool)
-        self._forget(pool)
-        self._node_pools.setdefault(found.spec.node_name or "", set()).add(pool)
+        self._invalidate_pool(pool)
+        self._node_pools.setdefault(resource_slice.spec.node_name or "", set()).add(pool)
 
     def node_selector_problem(self, published: PublishedDevice) -> str:
         """Returns a message if the device's node selector has several terms, or "".
@@ -127,14 +128,14 @@ class Devices:
         """Returns the names of the nodes that have slices."""
         return sorted(filter(None, self._node_pools))
 
-    def _forget(self, pool: PoolId) -> None:
+    def _invalidate_pool(self, pool: PoolId) -> None:
         """Drops what is cached about a pool whose slices have changed."""
         self._fields.clear()
         self._pools.pop(pool, None)
         self._views.pop(pool, None)
-        self._use_changed(pool)
+        self._invalidate_counters(pool)
 
-    def _use_changed(self, pool: PoolId) -> None:
+    def _invalidate_counters(self, pool: PoolId) -> None:
         self._counters.pop(pool, None)
 
     def rule_changed(self, kind: str, item: JSON) -> None:
@@ -168,7 +169,7 @@ class Devices:
         """
         previous = self._allocations.pop(claim, [])
         for device, amounts in previous:
-            self._use_changed(device[:2])
+            self._invalidate_counters(device[:2])
             if amounts is not None:
                 self._consumed[device].subtract(amounts)
                 self._shares[device] -= Counter({claim: 1})
@@ -179,7 +180,7 @@ class Devices:
                 if not self._in_use[device]:
                     del self._in_use[device]
         for device, amounts in current:
-            self._use_changed(device[:2])
+            self._invalidate_counters(device[:2])
             if amounts is None:
                 self._in_use.setdefault(device, []).append(claim)
             else:
@@ -298,7 +299,9 @@ class Devices:
 
     def uncertain(self) -> Iterator[str]:
         """Yields a message if pools use fields that affect allocation, but are not evaluated."""
-        if pools := sorted(p for p in self._slices if any(map(_varies, self.slices(p)))):
+        if pools := sorted(
+            p for p in self._slices if any(map(_uses_variable_counters, self.slices(p)))
+        ):
             yield (
                 f"{counted(len(pools), 'pool')}, e.g. {'/'.join(pools[0])}, "
                 f"{'has' if len(pools) == 1 else 'have'} counters with valueFrom or "
@@ -325,14 +328,14 @@ class Devices:
         """Yields each device that was removed from the pool, with the last generation it was in."""
         if len(self._slices[pool]) == len(self.pool(pool).slices):
             return
-        known = {item.id.device for item in self.pool(pool).devices}
-        for item in sorted(
-            self._slices[pool].values(), key=lambda item: -item.spec.pool.generation
+        seen_names = {entry.id.device for entry in self.pool(pool).devices}
+        for entry in sorted(
+            self._slices[pool].values(), key=lambda entry: -entry.spec.pool.generation
         ):
-            for published in item.devices:
-                if published.id.device not in known:
-                    known.add(published.id.device)
-                    yield published, item.spec.pool.generation
+            for published in entry.devices:
+                if published.id.device not in seen_names:
+                    seen_names.add(published.id.device)
+                    yield published, entry.spec.pool.generation
 
     def node_pools(self, node: JSON) -> list[NodePool]:
         """Returns the pools that the scheduler sees for the node, in the order that it tries."""
@@ -342,7 +345,8 @@ class Devices:
         for pool in {*names, *(self._with_counters if features.stable else ())}:
             slices = self._slices[pool]
             seen = tuple(name for name, item in slices.items() if item.is_seen(node, features))
-            views, key = self._views.setdefault(pool, {}), (seen, features)
+            views = self._views.setdefault(pool, {})
+            key = (seen, features)
             if key not in views:
                 views[key] = node_pool(pool, [slices[n] for n in seen], slices.values(), features)
             if view := views[key]:
@@ -360,11 +364,13 @@ class Devices:
         ]
 
 
-def _varies(item: ResourceSlice) -> bool:
+def _uses_variable_counters(resource_slice: ResourceSlice) -> bool:
     """Returns whether a counter of the slice has ``valueFrom`` or ``consumptionPolicy``."""
-    if _has_variable_counter(item.spec.shared_counters):
+    if _has_variable_counter(resource_slice.spec.shared_counters):
         return True
-    return any(_has_variable_counter(device.consumes_counters) for device in item.spec.devices)
+    return any(
+        _has_variable_counter(device.consumes_counters) for device in resource_slice.spec.devices
+    )
 
 
 @once_for_each

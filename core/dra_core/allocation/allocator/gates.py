@@ -41,13 +41,13 @@ def default_off(minor: int) -> frozenset[str]:
     return frozenset(gate for gate in DEFAULT_OFF if not Server(nearest(minor)).has(gate))
 
 
-def off_in(minor: int, given: Mapping[str, bool]) -> frozenset[str]:
+def off_in(minor: int, flags: Mapping[str, bool]) -> frozenset[str]:
     """Returns the gates that are off in a scheduler of this version with these flags."""
-    server = Server(nearest(minor), given)
-    known = {gate: server.has(gate) for gate in KNOWN}
+    server = Server(nearest(minor), flags)
+    enabled = {gate: server.has(gate) for gate in KNOWN}
     if not behaviours.TAINT_RULES_HAVE_OWN_GATE.applies_to(minor):
-        known[RULES] = True
-    return frozenset(gate for gate, on in known.items() if not on)
+        enabled[RULES] = True
+    return frozenset(gate for gate, on in enabled.items() if not on)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,8 @@ class Features:
 @functools.lru_cache(maxsize=64)
 def features(off: frozenset[str] = DEFAULT_OFF, minor: int = DEFAULT_MINOR) -> Features:
     """Returns what a scheduler of this version supports if the gates in ``off`` are disabled."""
-    binding, capacity = off.isdisjoint({BINDING, STATUS}), CAPACITY not in off
+    binding = off.isdisjoint({BINDING, STATUS})
+    capacity = CAPACITY not in off
     experimental = not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
     if behaviours.ALL_ALLOCATORS_CHECK_GATES.applies_to(minor):
         experimental = True
@@ -86,16 +87,16 @@ NO_COMPATIBILITY_GROUPS: Final = (
 )
 
 
-def refusals(device: Device, spec: SliceSpec, known: Features) -> Iterator[Reason]:
+def refusals(device: Device, spec: SliceSpec, supported: Features) -> Iterator[Reason]:
     """Yields a reason for each disabled feature gate that the device needs."""
     needed = {
         BINDING: bool(device.binding_conditions),
         STATUS: bool(device.binding_conditions),
-        NODE_OPERATIONS: bool(spec.skip_node_operations) and known.experimental,
+        NODE_OPERATIONS: bool(spec.skip_node_operations) and supported.experimental,
         PARTITIONS: bool(device.consumes_counters or spec.per_device_node_selection),
     }
     for gate, uses in needed.items():
-        if uses and gate in known.off:
+        if uses and gate in supported.off:
             text = f"needs the feature gate {gate}, which is off"
             yield Reason(Code.FEATURE_GATE, text, text, facts={"gate": gate})
 
@@ -104,17 +105,17 @@ def has_compatibility_groups(spec: SliceSpec) -> bool:
     return any(c.compatibility_groups for d in spec.devices for c in d.consumes_counters)
 
 
-def check_request(name: str, request: ExactRequest, known: Features) -> None:
+def check_request(name: str, request: ExactRequest, supported: Features) -> None:
     """Raises Aborted if the request needs a feature gate that is disabled."""
-    if not known.off:
+    if not supported.off:
         return
-    for gate, uses, what in (
+    for gate, uses, field in (
         (PRIORITIZED, bool(request.name), "subrequests"),
-        (CAPACITY, request.capacity is not None and not known.stable, "capacity requests"),
+        (CAPACITY, request.capacity is not None and not supported.stable, "capacity requests"),
         (DERIVED, bool(request.derived_attributes), "derivedAttributes"),
         (ADMIN, request.admin_access is not None, "adminAccess"),
     ):
-        if uses and gate in known.off:
+        if uses and gate in supported.off:
             raise InvalidRequest(
-                name, f"has {what}, and needs the feature gate {gate}, which is off"
+                name, f"has {field}, and needs the feature gate {gate}, which is off"
             )

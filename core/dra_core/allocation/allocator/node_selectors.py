@@ -55,7 +55,8 @@ def holds(requirement: NodeSelectorRequirement, labels: Mapping[str, str]) -> bo
         case "DoesNotExist":
             return value is None
     try:
-        number, limit = int(value or ""), int(requirement.values[0])
+        number = int(value or "")
+        limit = int(requirement.values[0])
     except (ValueError, IndexError):
         return False
     return number > limit if requirement.operator == "Gt" else number < limit

@@ -50,9 +50,9 @@ class Rule:
 
 @dataclass(slots=True, eq=False)
 class Offer:
-    """A device that a request selects. ``place`` is its position in the scheduler's order."""
+    """A device that a request selects. ``position`` is its position in the scheduler's order."""
 
-    place: int
+    position: int
     published: PublishedDevice
     shared: bool = False
     #: Raised if the search reaches the device.
@@ -68,7 +68,7 @@ class Offer:
 
 
 @dataclass(slots=True, eq=False)
-class Wish:
+class Demand:
     """A request or subrequest. ``claim`` is the position of its claim."""
 
     option: Option
@@ -101,34 +101,38 @@ class Problem:
         devices: Devices,
         known: KnownOptions | None = None,
     ) -> None:
-        self._known = {} if known is None else known
-        self._node, self._devices, self.features = node, devices, devices.features
+        self._option_cache = {} if known is None else known
+        self._node = node
+        self._devices = devices
+        self.features = devices.features
         self.pools = devices.node_pools(node)
         self.devices = [(pool, device) for pool in self.pools for device in pool.devices]
         #: What other claims have left, and the compatibility groups that their devices share.
         self.left: dict[Budget, int] = {}
         self.groups: dict[Hashable, Values] = {}
-        self.requests: list[list[Wish]] = []
+        self.requests: list[list[Demand]] = []
         for number, claim in enumerate(claims):
-            self._add(number, claim, classes)
+            self._add_claim(number, claim, classes)
 
-    def _add(self, number: int, claim: Claim, classes: Mapping[str, DeviceClass]) -> None:
+    def _add_claim(self, number: int, claim: Claim, classes: Mapping[str, DeviceClass]) -> None:
         """Adds the requests of a claim. ``number`` is its index among the pod's claims."""
-        name, device_claim, total = f"claim {claim.metadata.name}", claim.spec.devices, 0
+        name = f"claim {claim.metadata.name}"
+        device_claim = claim.spec.devices
+        total = 0
         rules = [
             (constraint, self._rule(name, constraint)) for constraint in device_claim.constraints
         ]
         for request in device_claim.requests:
             key = id(claim), id(request)
             try:
-                alternatives = self._known.get(key) or options(
+                alternatives = self._option_cache.get(key) or options(
                     claim, request, classes, self.features
                 )
             except Aborted as error:
                 raise Aborted(f"{name}: {error}") from error
-            self._known[key] = alternatives
-            self.requests.append([self._wish(number, option, rules) for option in alternatives])
-            total += min(wish.count for wish in self.requests[-1])
+            self._option_cache[key] = alternatives
+            self.requests.append([self._demand(number, option, rules) for option in alternatives])
+            total += min(demand.count for demand in self.requests[-1])
             if total > DEVICES_MAX:
                 raise Aborted(
                     f"{name}: request {request.name}: the number of devices, {total}, exceeds the "
@@ -147,9 +151,9 @@ class Problem:
             )
         return Rule(constraint.distinct_attribute, distinct=True)
 
-    def _wish(
+    def _demand(
         self, claim: int, option: Option, rules: Sequence[tuple[DeviceConstraint, Rule]]
-    ) -> Wish:
+    ) -> Demand:
         request = option.request
         applicable_rules = tuple(
             rule for constraint, rule in rules if option.is_in(constraint.requests)
@@ -157,120 +161,129 @@ class Problem:
         selectors = (*option.device_class.spec.selectors, *request.selectors)
         expressions = tuple(selector.expression or "" for selector in selectors)
         admin = bool(request.admin_access)
-        wish = Wish(
+        demand = Demand(
             option, claim, applicable_rules, request.device_count, False, admin, expressions
         )
         try:
-            wish.needs_all = option.needs_all
+            demand.needs_all = option.needs_all
         except InvalidValue as error:
-            raise wish.fails(error) from error
-        if wish.needs_all:
-            self._select_all(wish)
-        elif wish.count < 1:
-            raise wish.fails(f"count is {wish.count}, but must be greater than zero")
-        return wish
+            raise demand.fails(error) from error
+        if demand.needs_all:
+            self._select_all(demand)
+        elif demand.count < 1:
+            raise demand.fails(f"count is {demand.count}, but must be greater than zero")
+        return demand
 
-    def _select_all(self, wish: Wish) -> None:
+    def _select_all(self, demand: Demand) -> None:
         """Counts the devices for ``allocationMode: All``. Raises if a pool is not usable."""
-        place = wish.count = 0
+        position = demand.count = 0
         for pool in self.pools:
             if pool.problem:
                 state = "invalid" if pool.invalid else "being updated"
                 text = f"asks for all devices, but resource pool {pool} is currently {state}"
-                error = wish.fails(f"{text} ({pool.problem})")
+                error = demand.fails(f"{text} ({pool.problem})")
                 if behaviours.UNUSABLE_POOL_FAILS_ONLY_ITS_NODE.applies_to(self.features.minor):
                     raise AllocatorFailed(str(error))
                 raise error
             for _ in pool.devices:
-                offer = self.offer(wish, place)
+                offer = self.offer(demand, position)
                 if offer and offer.error:
                     raise offer.error
-                wish.count += offer is not None
-                place += 1
+                demand.count += offer is not None
+                position += 1
 
-    def offer(self, wish: Wish, place: int) -> Offer | None:
+    def offer(self, demand: Demand, position: int) -> Offer | None:
         """Returns the device's offer, or None if the search can skip it. The result is cached."""
-        if place not in wish.offers:
+        if position not in demand.offers:
             try:
-                offer = self._examine(wish, place)
+                offer = self._examine(demand, position)
             except (CelError, Aborted) as error:
-                published = self.devices[place][1]
+                published = self.devices[position][1]
                 kind = SelectorFailed if isinstance(error, CelError) else Aborted
-                failure = wish.fails(f"device {published.id}: {error}", kind)
-                offer = Offer(place, published, self._is_shared(published), failure)
-            wish.offers[place] = offer
-        return wish.offers[place]
+                failure = demand.fails(f"device {published.id}: {error}", kind)
+                offer = Offer(position, published, self._is_shared(published), failure)
+            demand.offers[position] = offer
+        return demand.offers[position]
 
-    def offers(self, wish: Wish) -> list[Offer]:
-        return [offer for place in range(len(self.devices)) if (offer := self.offer(wish, place))]
+    def offers(self, demand: Demand) -> list[Offer]:
+        return [
+            offer
+            for position in range(len(self.devices))
+            if (offer := self.offer(demand, position))
+        ]
 
     def _is_shared(self, published: PublishedDevice) -> bool:
         return self.features.capacity and bool(published.device.allow_multiple_allocations)
 
-    def _examine(self, wish: Wish, place: int) -> Offer | None:
+    def _examine(self, demand: Demand, position: int) -> Offer | None:
         """Builds the device's offer. Returns None if the request cannot get the device."""
-        pool, published = self.devices[place]
-        in_use = not wish.admin and self._devices.is_in_use(published.id)
-        if (in_use and not wish.needs_all) or not self._selects(wish, published):
+        pool, published = self.devices[position]
+        in_use = not demand.admin and self._devices.is_in_use(published.id)
+        if (in_use and not demand.needs_all) or not self._selects(demand, published):
             return None
-        amounts = self._amounts(wish, published)
+        amounts = self._amounts(demand, published)
         if amounts is None:
             return None
-        offer = Offer(place, published, self._is_shared(published))
-        offer.barred = in_use or self._is_barred(wish, published)
-        if wish.option.consumes and self._devices.has_former_shares(published):
+        offer = Offer(position, published, self._is_shared(published))
+        offer.barred = in_use or self._is_barred(demand, published)
+        if demand.option.consumes and self._devices.has_former_shares(published):
             offer.barred = True
-        if published.device.consumes_counters and wish.option.consumes:
+        if published.device.consumes_counters and demand.option.consumes:
             self._add_counters(offer, pool)
-        if offer.barred and not wish.needs_all:
+        if offer.barred and not demand.needs_all:
             return None
         consumed = self._devices.consumed(published)
-        if amounts and wish.option.consumes and (offer.shared or consumed):
-            offer.amounts = tuple(((place, "", name), amount) for name, amount in amounts.items())
+        if amounts and demand.option.consumes and (offer.shared or consumed):
+            offer.amounts = tuple(
+                ((position, "", name), amount) for name, amount in amounts.items()
+            )
             for name, total in published.device.capacity.items():
-                self.left[place, "", name] = total.value.nanos - consumed[name]
-        if wish.rules:
-            offer.values = tuple(self._values(wish, rule, published) for rule in wish.rules)
+                self.left[position, "", name] = total.value.nanos - consumed[name]
+        if demand.rules:
+            offer.values = tuple(
+                self._attribute_values(demand, rule, published) for rule in demand.rules
+            )
         return offer
 
-    def _selects(self, wish: Wish, published: PublishedDevice) -> bool:
+    def _selects(self, demand: Demand, published: PublishedDevice) -> bool:
         device = published.device
         if device.binding_conditions and not self.features.binding:
             return False
-        if not all(map(published.is_selected_by, wish.expressions)):
+        if not all(map(published.is_selected_by, demand.expressions)):
             return False
         return not published.slice.per_device_node_selection or is_for(device, self._node)
 
-    def _amounts(self, wish: Wish, published: PublishedDevice) -> Mapping[str, int] | None:
+    def _amounts(self, demand: Demand, published: PublishedDevice) -> Mapping[str, int] | None:
         """Returns what the request consumes of each capacity, or None if the device lacks it."""
         capacities = published.device.capacity
-        if not self.features.capacity or not (capacities or wish.option.request.capacity):
+        if not self.features.capacity or not (capacities or demand.option.request.capacity):
             return {}
         key = published.id.driver, capacities
-        if key != wish.option.last_amounts[0]:
-            request, fitting = wish.option.request_for(published), None
+        if key != demand.option.last_amounts[0]:
+            request = demand.option.request_for(published)
+            fitting = None
             if capacity.wanted(request).keys() <= capacities.keys():
-                fractions = wish.option.counts_fractions
-                device = wish.option.device_for(published)
+                fractions = demand.option.counts_fractions
+                device = demand.option.device_for(published)
                 amounts = capacity.consumption(request, device, fractions=fractions)
                 fitting = {
                     n: a.nanos for n, a in amounts.items() if a and not capacities[n].value < a
                 }
-            wish.option.last_amounts = (
-                key,
-                fitting if fitting is not None and len(fitting) == len(capacities) else None,
-            )
-        return wish.option.last_amounts[1]
+            if fitting is not None and len(fitting) != len(capacities):
+                fitting = None
+            demand.option.last_amounts = key, fitting
+        return demand.option.last_amounts[1]
 
-    def _is_barred(self, wish: Wish, published: PublishedDevice) -> bool:
+    def _is_barred(self, demand: Demand, published: PublishedDevice) -> bool:
         """Returns whether a taint or an unsupported feature rules out the device."""
-        gate, features = gates.NODE_OPERATIONS, self.features
+        gate = gates.NODE_OPERATIONS
+        features = self.features
         if published.device.consumes_counters and not features.partitions:
             return True
         needs_gate = published.slice.skip_node_operations and features.experimental
         if needs_gate and (gate in features.off or not declares(self._node, gate)):
             return True
-        return next(taints(wish.option.request, published, self._devices), None) is not None
+        return next(taints(demand.option.request, published, self._devices), None) is not None
 
     def _add_counters(self, offer: Offer, pool: NodePool) -> None:
         """Adds the counters and compatibility groups of a partitionable device to its offer."""
@@ -301,16 +314,18 @@ class Problem:
                 common = groups[0].intersection(*filter(None, groups))
                 self.groups[key] = common if groups[0] else _NO_GROUP
 
-    def _values(self, wish: Wish, rule: Rule, published: PublishedDevice) -> Values | Aborted:
+    def _attribute_values(
+        self, demand: Demand, rule: Rule, published: PublishedDevice
+    ) -> Values | Aborted:
         """Returns the device's values for a constraint, or the error to raise if it is tried."""
         try:
-            value = wish.option.derived.find(rule.attribute, published.candidate)
+            value = demand.option.derived.find(rule.attribute, published.candidate)
         except CelError as error:
-            return wish.fails(error, SelectorFailed)
+            return demand.fails(error, SelectorFailed)
         if isinstance(value, tuple | RawAttribute) and gates.LISTS in self.features.off:
             if not behaviours.LIST_CONSTRAINT_NEEDS_GATE.applies_to(self.features.minor):
                 return FIRST_ONLY
-            return wish.fails(
+            return demand.fails(
                 f"device {published.id}: a constraint on the list {rule.attribute} needs the "
                 f"feature gate {gates.LISTS}, which is off"
             )

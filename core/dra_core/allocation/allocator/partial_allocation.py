@@ -10,23 +10,23 @@ from collections.abc import Hashable
 from dra_core.allocation.allocator.offers import (
     FIRST_ONLY,
     Budget,
+    Demand,
     Offer,
     Problem,
     Rule,
     Values,
-    Wish,
 )
 from dra_core.allocation.reasons import Aborted
 
 _Undo = tuple[list[tuple[Budget, int]], list[tuple[Hashable, Values | None]]]
 
 
-class Chosen:
+class PartialAllocation:
     """A stack of chosen devices, with what they consume. A search adds and removes at its top."""
 
     def __init__(self, problem: Problem) -> None:
         self._problem = problem
-        self.choices: list[tuple[Wish, Offer]] = []
+        self.choices: list[tuple[Demand, Offer]] = []
         #: By device position: the claims for which the device is chosen.
         self.holders: dict[int, list[int]] = {}
         #: By device position: how many choices consume the device. See ``Option.consumes``.
@@ -45,50 +45,51 @@ class Chosen:
         """Returns how much of a counter or capacity remains after the choices so far."""
         return self._problem.left[budget] - self._spent.get(budget, 0)
 
-    def allows(self, wish: Wish, offer: Offer) -> bool:
+    def allows(self, demand: Demand, offer: Offer) -> bool:
         """Returns whether the device can be added. Raises Aborted where the scheduler fails."""
         self.checks += 1
-        holders = self.holders.get(offer.place)
-        is_taken = self._consumers.get(offer.place)
+        holders = self.holders.get(offer.position)
+        is_taken = self._consumers.get(offer.position)
         if (
             holders
             and not offer.shared
-            and (wish.claim in holders or (is_taken and not wish.admin))
+            and (demand.claim in holders or (is_taken and not demand.admin))
         ):
             return False
         if offer.error:
             raise offer.error
-        if offer.barred or (offer.amounts and not wish.needs_all and self._lacks(offer.amounts)):
+        if offer.barred or (offer.amounts and not demand.needs_all and self._lacks(offer.amounts)):
             return False
         consumes = (offer.counters or offer.groups) and not (is_taken and offer.shared)
         if consumes and (self._lacks(offer.counters) or self._is_incompatible(offer)):
             return False
-        for rule, values in zip(wish.rules, offer.values, strict=True):
-            if not self._holds(rule, values):
-                if wish.needs_all:
-                    raise wish.fails(
+        for rule, values in zip(demand.rules, offer.values, strict=True):
+            if not self._satisfies(rule, values):
+                if demand.needs_all:
+                    raise demand.fails(
                         f"cannot add device {offer.published.id} because a claim constraint would "
                         f"not be satisfied ({rule.attribute})"
                     )
                 return False
-        return not (wish.needs_all and self._lacks(offer.amounts))
+        return not (demand.needs_all and self._lacks(offer.amounts))
 
     def _lacks(self, amounts: tuple[tuple[Budget, int], ...]) -> bool:
         """Returns whether any of the amounts exceeds what remains of its budget."""
-        left, spent = self._problem.left, self._spent
+        left = self._problem.left
+        spent = self._spent
         return any(spent.get(budget, 0) + amount > left[budget] for budget, amount in amounts)
 
-    def _groups(self, key: Hashable) -> Values | None:
+    def _common_groups(self, key: Hashable) -> Values | None:
         """Returns the compatibility groups that all devices in use of a counter set share."""
         return self.values.get(key) or self._problem.groups.get(key)
 
     def _is_incompatible(self, offer: Offer) -> bool:
         return any(
-            (common := self._groups(key)) is not None and common.isdisjoint(groups)
+            (common := self._common_groups(key)) is not None and common.isdisjoint(groups)
             for key, groups in offer.groups
         )
 
-    def _holds(self, rule: Rule, values: Values | Aborted) -> bool:
+    def _satisfies(self, rule: Rule, values: Values | Aborted) -> bool:
         """Returns whether a device with these attribute values satisfies the constraint."""
         if isinstance(values, Aborted):
             raise values
@@ -97,57 +98,56 @@ class Chosen:
             return bool(values)
         return values is not FIRST_ONLY and chosen_values.isdisjoint(values) == rule.distinct
 
-    def add(self, wish: Wish, offer: Offer) -> None:
+    def add(self, demand: Demand, offer: Offer) -> None:
         """Chooses a device that :meth:`allows` has accepted."""
-        holders = self.holders.setdefault(offer.place, [])
+        holders = self.holders.setdefault(offer.position, [])
         spent = list(offer.amounts) if offer.shared else []
         previous_values: list[tuple[Hashable, Values | None]] = []
-        consumers = self._consumers.get(offer.place, 0)
+        consumers = self._consumers.get(offer.position, 0)
         if not (consumers and offer.shared):
             spent += offer.counters
             for key, groups in offer.groups:
                 previous_values.append((key, self.values.get(key)))
-                self.values[key] = groups & (self._groups(key) or groups)
-        for rule, values in zip(wish.rules, offer.values, strict=True):
+                self.values[key] = groups & (self._common_groups(key) or groups)
+        for rule, values in zip(demand.rules, offer.values, strict=True):
             assert not isinstance(values, Aborted)  # noqa: S101 - for the type checker
             chosen_values = self.values.get(rule)
             previous_values.append((rule, chosen_values))
-            self.values[rule] = (
-                values
-                if chosen_values is None
-                else chosen_values | values
-                if rule.distinct
-                else chosen_values & values
-            )
+            if chosen_values is None:
+                self.values[rule] = values
+            elif rule.distinct:
+                self.values[rule] = chosen_values | values
+            else:
+                self.values[rule] = chosen_values & values
         for budget, amount in spent:
             self._spent[budget] = self._spent.get(budget, 0) + amount
-        holders.append(wish.claim)
-        self._consumers[offer.place] = consumers + wish.option.consumes
-        self.counts[wish.claim] = self.counts.get(wish.claim, 0) + 1
-        self.choices.append((wish, offer))
+        holders.append(demand.claim)
+        self._consumers[offer.position] = consumers + demand.option.consumes
+        self.counts[demand.claim] = self.counts.get(demand.claim, 0) + 1
+        self.choices.append((demand, offer))
         self._undo.append((spent, previous_values))
 
     def remove_last(self) -> None:
         """Undoes the last :meth:`add`."""
-        wish, offer = self.choices.pop()
+        demand, offer = self.choices.pop()
         spent, previous_values = self._undo.pop()
         for budget, amount in spent:
             self._spent[budget] -= amount
         self.values.update(reversed(previous_values))
-        self.counts[wish.claim] -= 1
-        self._consumers[offer.place] -= wish.option.consumes
-        self.holders[offer.place].pop()
-        if not self.holders[offer.place]:
-            del self.holders[offer.place]
+        self.counts[demand.claim] -= 1
+        self._consumers[offer.position] -= demand.option.consumes
+        self.holders[offer.position].pop()
+        if not self.holders[offer.position]:
+            del self.holders[offer.position]
 
-    def use_of(self, place: int, claim: int) -> tuple[int, ...]:
+    def use_of(self, position: int, claim: int) -> tuple[int, ...]:
         """Describes a device's use, as far as it affects later requests. Empty if it is unused."""
-        holders = self.holders.get(place)
+        holders = self.holders.get(position)
         if not holders:
             return ()
-        device = self._problem.devices[place][1].device
-        consumers = self._consumers[place]
+        device = self._problem.devices[position][1].device
+        consumers = self._consumers[position]
         if device.allow_multiple_allocations and self._problem.features.capacity:
-            spent = (self._spent.get((place, "", name), 0) for name in sorted(device.capacity))
+            spent = (self._spent.get((position, "", name), 0) for name in sorted(device.capacity))
             return (consumers > 0, *spent)
         return consumers, claim in holders

@@ -83,12 +83,14 @@ def _selects_driver(expression: str, driver: DriverName) -> bool:
     return compile_selector(expression).matches(device_input(driver, Device("any")))
 
 
-def is_for(where: Device | SliceSpec, node: Mapping[str, Any]) -> bool:
+def is_for(device_or_slice: Device | SliceSpec, node: Mapping[str, Any]) -> bool:
     """Returns whether ``nodeName``, ``allNodes`` or ``nodeSelector`` selects the node."""
-    if where.node_name:
-        return bool(where.node_name == node["metadata"]["name"])
-    selector = where.node_selector
-    return bool(where.all_nodes) or (selector is not None and matches_node(selector, node))
+    if device_or_slice.node_name:
+        return bool(device_or_slice.node_name == node["metadata"]["name"])
+    selector = device_or_slice.node_selector
+    return bool(device_or_slice.all_nodes) or (
+        selector is not None and matches_node(selector, node)
+    )
 
 
 def _published(spec: SliceSpec) -> Iterator[PublishedDevice]:
@@ -109,7 +111,8 @@ class PublishedSlice:
     __slots__ = ("_devices", "has_groups", "spec", "whole")
 
     def __init__(self, whole: ResourceSlice) -> None:
-        self.whole, self.spec = whole, whole.spec
+        self.whole = whole
+        self.spec = whole.spec
         self.has_groups = gates.has_compatibility_groups(whole.spec)
         self._devices: tuple[PublishedDevice, ...] | None = None
 
@@ -185,7 +188,7 @@ class NodePool:
 def node_pool(
     pool: PoolId,
     seen: Sequence[PublishedSlice],
-    every: Collection[PublishedSlice],
+    all_slices: Collection[PublishedSlice],
     features: gates.Features,
 ) -> NodePool | None:
     """Returns the pool as the scheduler sees it for a node, whose slices are ``seen``.
@@ -197,29 +200,36 @@ def node_pool(
     if not seen:
         return None
     generation = max(item.spec.pool.generation for item in seen)
-    own = [item for item in seen if item.spec.pool.generation == generation]
-    first = own[0] if features.stable else min(own, key=lambda item: not item.spec.node_name)
-    count, known, problem = first.spec.pool.slice_count, own, ""
-    if len(own) != count:
-        if any(item.spec.pool.generation > generation for item in every):
+    node_slices = [item for item in seen if item.spec.pool.generation == generation]
+    first = (
+        node_slices[0]
+        if features.stable
+        else min(node_slices, key=lambda item: not item.spec.node_name)
+    )
+    count = first.spec.pool.slice_count
+    pool_slices = node_slices
+    problem = ""
+    if len(node_slices) != count:
+        if any(item.spec.pool.generation > generation for item in all_slices):
             return None
         ignored = gates.COMPATIBILITY in features.off
-        known = [item for item in every if item.spec.pool.generation == generation]
-        known = [item for item in known if not (ignored and item.has_groups)]
-    if len(known) != count:
-        problem = f"incomplete: {len(known)} of {count} slices"
-        if len(known) > count:
-            problem = f"has {len(known)} slices, but resourceSliceCount is {count}"
+        pool_slices = [item for item in all_slices if item.spec.pool.generation == generation]
+        pool_slices = [item for item in pool_slices if not (ignored and item.has_groups)]
+    if len(pool_slices) != count:
+        problem = f"incomplete: {len(pool_slices)} of {count} slices"
+        if len(pool_slices) > count:
+            problem = f"has {len(pool_slices)} slices, but resourceSliceCount is {count}"
         if behaviours.SKIPS_INCOMPLETE_POOLS.applies_to(features.minor):
             return NodePool(pool, problem=problem)
     if not features.stable:  # the oldest allocator takes them as they come
-        own.sort(key=lambda item: item.whole.metadata.name)
-    if invalid := _invalid(own, known, features):
+        node_slices.sort(key=lambda item: item.whole.metadata.name)
+    if invalid := _why_invalid(node_slices, pool_slices, features):
         return NodePool(pool, problem=invalid, invalid=True)
-    devices = tuple(device for item in own for device in item.devices)
+    devices = tuple(device for item in node_slices for device in item.devices)
     if features.stable:
         devices = tuple(map(_not_shared, devices))
-    slices = tuple(item.whole for item in (*own, *(item for item in known if item not in own)))
+    other_slices = [item for item in pool_slices if item not in node_slices]
+    slices = tuple(item.whole for item in (*node_slices, *other_slices))
     is_last = not features.stable and any(item.device.binding_conditions for item in devices)
     return NodePool(pool, devices, slices, problem, is_last=is_last)
 
@@ -235,25 +245,27 @@ def _not_shared(published: PublishedDevice) -> PublishedDevice:
     return PublishedDevice(published.id, device, published.slice)
 
 
-def _invalid(
-    own: Sequence[PublishedSlice], known: Sequence[PublishedSlice], features: gates.Features
+def _why_invalid(
+    node_slices: Sequence[PublishedSlice],
+    pool_slices: Sequence[PublishedSlice],
+    features: gates.Features,
 ) -> str:
     """Returns why the scheduler rejects the pool as invalid, or ""."""
-    names = [device.name for item in own for device in item.spec.devices]
+    names = [device.name for item in node_slices for device in item.spec.devices]
     if len(set(names)) < len(names):
-        twice = next(name for name in names if names.count(name) > 1)
-        return f"invalid: has several devices named {twice!r}"
+        duplicate = next(name for name in names if names.count(name) > 1)
+        return f"invalid: has several devices named {duplicate!r}"
     if not features.partitions:
         return ""
     sets: dict[str, Collection[str]] = {}
-    for counters in (counters for item in known for counters in item.spec.shared_counters):
+    for counters in (counters for item in pool_slices for counters in item.spec.shared_counters):
         if counters.name in sets:
             return f"invalid: has several counter sets named {counters.name!r}"
         sets[counters.name] = counters.counters
-    for device in (device for item in known for device in item.spec.devices):
+    for device in (device for item in pool_slices for device in item.spec.devices):
         for problem in pool_state.unknown_counters(device, sets):
             return f"invalid: device {device.name!r} {problem}"
-    if negative := _negative_counter(known, features):
+    if negative := _negative_counter(pool_slices, features):
         return f"invalid: {negative}"
     return ""
 

@@ -100,7 +100,8 @@ class Option:
 
         The last result is cached, because consecutive devices usually have the same capacity.
         """
-        device, fractions = self.device_for(published), self.counts_fractions
+        device = self.device_for(published)
+        fractions = self.counts_fractions
         key = published.id.driver, device.capacity, dict(consumed)
         if key != self._last_total[0]:
             request = self.request_for(published)
@@ -126,7 +127,7 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
     except CelError:
         if not is_taken or option.needs_all:
             raise
-        yield _in_use(published, devices, option.request)
+        yield _in_use_reason(published, devices, option.request)
         return
     if not of_class:
         yield _OTHER_CLASS
@@ -140,7 +141,7 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
         yield from option.total_refusals(published, consumed)
     is_blocked = option.consumes and devices.has_former_shares(published)
     if is_taken or is_blocked:
-        yield _in_use(published, devices, option.request)
+        yield _in_use_reason(published, devices, option.request)
     yield from taints(option.request, published, devices)
     if consumed and option.features.capacity and not is_blocked:
         for reason in capacity.left_refusals(
@@ -148,11 +149,12 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
         ):
             yield replace(reason, value=", ".join(devices.users(published.id)))
     if option.consumes and not (is_taken or is_blocked):
-        yield from _counters(published, devices)
+        yield from _counter_refusals(published, devices)
 
 
-def _in_use(published: PublishedDevice, devices: Devices, request: ExactRequest) -> Reason:
-    amounts, total = capacity.wanted(request), published.device.capacity
+def _in_use_reason(published: PublishedDevice, devices: Devices, request: ExactRequest) -> Reason:
+    amounts = capacity.wanted(request)
+    total = published.device.capacity
     wants_share = any(name in total and amounts[name] < total[name].value for name in amounts)
     text = "not shared, and in use by" if wants_share else "in use by"
     return Reason(Code.IN_USE, "in use", text, ", ".join(devices.users(published.id)))
@@ -164,16 +166,17 @@ def _selects(selectors: Iterable[DeviceSelector], published: PublishedDevice) ->
 
 def taints(request: ExactRequest, published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
     """Yields a reason for each taint of the device that the request does not tolerate."""
-    off = devices.gates_off
-    for taint, rule in () if gates.TAINTS in off else devices.taints_of(published):
-        if rule and gates.RULES in off:
+    if gates.TAINTS in devices.gates_off:
+        return
+    for taint, rule in devices.taints_of(published):
+        if rule and gates.RULES in devices.gates_off:
             continue
-        if taint.known_effect is Effect.NONE or any(
-            _tolerates(toleration, taint) for toleration in request.tolerations
-        ):
+        if taint.known_effect is Effect.NONE:
+            continue
+        if any(_tolerates(toleration, taint) for toleration in request.tolerations):
             continue
         summary = f"untolerated taint {taint.key}:{taint.effect}"
-        # A name with a slash is that of a rule which a simulation has made up.
+        # Only rules that a simulation has added have a slash in their name.
         source = f" of DeviceTaintRule {rule}" if rule and "/" not in rule else ""
         if rule.startswith(HELD_RULE_PREFIX):
             source += " (the device is attached to one node, and a pod on another has asked for it)"
@@ -189,7 +192,7 @@ def _tolerates(toleration: DeviceToleration, taint: DeviceTaint) -> bool:
     return tolerates(toleration if toleration.key else replace(toleration, key=taint.key), taint)
 
 
-def _counters(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
+def _counter_refusals(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
     """Yields the reasons why other partitions in use block the device."""
     if not published.device.consumes_counters or devices.has_shares(published):
         return  # the first share of a device consumes its counters

@@ -23,7 +23,7 @@ def allocation_of(
 
     ``chosen`` may have the devices of other claims, too. ``share_id`` returns a new UUID.
     """
-    choices = [choice for choice in chosen if choice[0].claim is claim]
+    choices = [(option, device) for option, device in chosen if option.claim is claim]
     results = tuple(_result(choice, share_id) for choice in choices)
     config = tuple(_configuration(claim, choices))
     return Allocation(DeviceAllocation(results, config), _node_selector(choices, node), now)
@@ -31,7 +31,8 @@ def allocation_of(
 
 def _result(choice: Choice, share_id: Callable[[], object]) -> AllocationResult:
     option, published = choice
-    device, features = published.device, option.features
+    device = published.device
+    features = option.features
     shared = features.capacity and device.allow_multiple_allocations and option.consumes
     return AllocationResult(
         option.name,

@@ -18,8 +18,8 @@ from typing import Final
 
 from dra_core.allocation.allocator.bounds import Need, can_fit
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
-from dra_core.allocation.allocator.offers import FIRST_ONLY, KnownOptions, Offer, Problem, Wish
-from dra_core.allocation.allocator.partial_allocation import Chosen
+from dra_core.allocation.allocator.offers import FIRST_ONLY, Demand, KnownOptions, Offer, Problem
+from dra_core.allocation.allocator.partial_allocation import PartialAllocation
 from dra_core.allocation.allocator.requests import Option, refusals
 from dra_core.allocation.allocator.symmetry import Symmetry
 from dra_core.allocation.reasons import (
@@ -53,12 +53,12 @@ class Answer:
     """
 
     problem: Problem
-    chosen: list[tuple[Wish, Offer]] | None
+    chosen: list[tuple[Demand, Offer]] | None
     hard: bool
 
     @property
     def choices(self) -> list[Choice]:
-        return [(wish.option, offer.published) for wish, offer in self.chosen or ()]
+        return [(demand.option, offer.published) for demand, offer in self.chosen or ()]
 
 
 def allocate(
@@ -106,11 +106,11 @@ def _check_node_selectors(answer: Answer, devices: Devices) -> None:
     The scheduler merges the selectors of a claim's devices, until one pins the claim to its node.
     """
     pinned = set()
-    for wish, offer in answer.chosen or ():
-        if wish.claim in pinned:
+    for demand, offer in answer.chosen or ():
+        if demand.claim in pinned:
             continue
-        if pins_to_node(wish.option, offer.published):
-            pinned.add(wish.claim)
+        if pins_to_node(demand.option, offer.published):
+            pinned.add(demand.claim)
         elif problem := devices.node_selector_problem(offer.published):
             raise Aborted(problem)
 
@@ -131,27 +131,27 @@ def search(
 
 def why_not(problem: Problem, devices: Devices) -> Unschedulable:
     """Names the first request for which the node has too few devices, with their states."""
-    empty = Chosen(problem)
-    for wishes in problem.requests:
+    empty = PartialAllocation(problem)
+    for demands in problem.requests:
         reasons: Counter[str] = Counter()
-        for wish in wishes:
-            free = sum(_is_free(wish, offer, empty) for offer in problem.offers(wish))
-            if free >= max(wish.count, 1):
+        for demand in demands:
+            free = sum(_is_free(demand, offer, empty) for offer in problem.offers(demand))
+            if free >= max(demand.count, 1):
                 break
-            reasons |= Counter(_states(wish.option, problem, devices)) + Counter(free=free)
+            reasons |= Counter(_states(demand.option, problem, devices)) + Counter(free=free)
         else:
-            needs = " or ".join(str(wish.option) for wish in wishes)
+            needs = " or ".join(str(demand.option) for demand in demands)
             pools = [f"pool {pool.id[1]} {pool.problem}" for pool in problem.pools if pool.problem]
-            claim = wishes[0].option.claim.metadata.name
+            claim = demands[0].option.claim.metadata.name
             return Unschedulable("; ".join([f"claim {claim}: request {needs}", *pools]), reasons)
     return Unschedulable(
         "no devices satisfy all requests and constraints of the pod's claims together"
     )
 
 
-def _is_free(wish: Wish, offer: Offer, empty: Chosen) -> bool:
+def _is_free(demand: Demand, offer: Offer, empty: PartialAllocation) -> bool:
     try:
-        return empty.allows(wish, offer)
+        return empty.allows(demand, offer)
     except Aborted:
         return False
 
@@ -180,11 +180,12 @@ class _Search:
     """A backtracking search in the order of kube-scheduler."""
 
     def __init__(self, problem: Problem, limit: int) -> None:
-        self._problem, self._requests = problem, problem.requests
-        self._chosen = Chosen(problem)
+        self._problem = problem
+        self._requests = problem.requests
+        self._chosen = PartialAllocation(problem)
         self._limit = limit
 
-    def run(self) -> list[tuple[Wish, Offer]] | None:
+    def run(self) -> list[tuple[Demand, Offer]] | None:
         """Returns the first combination of devices that fits, or None."""
         try:
             return self._chosen.choices if self._satisfy(0) is _End.FOUND else None
@@ -195,29 +196,33 @@ class _Search:
         """Chooses devices for the request at ``index`` and for all later requests."""
         if index == len(self._requests):
             return _End.FOUND
-        wishes, result = self._requests[index], _End.TOO_MANY
-        already_chosen = self._chosen.counts.get(wishes[0].claim, 0)
-        for wish in wishes:
-            if wish.needs_all and not wish.count:
+        demands = self._requests[index]
+        result = _End.TOO_MANY
+        already_chosen = self._chosen.counts.get(demands[0].claim, 0)
+        for demand in demands:
+            if demand.needs_all and not demand.count:
                 end = _End.NONE
-            elif already_chosen + wish.count > DEVICES_MAX:
+            elif already_chosen + demand.count > DEVICES_MAX:
                 end = _End.TOO_MANY
-            elif wish.needs_all:
-                end = self._choose_all(index, wish)
+            elif demand.needs_all:
+                end = self._choose_all(index, demand)
             else:
-                end = self._choose(index, wish, 0, wish.count, frozenset())
+                end = self._choose(index, demand, 0, demand.count, frozenset())
             if end is _End.FOUND:
                 return end
-            result = result if end is _End.TOO_MANY else end
+            if end is not _End.TOO_MANY:
+                result = end
         return result if already_chosen else _End.NONE
 
-    def _choose_all(self, index: int, wish: Wish) -> _End:
+    def _choose_all(self, index: int, demand: Demand) -> _End:
         """Adds all devices for ``allocationMode: All``, and continues with the next request."""
-        chosen, initial_count, end = self._chosen, len(self._chosen.choices), _End.NONE
-        for offer in self._problem.offers(wish):
-            if not chosen.allows(wish, offer):
+        chosen = self._chosen
+        initial_count = len(self._chosen.choices)
+        end = _End.NONE
+        for offer in self._problem.offers(demand):
+            if not chosen.allows(demand, offer):
                 break
-            chosen.add(wish, offer)
+            chosen.add(demand, offer)
         else:
             end = self._satisfy(index + 1)
         while end is not _End.FOUND and len(chosen.choices) > initial_count:
@@ -225,27 +230,28 @@ class _Search:
         return end
 
     def _choose(
-        self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
+        self, index: int, demand: Demand, start: int, missing: int, failed: frozenset[Hashable]
     ) -> _End:
         """Adds ``missing`` more devices for a request, and continues with the next request.
 
         It tries the devices from position ``start`` on, except those whose kind is in ``failed``.
         """
-        chosen, problem = self._chosen, self._problem
+        chosen = self._chosen
+        problem = self._problem
         if chosen.checks > self._limit:
             raise SearchStopped(f"{TIMED_OUT}: no combination found in {self._limit} attempts")
-        if self._is_hopeless(index, wish, start, missing, failed):
+        if self._is_hopeless(index, demand, start, missing, failed):
             return _End.NONE
-        for place in range(start, len(problem.devices)):
-            offer = problem.offer(wish, place)
-            if offer is None or not chosen.allows(wish, offer):
+        for position in range(start, len(problem.devices)):
+            offer = problem.offer(demand, position)
+            if offer is None or not chosen.allows(demand, offer):
                 continue
-            kind = self._kind(wish, place)
+            kind = self._kind(demand, position)
             if kind in failed:
                 continue
-            chosen.add(wish, offer)
+            chosen.add(demand, offer)
             if missing > 1:
-                end = self._choose(index, wish, place + 1, missing - 1, failed)
+                end = self._choose(index, demand, position + 1, missing - 1, failed)
             else:
                 end = self._satisfy(index + 1)
             if end is _End.FOUND:
@@ -256,12 +262,12 @@ class _Search:
             failed |= {kind}
         return _End.NONE
 
-    def _kind(self, _wish: Wish, place: int) -> Hashable:
+    def _kind(self, _demand: Demand, position: int) -> Hashable:
         """Returns a key that is equal for interchangeable devices. The plain search has none."""
-        return place
+        return position
 
     def _is_hopeless(
-        self, _index: int, _wish: Wish, _start: int, _missing: int, _failed: frozenset[Hashable]
+        self, _index: int, _demand: Demand, _start: int, _missing: int, _failed: frozenset[Hashable]
     ) -> bool:
         return False
 
@@ -271,75 +277,71 @@ class _PrunedSearch(_Search):
 
     def __init__(self, problem: Problem, limit: int) -> None:
         super().__init__(problem, limit)
-        wishes = [wish for wishes in self._requests for wish in wishes]
-        self._offers = {wish: problem.offers(wish) for wish in wishes}
-        self._ordered = any(map(self._depends_on_order, wishes))
+        demands = [demand for demands in self._requests for demand in demands]
+        self._offers = {demand: problem.offers(demand) for demand in demands}
+        self._ordered = any(map(self._depends_on_order, demands))
         self._symmetry = Symmetry(problem, ordered=self._ordered)
         #: By request: the constraints of its claim that apply to it or to a later one.
-        self._rules = [
-            list(
-                {
-                    r: 0
-                    for later in self._requests[n:]
-                    for w in later
-                    if w.claim == alternatives[0].claim
-                    for r in w.rules
-                }
-            )
-            for n, alternatives in enumerate(self._requests)
-        ]
+        self._rules = []
+        for number, alternatives in enumerate(self._requests):
+            remaining = (demand for later in self._requests[number:] for demand in later)
+            same_claim = (demand for demand in remaining if demand.claim == alternatives[0].claim)
+            rules = (rule for demand in same_claim for rule in demand.rules)
+            self._rules.append(list(dict.fromkeys(rules)))
         self._dead_ends: dict[Hashable, _End] = {}
         # An error ends the search where it is met, so nothing is concluded from such requests.
-        self._may_fail = [any(map(self._can_fail, wishes)) for wishes in self._requests]
+        self._may_fail = [any(map(self._can_fail, demands)) for demands in self._requests]
         if any(self._may_fail):
             most_devices: Counter[int] = Counter()
             for number, alternatives in enumerate(self._requests):
-                most_devices[alternatives[0].claim] += max(wish.count for wish in alternatives)
+                most_devices[alternatives[0].claim] += max(demand.count for demand in alternatives)
                 self._may_fail[number] |= most_devices[alternatives[0].claim] > DEVICES_MAX
 
-    def _depends_on_order(self, wish: Wish) -> bool:
+    def _depends_on_order(self, demand: Demand) -> bool:
         """Returns whether the order in which devices are chosen can change the result."""
-        return (wish.needs_all and bool(wish.rules)) or any(
+        return (demand.needs_all and bool(demand.rules)) or any(
             FIRST_ONLY in offer.values or any(amount < 0 for _, amount in offer.counters)
-            for offer in self._offers[wish]
+            for offer in self._offers[demand]
         )
 
-    def _can_fail(self, wish: Wish) -> bool:
+    def _can_fail(self, demand: Demand) -> bool:
         """Returns whether the request can raise an error, or depends on the order of devices."""
-        return self._depends_on_order(wish) or any(
+        return self._depends_on_order(demand) or any(
             offer.error or any(isinstance(value, Aborted) for value in offer.values)
-            for offer in self._offers[wish]
+            for offer in self._offers[demand]
         )
 
-    def _kind(self, wish: Wish, place: int) -> Hashable:
-        return self._symmetry.kinds[place], self._chosen.use_of(place, wish.claim)
+    def _kind(self, demand: Demand, position: int) -> Hashable:
+        return self._symmetry.kinds[position], self._chosen.use_of(position, demand.claim)
 
     def _choose(
-        self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
+        self, index: int, demand: Demand, start: int, missing: int, failed: frozenset[Hashable]
     ) -> _End:
         # The key usually omits `start`: choices with earlier devices have already failed.
         self._chosen.checks += len(self._chosen.holders)
-        state = self._symmetry.state(self._chosen, wish, self._rules[index])
-        key = wish, missing, state, start if self._ordered else 0
+        state = self._symmetry.state(self._chosen, demand, self._rules[index])
+        key = demand, missing, state, start if self._ordered else 0
         if key not in self._dead_ends:
-            self._dead_ends[key] = super()._choose(index, wish, start, missing, failed)
+            self._dead_ends[key] = super()._choose(index, demand, start, missing, failed)
         return self._dead_ends[key]
 
     def _is_hopeless(
-        self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
+        self, index: int, demand: Demand, start: int, missing: int, failed: frozenset[Hashable]
     ) -> bool:
         """Returns whether counting proves that the remaining requests cannot be satisfied."""
         if self._may_fail[index]:
             return False
-        candidates = [offer for offer in self._usable(wish) if offer.place >= start]
-        candidates = [offer for offer in candidates if self._kind(wish, offer.place) not in failed]
-        needs = [[Need(wish, missing, candidates)]]
+        candidates = [offer for offer in self._usable(demand) if offer.position >= start]
+        candidates = [
+            offer for offer in candidates if self._kind(demand, offer.position) not in failed
+        ]
+        needs = [[Need(demand, missing, candidates)]]
         for number in range(index + 1, len(self._requests)):
             if self._may_fail[number]:
                 break
-            wishes = self._requests[number]
-            needs.append([Need(w, max(w.count, 1), self._usable(w)) for w in wishes])
+            demands = self._requests[number]
+            needs.append([Need(w, max(w.count, 1), self._usable(w)) for w in demands])
         return not can_fit(needs, self._chosen)
 
-    def _usable(self, wish: Wish) -> list[Offer]:
-        return [offer for offer in self._offers[wish] if self._chosen.allows(wish, offer)]
+    def _usable(self, demand: Demand) -> list[Offer]:
+        return [offer for offer in self._offers[demand] if self._chosen.allows(demand, offer)]

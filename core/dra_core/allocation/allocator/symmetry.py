@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 
-from dra_core.allocation.allocator.offers import Offer, Problem, Rule, Wish
-from dra_core.allocation.allocator.partial_allocation import Chosen
+from dra_core.allocation.allocator.offers import Demand, Offer, Problem, Rule
+from dra_core.allocation.allocator.partial_allocation import PartialAllocation
 from dra_core.allocation.reasons import Aborted
 
 
@@ -27,20 +27,22 @@ class Symmetry:
 
     def __init__(self, problem: Problem, *, ordered: bool) -> None:
         self._problem = problem
-        self._wishes = [wish for wishes in problem.requests for wish in wishes]
-        links = [list(dict.fromkeys(self._links(place))) for place in range(len(problem.devices))]
+        self._demands = [demand for demands in problem.requests for demand in demands]
+        links = [
+            list(dict.fromkeys(self._links(position))) for position in range(len(problem.devices))
+        ]
         self._islands = _islands(links)
         #: The island of each link, and its number there.
-        self._names: dict[Hashable, tuple[int, int]] = {}
+        self._link_ids: dict[Hashable, tuple[int, int]] = {}
         sizes: Counter[int] = Counter()
         for island, device_links in zip(self._islands, links, strict=True):
-            for link in (link for link in device_links if link not in self._names):
-                self._names[link] = island, sizes[island]
+            for link in (link for link in device_links if link not in self._link_ids):
+                self._link_ids[link] = island, sizes[island]
                 sizes[island] += 1
         numbers: dict[Hashable, int] = {}
         self._traits = [
-            numbers.setdefault(place if ordered else self._describe(place), len(numbers))
-            for place in range(len(links))
+            numbers.setdefault(position if ordered else self._describe(position), len(numbers))
+            for position in range(len(links))
         ]
         members: dict[int, Counter[int]] = defaultdict(Counter)
         for island, traits in zip(self._islands, self._traits, strict=True):
@@ -55,68 +57,82 @@ class Symmetry:
             for island, device_links, traits in zip(self._islands, links, self._traits, strict=True)
         ]
 
-    def _links(self, place: int) -> Iterator[Hashable]:
+    def _links(self, position: int) -> Iterator[Hashable]:
         """Yields the counter sets and constraint values that link a device to others."""
-        for wish in self._wishes:
-            if offer := wish.offers[place]:
+        for demand in self._demands:
+            if offer := demand.offers[position]:
                 yield from (budget[:2] for budget, _ in offer.counters)
                 yield from (key for key, _ in offer.groups)
-                for rule, values in zip(wish.rules, offer.values, strict=False):
+                for rule, values in zip(demand.rules, offer.values, strict=False):
                     sorted_values = () if isinstance(values, Aborted) else sorted(values, key=repr)
                     yield from ((rule.attribute, value) for value in sorted_values)
 
-    def _describe(self, place: int) -> Hashable:
+    def _describe(self, position: int) -> Hashable:
         """Returns a device's traits. Links appear as their numbers within the island."""
-        offers = ((wish, wish.offers[place]) for wish in self._wishes)
-        return tuple(offer and self._describe_offer(wish, offer) for wish, offer in offers)
+        offers = ((demand, demand.offers[position]) for demand in self._demands)
+        return tuple(offer and self._describe_offer(demand, offer) for demand, offer in offers)
 
-    def _describe_offer(self, wish: Wish, offer: Offer) -> Hashable:
-        names, left, groups = self._names, self._problem.left, self._problem.groups
-        return (
-            (offer.shared, offer.error, offer.barred),
-            tuple(
-                values
-                if isinstance(values, Aborted)
-                else frozenset(names[rule.attribute, value][1] for value in values)
-                for rule, values in zip(wish.rules, offer.values, strict=False)
-            ),
-            frozenset((names[b[:2]][1], b[2], amount, left[b]) for b, amount in offer.counters),
-            frozenset((names[key][1], own, groups.get(key)) for key, own in offer.groups),
-            frozenset((budget[2], amount, left[budget]) for budget, amount in offer.amounts),
+    def _describe_offer(self, demand: Demand, offer: Offer) -> Hashable:
+        def number_of(link: Hashable) -> int:
+            return self._link_ids[link][1]
+
+        constraints: list[Hashable] = []
+        for rule, values in zip(demand.rules, offer.values, strict=False):
+            if isinstance(values, Aborted):
+                constraints.append(values)
+            else:
+                constraints.append(frozenset(number_of((rule.attribute, v)) for v in values))
+        left = self._problem.left
+        counters = frozenset(
+            (number_of((pool, counter_set)), name, amount, left[pool, counter_set, name])
+            for (pool, counter_set, name), amount in offer.counters
         )
+        groups = frozenset(
+            (number_of(key), device_groups, self._problem.groups.get(key))
+            for key, device_groups in offer.groups
+        )
+        capacities = frozenset(
+            (budget[2], amount, left[budget]) for budget, amount in offer.amounts
+        )
+        flags = offer.shared, offer.error, offer.barred
+        return flags, tuple(constraints), counters, groups, capacities
 
-    def state(self, chosen: Chosen, wish: Wish, rules: Sequence[Rule]) -> Hashable:
+    def state(self, chosen: PartialAllocation, demand: Demand, rules: Sequence[Rule]) -> Hashable:
         """Returns a key that is equal for choices after which the remaining search is the same.
 
         ``rules`` are the constraints that still apply to a request.
         """
         islands: dict[int, Counter[Hashable]] = defaultdict(Counter)
         shared_positions = {
-            offer.place for user, offer in chosen.choices if user is wish and offer.shared
+            offer.position for user, offer in chosen.choices if user is demand and offer.shared
         }
-        for place in chosen.holders:
-            use = self._traits[place], chosen.use_of(place, wish.claim), place in shared_positions
-            islands[self._islands[place]][use] += 1
+        for position in chosen.holders:
+            use = (
+                self._traits[position],
+                chosen.use_of(position, demand.claim),
+                position in shared_positions,
+            )
+            islands[self._islands[position]][use] += 1
         for number, rule in enumerate(rules):
             for value in chosen.values.get(rule) or ():
-                island, name = self._names[rule.attribute, value]
+                island, name = self._link_ids[rule.attribute, value]
                 islands[island][number, name] += 1
         shapes = ((self._shapes[island], frozenset(use.items())) for island, use in islands.items())
-        return chosen.counts.get(wish.claim, 0), frozenset(Counter(shapes).items())
+        return chosen.counts.get(demand.claim, 0), frozenset(Counter(shapes).items())
 
 
 def _islands(links: Sequence[Sequence[Hashable]]) -> list[int]:
     """Returns each device's island, as the position of one member. This is a union-find."""
     parents = list(range(len(links)))
 
-    def root(place: int) -> int:
-        while parents[place] != place:
-            parents[place] = parents[parents[place]]
-            place = parents[place]
-        return place
+    def root(position: int) -> int:
+        while parents[position] != position:
+            parents[position] = parents[parents[position]]
+            position = parents[position]
+        return position
 
     first_with_link: dict[Hashable, int] = {}
-    for place, device_links in enumerate(links):
+    for position, device_links in enumerate(links):
         for link in device_links:
-            parents[root(place)] = root(first_with_link.setdefault(link, place))
+            parents[root(position)] = root(first_with_link.setdefault(link, position))
     return list(map(root, range(len(links))))

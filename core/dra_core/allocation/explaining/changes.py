@@ -16,7 +16,7 @@ from dra_core.model.taints import DeviceToleration, Effect
 from dra_core.quantity import Quantity
 
 #: How many values of the devices are tried in place of the one in a selector.
-_VALUES: Final = 8
+_VALUES_TRIED: Final = 8
 _FAULT: Final = re.compile(
     r"health|(?<!de)fault|fail|error|broken|degraded|removed|deleted|disrupt|unavailable|unreachable"
     r"|not-?ready|maintenance|drain|repair|cordon|overheat|(?<![a-z])(xid|ecc|lost)",
@@ -35,7 +35,7 @@ def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
     if codes.count(Code.SELECTOR) > 1 or any(code not in _CHANGES for code in codes):
         return
     by_text: dict[str, Change] = {}
-    for reasons in sorted(variants, key=lambda item: max(r.distance for r in item))[:_VALUES]:
+    for reasons in sorted(variants, key=lambda item: max(r.distance for r in item))[:_VALUES_TRIED]:
         alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
         for combination in itertools.product(*alternatives):
             if _is_other_kind(codes, combination):
@@ -43,7 +43,7 @@ def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
             text = " and ".join(item.text for item in combination)
             removes = any(item.removes for item in combination)
             ambiguous = any(item.ambiguous for item in combination)
-            by_text.setdefault(text, Change(text, _all(combination), removes, ambiguous))
+            by_text.setdefault(text, Change(text, _apply_all(combination), removes, ambiguous))
     yield from sorted(by_text.values(), key=lambda change: change.removes)
 
 
@@ -53,7 +53,7 @@ def _is_other_kind(codes: Sequence[Code], combination: Sequence[Change]) -> bool
     return Code.SELECTOR in codes and Code.CAPACITY_MISSING in removed
 
 
-def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:
+def _apply_all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:
     """Returns a function that applies all the changes in turn."""
 
     def apply(request: ExactRequest) -> ExactRequest:
@@ -64,16 +64,18 @@ def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest
     return apply
 
 
-def _amount(reason: Reason) -> Iterator[Change]:
+def _lower_amount(reason: Reason) -> Iterator[Change]:
     """Suggests the largest amount of the capacity that the request could get."""
-    name, possible = reason.facts["capacity"], Quantity.parse(reason.facts["possible"])
+    name = reason.facts["capacity"]
+    possible = Quantity.parse(reason.facts["possible"])
     if possible.sign() > 0:
         yield Change(f"with {name}: {possible}", lambda r: _with_amount(r, name, possible))
 
 
 def _capacity_name(reason: Reason) -> Iterator[Change]:
     """Suggests correcting the name of a capacity that the device lacks, or dropping it."""
-    name, similar = reason.facts["capacity"], reason.facts.get("similar")
+    name = reason.facts["capacity"]
+    similar = reason.facts.get("similar")
     if similar:
         yield Change(
             f"with {similar} instead of {name}",
@@ -92,7 +94,8 @@ def _with_amount(request: ExactRequest, name: str, amount: Quantity | None) -> E
 
 def _toleration(reason: Reason) -> Iterator[Change]:
     """Suggests tolerating a taint, unless it evicts pods or marks a fault."""
-    key, effect = reason.facts["key"], reason.facts["effect"]
+    key = reason.facts["key"]
+    effect = reason.facts["effect"]
     if effect == Effect.NO_EXECUTE.value or marks_fault(key, reason.facts["value"]):
         return
     added = DeviceToleration(key=key, operator="Exists", effect=effect)
@@ -106,9 +109,9 @@ def marks_fault(key: str, value: str) -> bool:
 
 
 _CHANGES: Final[dict[Code, Callable[[Reason], Iterator[Change]]]] = {
-    Code.CAPACITY_TOTAL: _amount,
-    Code.CAPACITY_POLICY: _amount,
-    Code.CAPACITY_LEFT: _amount,
+    Code.CAPACITY_TOTAL: _lower_amount,
+    Code.CAPACITY_POLICY: _lower_amount,
+    Code.CAPACITY_LEFT: _lower_amount,
     Code.CAPACITY_MISSING: _capacity_name,
     Code.SELECTOR: selector_changes.for_false_operand,
     Code.SELECTOR_ERROR: selector_changes.for_error,

@@ -54,48 +54,52 @@ def explain_together(result: Result, trials: Trials) -> Finding:
             "each request fits alone, but the search for a node with devices for all requests "
             f'reached its limit; kube-scheduler is likely to report "{TIMED_OUT}"',
         )
-    places = trials.places
+    context = trials.context
     devices = {
-        option: grouped(option, places)
+        option: grouped(option, context)
         for claim in trials.claims
         for request in claim.spec.devices.requests
-        for option in options(claim, request, places.classes, places.devices.features)
+        for option in options(claim, request, context.classes, context.devices.features)
     }
     fitting: _Fitting = {option: candidates for option, (candidates, _) in devices.items()}
     taken: _Fitting = {
         option: [device for g in groups if g.codes <= shortages.TAKEN for device in g.devices]
         for option, (_, groups) in devices.items()
     }
-    details = [f for claim in trials.claims for f in _constraints(claim, fitting, taken, trials)]
+    details = [
+        f for claim in trials.claims for f in _blocking_constraints(claim, fitting, taken, trials)
+    ]
     summary = details[0].summary if details and not result.failure else ""
-    code, text = Code.COMBINATION, "devices match, but no node has enough devices that satisfy"
-    text += " the constraints"
+    code = Code.COMBINATION
+    text = "devices match, but no node has enough devices that satisfy the constraints"
     if isinstance(result.failure, SelectorFailed):
-        code, text = (
-            Code.SELECTOR_ERROR,
-            f"a CEL evaluation error aborts the allocation: {result.error}",
-        )
+        code = Code.SELECTOR_ERROR
+        text = f"a CEL evaluation error aborts the allocation: {result.error}"
     elif result.failure:
         code = Code.ALLOCATOR_ERROR
         text = f"an error ends the scheduler's attempt for all nodes: {result.error}"
     elif not details:
         text = "each request fits alone, but no node has enough devices for all of them together"
-        text += _supply(fitting, trials)
+        text += _describe_shortage(fitting, trials)
     if not details:
         details += remedies([], trials)
     return Finding(code, text, details=tuple(details), summary=summary)
 
 
-def _supply(fitting: _Fitting, trials: Trials) -> str:
+def _describe_shortage(fitting: _Fitting, trials: Trials) -> str:
     """Returns the end of a message on what the requests lack: a common node, or enough devices."""
-    certain = {option: found for option, found in fitting.items() if "/" not in option.name}
+    exact_requests = {
+        option: devices for option, devices in fitting.items() if "/" not in option.name
+    }
     nodes = {
-        option: Counter(n["metadata"]["name"] for item in found for n in trials.places.of(item))
-        for option, found in certain.items()
+        option: Counter(
+            n["metadata"]["name"] for item in devices for n in trials.context.nodes_for(item)
+        )
+        for option, devices in exact_requests.items()
     }
     enough = {
-        option: [name for name, count in found.items() if count >= option.request.device_count]
-        for option, found in nodes.items()
+        option: [name for name, count in devices.items() if count >= option.request.device_count]
+        for option, devices in nodes.items()
     }
     if len(enough) < 2:
         return ""
@@ -103,38 +107,45 @@ def _supply(fitting: _Fitting, trials: Trials) -> str:
     if not common:
         shown = {listed(names): option for option, names in enough.items()}
         return ": " + "; ".join(f"request {o.name} fits on {names}" for names, o in shown.items())
-    for option, found in certain.items():
-        own = set(found)
-        rivals = [o for o in certain if own.issuperset(certain[o]) and not o.request.admin_access]
-        needed = sum(o.request.device_count for o in rivals)
+    for option, devices in exact_requests.items():
+        device_set = set(devices)
+        competing = [
+            o
+            for o in exact_requests
+            if device_set.issuperset(exact_requests[o]) and not o.request.admin_access
+        ]
+        needed = sum(o.request.device_count for o in competing)
         most = max(nodes[option][name] for name in common)
-        if most < needed and not any(item.device.allow_multiple_allocations for item in found):
-            free = f"{len(found)} are free, but no node has {needed}"
-            free = free if len(found) >= needed else f"at most {most} are free on one node"
-            return f": requests {listed(o.name for o in rivals)} need {needed} devices; {free}"
+        if most < needed and not any(item.device.allow_multiple_allocations for item in devices):
+            free = f"{len(devices)} are free, but no node has {needed}"
+            if len(devices) < needed:
+                free = f"at most {most} are free on one node"
+            return f": requests {listed(o.name for o in competing)} need {needed} devices; {free}"
     return ""
 
 
 def remedies(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     """Suggests the edits in ``base``, or these and one more, if the pod then fits."""
-    if base and (suggestion := trials.tried(base)):
-        return suggestion
-    if suggestion := _fewer(base, trials):
+    if base:
+        suggestion = trials.tried(base)
+        if suggestion:
+            return suggestion
+    if suggestion := _suggest_lower_count(base, trials):
         return suggestion
     others = (
         [edit]
         for claim in trials.claims
-        for edit in (*_without_twin(claim, trials), *_without_constraints(claim))
+        for edit in (*_without_duplicate_request(claim, trials), *_without_constraints(claim))
     )
-    refused = itertools.islice(trials.places.refused, _POD_NODES)
-    of_pod = (pod_changes.for_node(trials.places, name) for name in refused)
+    refused = itertools.islice(trials.context.refused, _POD_NODES)
+    of_pod = (pod_changes.for_node(trials.context, name) for name in refused)
     for edits in filter(None, itertools.chain(others, of_pod)):
         if suggestion := trials.tried([*base, *edits]):
             return suggestion
     return ()
 
 
-def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
+def _suggest_lower_count(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     """Suggests a lower count for one request or extended resource, trying large requests first."""
     wanted = [
         (
@@ -155,9 +166,9 @@ def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
             if len(wanted) > 1 and not others:
                 best_edit = replace(best_edit, text=f"{best_edit.text} in request {request.name}")
             return (trials.finding([*others, best_edit]),)
-    for resource in trials.places.backed if trials.places.pod else ():
+    for resource in trials.context.backed if trials.context.pod else ():
         amounts = (
-            container_requests(c).get(resource) for c in containers_of(trials.places.pod or {})
+            container_requests(c).get(resource) for c in containers_of(trials.context.pod or {})
         )
         most = min(max(amount.value() for amount in amounts if amount) - 1, DEVICES_MAX)
         if fitting := trials.largest(functools.partial(pod_changes.at_most, resource), most, base):
@@ -165,7 +176,7 @@ def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     return ()
 
 
-def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
+def _without_duplicate_request(claim: Claim, trials: Trials) -> Iterator[Edit]:
     """Yields an edit that drops the last request, if the claim has an equal one.
 
     Requests that share a constraint with it are dropped too, such as the NIC of a GPU.
@@ -175,7 +186,7 @@ def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
     names.update(*(c.requests for c in devices.constraints if not names.isdisjoint(c.requests)))
     kept = tuple(request for request in devices.requests if request.name not in names)
     shapes = [replace(request, name="") for request in kept]
-    pod = trials.places.pod
+    pod = trials.context.pod
     uses = (
         [(c.get("resources") or {}).get("claims") or [] for c in containers_of(pod)] if pod else []
     )
@@ -208,7 +219,7 @@ def _attribute(constraint: DeviceConstraint) -> str:
     return constraint.match_attribute or constraint.distinct_attribute or ""
 
 
-def _alike(claim: Claim) -> list[list[DeviceConstraint]]:
+def _constraint_groups(claim: Claim) -> list[list[DeviceConstraint]]:
     """Groups the claim's constraints by kind and attribute."""
     groups: dict[object, list[DeviceConstraint]] = {}
     for constraint in claim.spec.devices.constraints:
@@ -218,19 +229,20 @@ def _alike(claim: Claim) -> list[list[DeviceConstraint]]:
     return list(groups.values())
 
 
-def _replaced(text: str, claim: Claim, old: Sequence[DeviceConstraint], name: str = "") -> Edit:
+def _constraint_edit(
+    text: str, claim: Claim, old: Sequence[DeviceConstraint], name: str = ""
+) -> Edit:
     """Returns an edit that gives the constraints the attribute ``name``, or else removes them."""
 
     def apply(devices: DeviceClaim) -> DeviceClaim:
-        changed = (
-            c
-            if c not in old
-            else replace(c, match_attribute=name)
-            if c.match_attribute
-            else replace(c, distinct_attribute=name)
-            for c in devices.constraints
-            if name or c not in old
-        )
+        changed = []
+        for constraint in devices.constraints:
+            if constraint not in old:
+                changed.append(constraint)
+            elif name and constraint.match_attribute:
+                changed.append(replace(constraint, match_attribute=name))
+            elif name:
+                changed.append(replace(constraint, distinct_attribute=name))
         return replace(devices, constraints=tuple(changed))
 
     return Edit(text, f"claim {claim.metadata.name}", claim, apply)
@@ -238,41 +250,44 @@ def _replaced(text: str, claim: Claim, old: Sequence[DeviceConstraint], name: st
 
 def _without_constraints(claim: Claim) -> Iterator[Edit]:
     """Yields an edit that removes each group of constraints, and then one that removes all."""
-    groups = _alike(claim)
+    groups = _constraint_groups(claim)
     for group in groups:
-        yield _replaced(f"without the constraint on {_attribute(group[0])}", claim, group)
+        yield _constraint_edit(f"without the constraint on {_attribute(group[0])}", claim, group)
     if len(groups) > 1:
-        yield _replaced("without constraints", claim, claim.spec.devices.constraints)
+        yield _constraint_edit("without constraints", claim, claim.spec.devices.constraints)
 
 
-def _constraints(
+def _blocking_constraints(
     claim: Claim, fitting: _Fitting, taken: _Fitting, trials: Trials
 ) -> Iterator[Finding]:
     """Yields a finding for each constraint whose removal makes the pod fit."""
-    for alike in _alike(claim):
-        text = "without this constraint" if len(alike) == 1 else "without these constraints"
-        removal = _replaced(text, claim, alike)
+    for group in _constraint_groups(claim):
+        text = "without this constraint" if len(group) == 1 else "without these constraints"
+        removal = _constraint_edit(text, claim, group)
         if not trials.fits([removal]):
             continue
-        attribute = _attribute(alike[0])
+        attribute = _attribute(group[0])
         concerned = {
-            option: found
-            for option, found in fitting.items()
-            if option.claim is claim and any(option.is_in(item.requests) for item in alike)
+            option: devices
+            for option, devices in fitting.items()
+            if option.claim is claim and any(option.is_in(item.requests) for item in group)
         }
         changes: tuple[Finding, ...] = ()
-        if similar := _similar(attribute, concerned):
+        if similar := _similar_attribute(attribute, concerned):
             text = f"with {similar} instead of {attribute}"
-            changes = trials.tried([_replaced(text, claim, alike, similar)])
-        twins = (found for edit in _without_twin(claim, trials) for found in trials.tried([edit]))
-        smaller = () if changes else _fewer([], trials) or tuple(twins)
-        changes = changes or (*smaller, trials.finding([removal]))
-        holders = tuple(_holders(alike[0], concerned, taken, trials))
-        found = _constraint(alike, concerned, trials, (*holders, *changes))
+            changes = trials.tried([_constraint_edit(text, claim, group, similar)])
+        if not changes:
+            smaller = _suggest_lower_count([], trials)
+            if not smaller:
+                for edit in _without_duplicate_request(claim, trials):
+                    smaller += trials.tried([edit])
+            changes = (*smaller, trials.finding([removal]))
+        holders = tuple(_holders(group[0], concerned, taken, trials))
+        finding = _constraint_finding(group, concerned, trials, (*holders, *changes))
         if holders:
             summary = f"the devices that have the same {attribute} are in use"
-            found = replace(found, summary=summary)
-        yield found
+            finding = replace(finding, summary=summary)
+        yield finding
 
 
 def _by_value(
@@ -282,17 +297,17 @@ def _by_value(
     nodes: dict[str, dict[object, _Fitting]] = {}
     for option, devices in fitting.items():
         for device in devices:
-            for node in itertools.islice(trials.places.of(device), _POD_NODES):
+            for node in itertools.islice(trials.context.nodes_for(device), _POD_NODES):
                 for value in items(_value(attribute, option, device), option.features.minor):
                     by_value = nodes.setdefault(node["metadata"]["name"], {})
                     by_value.setdefault(value, {}).setdefault(option, []).append(device)
     return nodes
 
 
-def _room(found: _Fitting, wanted: Collection[Option]) -> int:
+def _times_covered(devices: _Fitting, wanted: Collection[Option]) -> int:
     """Returns how many times the number of devices would cover all these requests."""
-    each = min(len(found.get(o, ())) // o.request.device_count for o in wanted)
-    return min(each, len(set().union(*found.values())) // _needed(wanted))
+    each = min(len(devices.get(o, ())) // o.request.device_count for o in wanted)
+    return min(each, len(set().union(*devices.values())) // _needed(wanted))
 
 
 def _needed(wanted: Iterable[Option]) -> int:
@@ -303,27 +318,35 @@ def _holders(
     constraint: DeviceConstraint, fitting: _Fitting, taken: _Fitting, trials: Trials
 ) -> Iterator[Finding]:
     """Names the users of the devices that would satisfy a ``matchAttribute`` if they were free."""
-    both = {o: found + taken[o] for o, found in fitting.items() if o.is_in(constraint.requests)}
-    if not constraint.match_attribute or not both or any("/" in option.name for option in both):
+    free_or_taken = {
+        o: found + taken[o] for o, found in fitting.items() if o.is_in(constraint.requests)
+    }
+    if (
+        not constraint.match_attribute
+        or not free_or_taken
+        or any("/" in option.name for option in free_or_taken)
+    ):
         return
-    free, devices = set().union(*fitting.values()), trials.places.devices
-    missing = dict.fromkeys(
-        device.id
-        for values in _by_value(constraint.match_attribute, both, trials).values()
-        for found in values.values()
-        if _room(found, both)
-        and not _room({o: [d for d in own if d in free] for o, own in found.items()}, both)
-        for own in found.values()
-        for device in own
-        if device not in free and devices.users(device.id)
-    )
+    free = set().union(*fitting.values())
+    devices = trials.context.devices
+    held = []
+    for by_value in _by_value(constraint.match_attribute, free_or_taken, trials).values():
+        for matching in by_value.values():
+            only_free = {option: [d for d in matching[option] if d in free] for option in matching}
+            if not _times_covered(matching, free_or_taken) or _times_covered(
+                only_free, free_or_taken
+            ):
+                continue
+            for candidates in matching.values():
+                held += [d.id for d in candidates if d not in free and devices.users(d.id)]
+    missing = dict.fromkeys(held)
     if missing:
         users = list(dict.fromkeys(user for device in missing for user in devices.users(device)))
         text = f"in use by {listed(users)}: {listed(map(str, missing))}, which would satisfy it"
         yield Finding(Code.IN_USE, text, {"examples": list(map(str, missing))[:3], "users": users})
 
 
-def _similar(attribute: str, concerned: _Fitting) -> str | None:
+def _similar_attribute(attribute: str, concerned: _Fitting) -> str | None:
     """Returns an attribute with a similar name if no device has this one, or else None."""
     devices = [
         (option, device) for option, candidates in concerned.items() for device in candidates
@@ -345,23 +368,24 @@ def _value(attribute: str, option: Option, device: PublishedDevice) -> Attribute
         return None
 
 
-def _constraint(
-    alike: Sequence[DeviceConstraint],
+def _constraint_finding(
+    group: Sequence[DeviceConstraint],
     concerned: _Fitting,
     trials: Trials,
     changes: tuple[Finding, ...],
 ) -> Finding:
     """Builds the finding for a group of constraints that cannot be satisfied."""
-    attribute, first = _attribute(alike[0]), alike[0]
+    attribute = _attribute(group[0])
+    first = group[0]
     values: dict[str, dict[str, None]] = {}
-    for option, found in concerned.items():
-        for value in (_value(attribute, option, device) for device in found):
+    for option, devices in concerned.items():
+        for value in (_value(attribute, option, device) for device in devices):
             text = "no such attribute" if value is None else value_text(value)
             values.setdefault(option.name, {})[text] = None
-    of_first = {o: found for o, found in concerned.items() if o.is_in(first.requests)}
+    of_first = {o: devices for o, devices in concerned.items() if o.is_in(first.requests)}
     shown = itertools.islice(of_first, 3)
     parts = [f"devices for {o.name} have {listed(values.get(o.name, ['none']))}" for o in shown]
-    parts += filter(None, [_counted(first, of_first, len(alike), trials)])
+    parts += filter(None, [_describe_counts(first, of_first, len(group), trials)])
     kind = "matchAttribute" if first.match_attribute else "distinctAttribute"
     needed = "equal values" if first.match_attribute else "different values"
     facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
@@ -370,7 +394,7 @@ def _constraint(
     if first.match_attribute and (mismatch := _type_mismatch(attribute, of_first)):
         summary = f"{kind} {attribute} cannot be met: {mismatch}"
         text = f"{kind} {attribute} needs {needed}; {mismatch}"
-    elif first.match_attribute and _overlap(attribute, of_first, len(alike), trials):
+    elif first.match_attribute and _are_on_one_card(attribute, of_first, len(group), trials):
         names = listed(option.name for option in of_first)
         noun = "requests" if len(of_first) > 1 else "request"
         summary = f"the partitions for {noun} {names} do not fit on one card together"
@@ -400,13 +424,16 @@ def _type_mismatch(attribute: str, fitting: _Fitting) -> str:
     return ""
 
 
-def _overlap(attribute: str, fitting: _Fitting, groups: int, trials: Trials) -> bool:
+def _are_on_one_card(attribute: str, fitting: _Fitting, groups: int, trials: Trials) -> bool:
     """Returns whether only partitions of a single card share a value in sufficient number."""
     if groups > 1 or not fitting or any("/" in option.name for option in fitting):
         return False
     nodes = _by_value(attribute, fitting, trials).values()
     enough = [
-        matching for values in nodes for matching in values.values() if _room(matching, fitting)
+        matching
+        for values in nodes
+        for matching in values.values()
+        if _times_covered(matching, fitting)
     ]
     sets = (
         [
@@ -419,7 +446,9 @@ def _overlap(attribute: str, fitting: _Fitting, groups: int, trials: Trials) -> 
     return bool(enough) and all(set.intersection(*names) for names in sets)
 
 
-def _counted(constraint: DeviceConstraint, fitting: _Fitting, groups: int, trials: Trials) -> str:
+def _describe_counts(
+    constraint: DeviceConstraint, fitting: _Fitting, groups: int, trials: Trials
+) -> str:
     """Says how many free devices share a value, or have a partner, on the best node."""
     nodes = _by_value(_attribute(constraint), fitting, trials)
     if not nodes or any("/" in option.name for option in fitting):
@@ -434,14 +463,19 @@ def _counted(constraint: DeviceConstraint, fitting: _Fitting, groups: int, trial
     if (most := max(map(len, shared))) < needed:
         text = f"at most {most} free devices share a value on one node, {needed} are needed"
         return text if most > 1 else "no two free devices of a node share a value"
-    room = functools.partial(_room, wanted=fitting)
+    room = functools.partial(_times_covered, wanted=fitting)
     name = max(nodes, key=lambda name: sum(map(room, nodes[name].values())))
     if (most := sum(map(room, nodes[name].values()))) >= groups:
         return ""
-    alone = (d for f in nodes[name].values() if not room(f) for ds in f.values() for d in ds)
-    names = listed(dict.fromkeys(str(device.id.device) for device in alone))
-    text = f"node {name} has devices for only {most} of {groups} such groups"
-    text = (
-        text if groups > 1 else f"no value has enough free devices for each request on node {name}"
-    )
-    return text + (f" (without a partner: {names})" if names else "")
+    unmatched: list[PublishedDevice] = []
+    for matching in nodes[name].values():
+        if not room(matching):
+            unmatched += itertools.chain.from_iterable(matching.values())
+    names = listed(dict.fromkeys(str(device.id.device) for device in unmatched))
+    if groups > 1:
+        text = f"node {name} has devices for only {most} of {groups} such groups"
+    else:
+        text = f"no value has enough free devices for each request on node {name}"
+    if names:
+        text += f" (without a partner: {names})"
+    return text

@@ -21,7 +21,7 @@ from dra_core.allocation.explaining.request_trials import RequestTrials, similar
 from dra_core.allocation.explaining.selector_reasons import names_driver, not_of_class
 from dra_core.allocation.explaining.trials import Trials, with_devices
 from dra_core.allocation.placement.extended_resources import CLAIM_NAME
-from dra_core.allocation.placement.feasible_nodes import COMPARED, Places, Result
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Result, SchedulingContext
 from dra_core.allocation.reasons import Code, Finding, InvalidRequest, SelectorFailed, Unschedulable
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import DEVICES_MAX, Claim
@@ -30,13 +30,17 @@ from dra_core.schema import behaviours
 from dra_core.wire import claim_from_json
 
 #: How many groups of devices are shown.
-_GROUPS: Final = 5
+_GROUPS_SHOWN: Final = 5
 #: How many devices of each driver are compared with a class to which none belongs.
-_COMPARED: Final = 1000
+_DEVICES_COMPARED: Final = 1000
 
 
 def explain_claims(
-    claims: Sequence[Claim], places: Places, *, blocked: bool = False, knows_slices: bool = True
+    claims: Sequence[Claim],
+    context: SchedulingContext,
+    *,
+    blocked: bool = False,
+    knows_slices: bool = True,
 ) -> list[Finding]:
     """Explains whether devices can be allocated for a pod with these unallocated claims.
 
@@ -44,21 +48,21 @@ def explain_claims(
     requests fit only separately, an additional finding explains why. If the pod is ``blocked`` by
     something else, no change is suggested.
     """
-    result = places.place(claims)
+    result = context.place(claims)
     if result.node:
-        return [_fits(result, places), *slow_search(result)]
-    if not result.failure and (anti_affinity := shortages.one_per_node(claims, places)):
+        return [_fits_finding(result, context), *slow_search(result)]
+    if not result.failure and (anti_affinity := shortages.one_per_node(claims, context)):
         return [anti_affinity]
-    trials = Trials(claims, places, blocked=blocked, knows_slices=knows_slices)
+    trials = Trials(claims, context, blocked=blocked, knows_slices=knows_slices)
     findings = [
         explain_request(claim, request, trials)
-        for claim in (*claims, *_for_resources(places))
+        for claim in (*claims, *_extended_resource_claim(context))
         for request in claim.spec.devices.requests
     ]
     failing = [number for number, finding in enumerate(findings) if finding.code is not Code.FITS]
     if not failing:
         findings.append(explain_together(result, trials))
-    elif not trials.succeeded and (trials.partial or places.backed):
+    elif not trials.succeeded and (trials.partial or context.backed):
         changes = remedies([edit for edits in trials.partial.values() for edit in edits], trials)
         if len(failing) == 1:
             only = findings[failing[0]]
@@ -68,10 +72,10 @@ def explain_claims(
     return [*findings, *slow_search(result)]
 
 
-def _fits(result: Result, places: Places) -> Finding:
+def _fits_finding(result: Result, context: SchedulingContext) -> Finding:
     text = f"node {result.node} has devices for all requests"
     served = result.attempt.extended.mappings if result.attempt and result.attempt.extended else []
-    if plugins := sorted(places.backed.keys() - {item["resourceName"] for item in served}):
+    if plugins := sorted(context.backed.keys() - {item["resourceName"] for item in served}):
         text += f"; its device plugin offers {listed(plugins)}"
     return Finding(Code.FITS, text, {"node": result.node})
 
@@ -91,10 +95,10 @@ def slow_search(result: Result) -> Iterator[Finding]:
             return
 
 
-def _for_resources(places: Places) -> Iterator[Claim]:
+def _extended_resource_claim(context: SchedulingContext) -> Iterator[Claim]:
     """Yields the claim that most nodes need for extended resources, one request per resource."""
     node_claims = [
-        extended for node in places.nodes.values() if (extended := places.extended_on(node))
+        extended for node in context.nodes.values() if (extended := context.extended_on(node))
     ]
     if not node_claims:
         return
@@ -113,12 +117,13 @@ def _for_resources(places: Places) -> Iterator[Claim]:
 
 def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Finding:
     """Explains which devices match one request, ignoring the claim's other requests."""
-    name, places = f"request {request.name} of claim {claim.metadata.name}", trials.places
+    name = f"request {request.name} of claim {claim.metadata.name}"
+    context = trials.context
     for exact in [*filter(None, [request.exactly]), *request.first_available]:
-        if exact.device_class_name not in places.classes:
+        if exact.device_class_name not in context.classes:
             return _missing_class(claim, request, exact, trials)
     try:
-        alternatives = options(claim, request, places.classes, places.devices.features)
+        alternatives = options(claim, request, context.classes, context.devices.features)
         parts = [_explain_option(option, trials) for option in alternatives]
     except (Unschedulable, InvalidValue) as error:
         text = str(error)
@@ -130,16 +135,17 @@ def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Fin
     fits = any(part.code is Code.FITS for part in parts)
     text = f"{name}: {'one' if fits else 'none'} of {len(parts)} alternatives fits"
     code = Code.FITS if fits else Code.NO_DEVICE_FITS
-    alone = with_devices(claim, DeviceClaim((request,)))
-    if (
-        fits
-        and (result := places.find_node([alone], places.nodes.values(), enough=COMPARED)).failure
-    ):
-        code, text = Code.SELECTOR_ERROR, f"{text}, but a selector error aborts the allocation"
-        if not isinstance(result.failure, SelectorFailed):
-            code, text = Code.ALLOCATOR_ERROR, f"{name}: {_aborted(result, alone, request.name)}"
-    elif fits:
-        trials.partial.pop((claim.metadata.name, request.name), None)
+    if fits:
+        alone = with_devices(claim, DeviceClaim((request,)))
+        result = context.find_node([alone], context.nodes.values(), enough=COMPARED)
+        if isinstance(result.failure, SelectorFailed):
+            code = Code.SELECTOR_ERROR
+            text += ", but a selector error aborts the allocation"
+        elif result.failure:
+            code = Code.ALLOCATOR_ERROR
+            text = f"{name}: {_aborted(result, alone, request.name)}"
+        else:
+            trials.partial.pop((claim.metadata.name, request.name), None)
     return Finding(code, text, {"request": request.name}, tuple(parts))
 
 
@@ -153,13 +159,14 @@ def _missing_class(
     claim: Claim, request: DeviceRequest, exact: ExactRequest, trials: Trials
 ) -> Finding:
     """Explains a DeviceClass that does not exist, and suggests a similar one."""
-    missing, classes = exact.device_class_name, trials.places.classes
+    missing = exact.device_class_name
+    classes = trials.context.classes
     similar = similar_classes(missing, classes)
-    existing = ", ".join(sorted(classes)[:_GROUPS]) or "none"
+    existing = ", ".join(sorted(classes)[:_GROUPS_SHOWN]) or "none"
     hint = f"is its driver installed? existing classes: {existing}"
     if similar:
         hint = f"did you mean {' or '.join(similar)}?"
-    if drivers := _drivers_without_class(missing, trials.places):
+    if drivers := _drivers_without_class(missing, trials.context):
         lacking = f"driver {drivers[0]} publishes devices, but has no DeviceClass"
         if len(drivers) > 1:
             lacking = f"drivers {listed(drivers)} publish devices, but have no DeviceClass"
@@ -167,7 +174,7 @@ def _missing_class(
             hint = f'{lacking}; create one with the selector device.driver == "{missing}"'
         elif not similar:
             hint = f"{lacking}; existing classes: {existing}"
-    elif not similar and any(pool.id[0] == missing for pool in trials.places.devices.pools()):
+    elif not similar and any(pool.id[0] == missing for pool in trials.context.devices.pools()):
         hint = f"that is the name of a driver; existing classes: {existing}"
     facts = {"class": missing} | ({"similar": similar[0]} if similar else {})
     name = f"{request.name}/{exact.name}" if exact.name else request.name
@@ -176,13 +183,13 @@ def _missing_class(
     return Finding(Code.CLASS_MISSING, f"{text} does not exist; {hint}", facts, change)
 
 
-def _drivers_without_class(missing: str, places: Places) -> list[str]:
+def _drivers_without_class(missing: str, context: SchedulingContext) -> list[str]:
     """Returns the drivers of which no class selects a device; just ``missing`` if it is one."""
     devices: dict[str, list[PublishedDevice]] = {}
-    for pool in places.devices.pools():
+    for pool in context.devices.pools():
         if pool.devices:
             devices.setdefault(pool.id[0], []).extend(pool.devices)
-    classes = [item.spec.selectors for item in places.classes.values()]
+    classes = [item.spec.selectors for item in context.classes.values()]
     drivers = []
     for driver, published in sorted(devices.items()):
         if not any(may_select(selectors, device) for device in published for selectors in classes):
@@ -192,45 +199,45 @@ def _drivers_without_class(missing: str, places: Places) -> list[str]:
 
 def _explain_option(option: Option, trials: Trials) -> Finding:
     """Explains which devices fit one request or subrequest, and why the others do not."""
-    places = trials.places
-    fitting, groups = grouped(option, places)
+    context = trials.context
+    fitting, groups = grouped(option, context)
     trials.note(fitting)
     total = len(fitting) + sum(len(group.devices) for group in groups)
-    title = _what(option)
+    title = _request_title(option)
     facts = {
         "request": option.name,
         "class": option.request.device_class_name,
         "devices": total,
         "fitting": len(fitting),
     }
-    unpublished = tuple(_unpublished(option, [*fitting, *(g.devices[0] for g in groups)], places))
+    unpublished = tuple(_unpublished(option, [*fitting, *(g.devices[0] for g in groups)], context))
     if not total:
-        summary = shortages.none_of_class(option, places, is_known=trials.knows_slices)
-        text = f"{title}: {summary if places.pinned else _no_devices(option, trials)}"
+        summary = shortages.none_of_class(option, context, is_known=trials.knows_slices)
+        text = f"{title}: {summary if context.pinned else _no_devices(option, trials)}"
         return Finding(Code.NO_DEVICES, text, facts, unpublished, summary)
     trial = RequestTrials(option.claim, option.name, option.request, trials)
-    text = f"{title}: {_fit(len(fitting), total)}"
+    text = f"{title}: {_how_many_fit(len(fitting), total)}"
     if option.needs_all or any(
         g.codes & {Code.SELECTOR_ERROR, Code.POOL_GENERATION} for g in groups
     ):
-        result = trial.alone(places.nodes.values(), enough=COMPARED)
+        result = trial.alone(context.nodes.values(), enough=COMPARED)
     else:
         result = trial.alone(trials.nodes(fitting))
     if result.node:
         return Finding(Code.FITS, text, facts)
     if result.short:
         return Finding(Code.NODE_RESOURCES, f"{text}; {result.short}", facts)
-    most = 0 if unpublished else shortages.most_ever(option, fitting, groups, places)
+    most = 0 if unpublished else shortages.most_ever(option, fitting, groups, context)
     # If no node has enough devices, it does not matter who uses them.
     shown = [
         group
         for group in groups
         if not (most and group.codes <= shortages.TAKEN - {Code.CAPACITY_LEFT})
     ]
-    details = (*unpublished, *_details(option, shown, fitting, trial, total))
+    details = (*unpublished, *_group_findings(option, shown, fitting, trial, total))
     finding = Finding(Code.NO_DEVICE_FITS, text, facts, details)
     if not fitting:
-        finding = replace(finding, summary=shortages.none_fits(option, groups, places))
+        finding = replace(finding, summary=shortages.none_fits(option, groups, context))
     elif isinstance(result.failure, SelectorFailed):
         text += ", but selector errors on other devices abort the allocation"
         finding = Finding(
@@ -256,7 +263,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
     return finding
 
 
-def _what(option: Option) -> str:
+def _request_title(option: Option) -> str:
     """Names the request and what it asks for, at the start of its line."""
     devices = f"class {option.request.device_class_name}"
     if option.needs_all:
@@ -266,17 +273,18 @@ def _what(option: Option) -> str:
     return f"request {option.name} of claim {option.claim.metadata.name} ({devices})"
 
 
-def _fit(count: int, total: int) -> str:
+def _how_many_fit(count: int, total: int) -> str:
     if total == 1:
         return "the only device fits" if count else "the only device does not fit"
     return f"{count or 'none'} of {total} devices {'fit' if count > 1 else 'fits'}"
 
 
 def _unpublished(
-    option: Option, of_class: Sequence[PublishedDevice], places: Places
+    option: Option, of_class: Sequence[PublishedDevice], context: SchedulingContext
 ) -> Iterator[Finding]:
     """Names the devices in use that the class's driver has taken out of its slices."""
-    devices, drivers = places.devices, {item.id.driver for item in of_class}
+    devices = context.devices
+    drivers = {item.id.driver for item in of_class}
     gone = [
         d for d in devices.unpublished() if d.driver in drivers or names_driver(option, d.driver)
     ]
@@ -294,11 +302,11 @@ def _no_devices(option: Option, trials: Trials) -> str:
     if not trials.knows_slices:
         return "the files contain no ResourceSlices: no node has devices, or they were left out"
     drivers: dict[str, list[PublishedDevice]] = {}
-    for pool in trials.places.devices.pools():
+    for pool in trials.context.devices.pools():
         drivers.setdefault(pool.id[0], []).extend(pool.devices)
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
-    compared = [device for devices in drivers.values() for device in devices[:_COMPARED]]
+    compared = [device for devices in drivers.values() for device in devices[:_DEVICES_COMPARED]]
     named = [driver for driver in drivers if names_driver(option, driver)]
     if not compared or (named and not any(map(drivers.get, named))):
         return f"the ResourceSlices of {', '.join(named or drivers)} have no devices"
@@ -309,7 +317,7 @@ def _no_devices(option: Option, trials: Trials) -> str:
     return f"no device belongs to the class: its selector {why}"
 
 
-def _details(
+def _group_findings(
     option: Option,
     ordered: Sequence[Group],
     fitting: Sequence[PublishedDevice],
@@ -318,18 +326,19 @@ def _details(
 ) -> Iterator[Finding]:
     """Yields a finding for each group of rejected devices, with a change that would help."""
     solved: set[frozenset[Code]] = set()
-    for group in ordered[:_GROUPS]:
+    for group in ordered[:_GROUPS_SHOWN]:
         change = () if group.codes in solved else trial.change(option, group, fitting)
-        solved.update([group.codes] if change else [])
+        if change:
+            solved.add(group.codes)
         if group.codes == {Code.IN_USE}:
             change = _holders(option, group, trial, advise=not fitting and group is ordered[0])
         if group.codes == {Code.NODE}:
             node = group.devices[0].node_selection[0] or ""
-            change = (*pod_changes.largest_users(trial.places, node), *change)
+            change = (*pod_changes.largest_users(trial.context, node), *change)
         text = f"{len(group.devices)} of {total}: {group}"
         yield Finding(group.reasons[0].code, text, group.facts(), change)
-    if others := sum(len(group.devices) for group in ordered[_GROUPS:]):
-        reasons = dict.fromkeys(group.reasons[0].summary for group in ordered[_GROUPS:])
+    if others := sum(len(group.devices) for group in ordered[_GROUPS_SHOWN:]):
+        reasons = dict.fromkeys(group.reasons[0].summary for group in ordered[_GROUPS_SHOWN:])
         yield Finding(Code.NO_DEVICE_FITS, f"{others} of {total}: {listed(reasons)}")
 
 
@@ -337,7 +346,7 @@ def _holders(
     option: Option, in_use: Group, trial: RequestTrials, *, advise: bool
 ) -> tuple[Finding, ...]:
     """Names unused or terminating claims that hold the devices, or else advises to wait."""
-    devices = trial.places.devices
+    devices = trial.context.devices
     claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
     left_over = [
         Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim})
@@ -365,18 +374,20 @@ def _too_few(
     result: Result,
 ) -> Finding:
     """Explains why the matching devices are not enough for the request, and suggests a change."""
-    best, wanted = trial.most_on_one_node(fitting), option.request.device_count
+    best = trial.most_on_one_node(fitting)
+    wanted = option.request.device_count
     if option.needs_all:
-        code, text = (
-            Code.NOT_ALL,
-            f"all devices are requested, but only {len(fitting)} of {total} fit",
-        )
+        code = Code.NOT_ALL
+        text = f"all devices are requested, but only {len(fitting)} of {total} fit"
         if result.failure:
-            code, text = Code.ALLOCATOR_ERROR, _aborted(result, option.claim, option.name)
+            code = Code.ALLOCATOR_ERROR
+            text = _aborted(result, option.claim, option.name)
         elif len(fitting) == total:
             text = result.error or "they fit one by one, but not together"
         return Finding(code, text, details=trial.fewer_devices(min(best, DEVICES_MAX)))
-    finding = Finding(Code.TOO_FEW, f"{_fit(len(fitting), total)}, at most {best} on one node")
+    finding = Finding(
+        Code.TOO_FEW, f"{_how_many_fit(len(fitting), total)}, at most {best} on one node"
+    )
     if wanted > DEVICES_MAX:
         finding = replace(finding, text=f"a claim can have at most {DEVICES_MAX} devices")
     elif best < wanted <= len(fitting):
@@ -384,7 +395,8 @@ def _too_few(
         finding = replace(finding, text=text)
     elif not result.complete:
         text = (
-            f"{_fit(len(fitting), total)} alone; the search for {wanted} together reached its limit"
+            f"{_how_many_fit(len(fitting), total)} alone; the search for {wanted} together "
+            "reached its limit"
         )
         finding = Finding(
             Code.NOT_SEARCHED, f'{text}; kube-scheduler is likely to report "{TIMED_OUT}"'
@@ -393,7 +405,7 @@ def _too_few(
         finding = Finding(Code.ALLOCATOR_ERROR, result.error)
     elif wanted <= best:
         finding = replace(
-            finding, text=f"{_fit(len(fitting), total)} alone, but not {wanted} together"
+            finding, text=f"{_how_many_fit(len(fitting), total)} alone, but not {wanted} together"
         )
     if best < wanted <= DEVICES_MAX and finding.code is Code.TOO_FEW:
         summary = f"request {option.name} needs {wanted} devices on one node, and no node has"

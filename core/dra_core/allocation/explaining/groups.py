@@ -10,7 +10,7 @@ from dra_core.allocation.allocator.devices import PublishedDevice, PublishedPool
 from dra_core.allocation.allocator.requests import Option, refusals
 from dra_core.allocation.explaining import selector_reasons
 from dra_core.allocation.explaining.changes import changes
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.reasons import Code, Reason
 from dra_core.cel import CelError
 from dra_core.errors import listed
@@ -41,7 +41,8 @@ class Group:
     def add(self, published: PublishedDevice, reasons: Sequence[Reason]) -> None:
         self.devices.append(published)
         self.variants.setdefault(tuple(reason.facts.get("value") for reason in reasons), reasons)
-        self.values = self.values or [{} for _ in reasons]
+        if not self.values:
+            self.values = [{} for _ in reasons]
         for values, reason in zip(self.values, reasons, strict=True):
             values[reason.value] = None
 
@@ -85,10 +86,13 @@ class Group:
         )
 
 
-def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:
+def grouped(
+    option: Option, context: SchedulingContext
+) -> tuple[list[PublishedDevice], list[Group]]:
     """Returns the devices that fit the request, and the rejected devices grouped by reason."""
-    fitting, groups = [], dict[object, Group]()
-    for published, reasons in _candidates(option, places):
+    fitting = []
+    groups = dict[object, Group]()
+    for published, reasons in _candidates(option, context):
         if reasons:
             key = tuple((reason.code, reason.text) for reason in reasons)
             if key not in groups:
@@ -100,20 +104,20 @@ def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list
 
 
 def _candidates(
-    option: Option, places: Places
+    option: Option, context: SchedulingContext
 ) -> Iterator[tuple[PublishedDevice, tuple[Reason, ...]]]:
     """Yields each device of the request's DeviceClass, with any reasons to reject the device."""
-    for pool in places.devices.pools():
-        tried = _tried_anyway(pool, places)
+    for pool in context.devices.pools():
+        tried = _tried_anyway(pool, context)
         usable_pool = replace(pool, problems=()) if tried else pool
         for published in dict.fromkeys([*pool.devices, *tried]):
             reasons = _reasons(
-                option, published, usable_pool if published in tried else pool, places
+                option, published, usable_pool if published in tried else pool, context
             )
             if reasons is not None:
                 yield published, reasons
-        for published, generation in places.devices.removed_devices(pool.id):
-            if published not in tried and _reasons(option, published, pool, places) is not None:
+        for published, generation in context.devices.removed_devices(pool.id):
+            if published not in tried and _reasons(option, published, pool, context) is not None:
                 newest = pool.slices[0].spec.pool.generation
                 text = (
                     f"only in an older generation of pool {pool.id[1]} ({generation}; the newest "
@@ -123,34 +127,35 @@ def _candidates(
                 yield published, (Reason(Code.POOL_GENERATION, text, text, facts=facts),)
 
 
-def _tried_anyway(pool: PublishedPool, places: Places) -> dict[PublishedDevice, None]:
+def _tried_anyway(pool: PublishedPool, context: SchedulingContext) -> dict[PublishedDevice, None]:
     """Returns the devices that the scheduler tries although their pool is changing or unusable.
 
     It does if the slices of a node are a complete pool by themselves.
     """
-    slices = places.devices.slices(pool.id)
+    slices = context.devices.slices(pool.id)
     if not pool.problems and len(slices) == len(pool.slices):
         return {}
-    names = dict.fromkeys(item.spec.node_name or next(iter(places.nodes), "") for item in slices)
-    nodes = (places.nodes[name] for name in names if name in places.nodes)
-    views = (view for node in nodes for view in places.devices.node_pools(node))
+    names = dict.fromkeys(item.spec.node_name or next(iter(context.nodes), "") for item in slices)
+    nodes = (context.nodes[name] for name in names if name in context.nodes)
+    views = (view for node in nodes for view in context.devices.node_pools(node))
     return {device: None for view in views if view.id == pool.id for device in view.devices}
 
 
 def _reasons(
-    option: Option, published: PublishedDevice, pool: PublishedPool, places: Places
+    option: Option, published: PublishedDevice, pool: PublishedPool, context: SchedulingContext
 ) -> tuple[Reason, ...] | None:
     """Returns why the device cannot be allocated, or None if the DeviceClass does not select it.
 
     For the pod of a DaemonSet, it is also None for the devices of other nodes.
     """
-    if places.pinned and (published.node_selection[0] or min(places.pinned)) not in places.pinned:
+    node_name = published.node_selection[0]
+    if context.pinned and node_name and node_name not in context.pinned:
         return None
     try:
-        reasons = list(refusals(option, published, places.devices))
+        reasons = list(refusals(option, published, context.devices))
     except CelError as error:
-        node_reason = places.reason_against(published)
-        return (node_reason or selector_reasons.failure(option, published, places.devices, error),)
+        node_reason = context.reason_against(published)
+        return (node_reason or selector_reasons.failure(option, published, context.devices, error),)
     if reasons and reasons[0].code is Code.CLASS_SELECTOR:
         return None
     if pool.problems:
@@ -160,17 +165,17 @@ def _reasons(
     if reasons and reasons[0].code is Code.SELECTOR:
         of_request = [reason for reason in reasons if reason.code in _OF_REQUEST]
         return (*selector_reasons.false_operands(option, published), *of_request)
-    if node_reason := places.reason_against(published):
+    if node_reason := context.reason_against(published):
         # Which partitions overlap on such a node does not matter, and would split the group.
         reasons = [*(reason for reason in reasons if "counterSet" not in reason.facts), node_reason]
-    return tuple(_with_users(reason, published, places) for reason in reasons)
+    return tuple(_with_users(reason, published, context) for reason in reasons)
 
 
-def _with_users(reason: Reason, published: PublishedDevice, places: Places) -> Reason:
+def _with_users(reason: Reason, published: PublishedDevice, context: SchedulingContext) -> Reason:
     """If a shared counter is the reason, adds the names of the pods or claims that use it."""
     if "counterSet" not in reason.facts:
         return reason
-    users = places.devices.counter_users(
+    users = context.devices.counter_users(
         published.id[:2], reason.facts["counterSet"], reason.facts.get("counter", "")
     )
     return replace(reason, value=", ".join(users))

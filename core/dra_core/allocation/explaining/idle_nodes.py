@@ -14,7 +14,7 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.explaining.node_evidence import Evidence
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.placement.nodes import offered, requests
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.cel import CelError
@@ -42,7 +42,7 @@ class IdleNodes:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Wish:
+class _Need:
     """A request with its alternatives, and the nodes that have such a device, free or not."""
 
     options: Sequence[Option]
@@ -57,37 +57,39 @@ class _Wish:
         return list(dict.fromkeys(option.request.device_class_name for option in self.options))
 
 
-def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> IdleNodes:
+def find(
+    claims: Sequence[Claim], context: SchedulingContext, troubled: Collection[str]
+) -> IdleNodes:
     """Returns the nodes that could run the pod if they had its devices.
 
     ``troubled`` names the nodes on which a driver reports a problem.
     """
-    if places.pod is None or places.pinned or not places.fleet.known:
+    if context.pod is None or context.pinned or not context.fleet.known:
         return IdleNodes()
     try:
-        wishes = list(_wishes(claims, places))
+        needs = list(_needs(claims, context))
     except (Unschedulable, InvalidValue):
         return IdleNodes()
-    if not all(wish.nodes for wish in wishes):
+    if not all(need.nodes for need in needs):
         return IdleNodes()  # what no node has is the cause
     # Some drivers take a device out of their slice while it is in use.
-    pools_with_hidden_devices = {device.pool for device in places.devices.unpublished()}
-    evidence = {wish: _evidence(places.pod, wish, wishes, places) for wish in wishes}
+    pools_with_hidden_devices = {device.pool for device in context.devices.unpublished()}
+    evidence = {need: _evidence(context.pod, need, needs, context) for need in needs}
     suspect: dict[str, list[str]] = {}
     others: dict[str, list[str]] = {}
-    for name, node in places.nodes.items():
-        wish = _first_missing(wishes, node, places)
-        if wish is None or name in pools_with_hidden_devices:
+    for name, node in context.nodes.items():
+        need = _first_missing(needs, node, context)
+        if need is None or name in pools_with_hidden_devices:
             continue
-        missing = f"no device of class {' or '.join(wish.class_names)}"
-        has_class = _has_class(wish, node, places)
+        missing = f"no device of class {' or '.join(need.class_names)}"
+        has_class = _has_class(need, node, context)
         if has_class:
-            missing += f" that request {wish.options[0].name.partition('/')[0]} selects"
+            missing += f" that request {need.options[0].name.partition('/')[0]} selects"
         if name in troubled:
             suspect.setdefault(missing, []).append(name)
         elif has_class:
             continue
-        elif evidence[wish].should_have(node, has_driver=_has_driver(wish, node, places)):
+        elif evidence[need].should_have(node, has_driver=_has_driver(need, node, context)):
             suspect.setdefault(missing, []).append(name)
         else:
             others.setdefault(missing, []).append(name)
@@ -95,35 +97,37 @@ def find(claims: Sequence[Claim], places: Places, troubled: Collection[str]) -> 
 
 
 def requested_among(
-    devices: Sequence[PublishedDevice], claims: Sequence[Claim], places: Places
+    devices: Sequence[PublishedDevice], claims: Sequence[Claim], context: SchedulingContext
 ) -> list[PublishedDevice]:
     """Returns those of the devices that a request or an extended resource of the pod selects."""
     if not devices:
         return []
     try:
-        wanted = [_selectors(option) for wish in _wishes(claims, places) for option in wish.options]
+        wanted = [_selectors(option) for need in _needs(claims, context) for option in need.options]
     except (Unschedulable, InvalidValue):
         return []
     return [item for item in devices if any(may_select(selectors, item) for selectors in wanted)]
 
 
-def _wishes(claims: Sequence[Claim], places: Places) -> Iterator[_Wish]:
+def _needs(claims: Sequence[Claim], context: SchedulingContext) -> Iterator[_Need]:
     """Yields each request of the claims and of the pod's extended resources."""
-    extended = next(filter(None, map(places.extended_on, places.nodes.values())), None)
+    extended = next(filter(None, map(context.extended_on, context.nodes.values())), None)
     for claim in [*claims, extended.claim] if extended else claims:
         for request in claim.spec.devices.requests:
-            alternatives = options(claim, request, places.classes, places.devices.features)
+            alternatives = options(claim, request, context.classes, context.devices.features)
             is_extended = extended is not None and claim is extended.claim
-            yield _wish(alternatives, places, is_extended=is_extended)
+            yield _need_for(alternatives, context, is_extended=is_extended)
 
 
-def _wish(alternatives: Sequence[Option], places: Places, *, is_extended: bool) -> _Wish:
+def _need_for(
+    alternatives: Sequence[Option], context: SchedulingContext, *, is_extended: bool
+) -> _Need:
     """Finds the nodes and drivers that publish a device for any alternative of a request."""
     drivers: set[str] = set()
     node_names: set[str] = set()
     is_local = True
     seen_selections: list[object] = []
-    for pool in places.devices.pools():
+    for pool in context.devices.pools():
         for device in pool.devices:
             name = device.node_selection[0]
             is_covered = name in node_names if name else device.node_selection in seen_selections
@@ -135,35 +139,35 @@ def _wish(alternatives: Sequence[Option], places: Places, *, is_extended: bool) 
                 continue
             is_local = False
             seen_selections.append(device.node_selection)
-            nodes = places.fleet.nodes.items()
+            nodes = context.fleet.nodes.items()
             node_names.update(name for name, node in nodes if device.is_available_on(node))
-    return _Wish(alternatives, node_names, drivers, is_local, is_extended)
+    return _Need(alternatives, node_names, drivers, is_local, is_extended)
 
 
-def _first_missing(wishes: Sequence[_Wish], node: JSON, places: Places) -> _Wish | None:
+def _first_missing(needs: Sequence[_Need], node: JSON, context: SchedulingContext) -> _Need | None:
     """Returns the first request for which the node publishes no device, or None."""
-    for wish in wishes:
-        if wish.is_extended and not places.extended_on(node):
+    for need in needs:
+        if need.is_extended and not context.extended_on(node):
             continue  # its device plugin offers the resource
-        if node["metadata"]["name"] not in wish.nodes:
-            return wish
+        if node["metadata"]["name"] not in need.nodes:
+            return need
     return None
 
 
-def _has_class(wish: _Wish, node: JSON, places: Places) -> bool:
+def _has_class(need: _Need, node: JSON, context: SchedulingContext) -> bool:
     """Returns whether the node has a device of the request's class, selected or not."""
     return any(
         may_select(option.device_class.spec.selectors, device)
-        for pool in places.devices.pools_for(node)
+        for pool in context.devices.pools_for(node)
         for device in pool.devices
-        for option in wish.options
+        for option in need.options
     )
 
 
-def _has_driver(wish: _Wish, node: JSON, places: Places) -> bool:
+def _has_driver(need: _Need, node: JSON, context: SchedulingContext) -> bool:
     """Returns whether a driver of the requested devices publishes any device for the node."""
-    pools = places.devices.pools_for(node)
-    return any(device.id.driver in wish.drivers for pool in pools for device in pool.devices)
+    pools = context.devices.pools_for(node)
+    return any(device.id.driver in need.drivers for pool in pools for device in pool.devices)
 
 
 def _selectors(option: Option) -> Iterable[DeviceSelector]:
@@ -181,17 +185,19 @@ def may_select(selectors: Iterable[DeviceSelector], device: PublishedDevice) -> 
         return True
 
 
-def _evidence(pod: JSON, wish: _Wish, wishes: Sequence[_Wish], places: Places) -> Evidence:
+def _evidence(
+    pod: JSON, need: _Need, needs: Sequence[_Need], context: SchedulingContext
+) -> Evidence:
     """Collects the signs that a node should have the devices for a request."""
-    nodes = places.fleet.nodes
+    nodes = context.fleet.nodes
     companions: defaultdict[str, set[str]] = defaultdict(set)
-    for other in wishes:
-        if other is not wish and other.is_local:
+    for other in needs:
+        if other is not need and other.is_local:
             companions[f"{other.options[0].name} {other.class_names}"].update(other.nodes)
     for resource in requests(pod):
         if "/" in resource:
             companions[resource].update(name for name in nodes if offered(nodes[name], resource))
-    return Evidence(pod, nodes, wish.class_names, wish.nodes, companions, drivers=wish.drivers)
+    return Evidence(pod, nodes, need.class_names, need.nodes, companions, drivers=need.drivers)
 
 
 def _findings(lacking: dict[str, list[str]]) -> list[Finding]:

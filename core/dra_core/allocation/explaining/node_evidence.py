@@ -69,15 +69,15 @@ class Evidence:
         drivers: Collection[str],
     ) -> None:
         publishers = [nodes[name] for name in having if name in nodes]
-        self._total = len(nodes)
-        self._of_all = _count_labels(nodes.values())
-        self._of_publishers = _count_labels(publishers)
-        self._selected = set(_selected_keys(pod))
-        self._hardware = {"accelerator"}.union(*map(_words, class_names)) - _FILLERS
+        self._node_count = len(nodes)
+        self._label_counts = _count_labels(nodes.values())
+        self._publisher_label_counts = _count_labels(publishers)
+        self._required_keys = set(_selected_keys(pod))
+        self._hardware_words = {"accelerator"}.union(*map(_words, class_names)) - _FILLERS
         self._drivers = drivers
         self._kinds = _kinds(class_names, drivers)
         self._vendors = _VENDORS & _words(" ".join([*class_names, *drivers]))
-        self._shuns_publishers = not any(_is_selected(pod, node) for node in publishers)
+        self._selects_no_publisher = not any(_is_selected(pod, node) for node in publishers)
         self._with_companion: set[str] = set()
         for name, peers in companions.items():
             both = sum(peer in having for peer in peers)
@@ -107,7 +107,7 @@ class Evidence:
 
         One publisher with such a label can be enough: a driver may fail on most nodes.
         """
-        if not self._of_publishers[key, value] or value.lower() in _NEGATIONS:
+        if not self._publisher_label_counts[key, value] or value.lower() in _NEGATIONS:
             return False
         if self._kinds & _words(key) and not _CARD.search(key):
             return self._do_most_publish(key, value) or not self._needs_no_driver(node)
@@ -121,7 +121,7 @@ class Evidence:
         """Returns whether a label is evidence although few nodes with it publish devices."""
         if self._is_other_machine(node):
             return False
-        if self._is_everywhere(key, value) and key not in self._selected:
+        if self._is_everywhere(key, value) and key not in self._required_keys:
             return False
         is_uniform_group = _NODE_GROUP.search(key) and _has_instance_type(node)
         if is_uniform_group or self._kinds & _words(value):
@@ -147,9 +147,11 @@ class Evidence:
         The vendor's domain alone is not enough: it is on a cloud's or a company's labels too.
         """
         domain, _, name = key.rpartition("/")
-        if self._hardware & _words(f"{name} {value}"):
+        if self._hardware_words & _words(f"{name} {value}"):
             return True
-        return bool(self._hardware & _words(domain) and {"present", *_ACCELERATORS} & _words(name))
+        return bool(
+            self._hardware_words & _words(domain) and {"present", *_ACCELERATORS} & _words(name)
+        )
 
     def _hints_at_gpu(self, key: str, value: str, node: JSON) -> bool:
         """Returns whether a GPU is requested, and the label has a word such as "gpu" or "a100"."""
@@ -159,11 +161,11 @@ class Evidence:
 
     def _marks_peers(self, key: str, value: str, node: JSON) -> bool:
         """Returns whether nodes with this label are meant to be alike, and to have the device."""
-        if key in self._selected and self._shuns_publishers:
+        if key in self._required_keys and self._selects_no_publisher:
             return True  # the pod's author expects the device there
         if not self._do_most_publish(key, value) or self._is_other_machine(node):
             return False
-        if key == _INSTANCE_TYPE or key in self._selected:
+        if key == _INSTANCE_TYPE or key in self._required_keys:
             return True
         # A label that every node has does not identify a group of nodes.
         if self._is_everywhere(key, value):
@@ -171,15 +173,15 @@ class Evidence:
         return bool(_NODE_GROUP.search(key) or _PURPOSE.search(key) or _CARD.search(key))
 
     def _do_most_publish(self, key: str, value: str) -> bool:
-        return _is_most(self._of_publishers[key, value], self._of_all[key, value])
+        return _is_most(self._publisher_label_counts[key, value], self._label_counts[key, value])
 
     def _is_everywhere(self, key: str, value: str) -> bool:
-        return self._of_all[key, value] == self._total
+        return self._label_counts[key, value] == self._node_count
 
     def _is_other_machine(self, node: JSON) -> bool:
         """Returns whether the node has an instance type that no publisher has."""
         kind = labels_of(node).get(_INSTANCE_TYPE)
-        return kind is not None and not self._of_publishers[_INSTANCE_TYPE, kind]
+        return kind is not None and not self._publisher_label_counts[_INSTANCE_TYPE, kind]
 
 
 def _kinds(class_names: Collection[str], drivers: Collection[str]) -> set[str]:

@@ -8,7 +8,7 @@ from typing import Final
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.explaining.changes import marks_fault
 from dra_core.allocation.explaining.trials import Edit
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.placement.nodes import (
     allocatable_of,
     container_requests,
@@ -23,45 +23,47 @@ from dra_core.quantity import Quantity
 from dra_core.wire import JSON
 
 #: Taints with this prefix mark a node that is cordoned or unhealthy.
-_STATE: Final = "node.kubernetes.io/"
+_NODE_STATE_PREFIX: Final = "node.kubernetes.io/"
 
 
-def for_node(places: Places, name: str) -> list[Edit]:
+def for_node(context: SchedulingContext, name: str) -> list[Edit]:
     """Returns edits to the pod's tolerations, selectors and requests that suit the node.
 
     Returns none for a node that is cordoned, faulty or in maintenance.
     """
-    pod, node = places.pod, places.fleet.nodes.get(name)
+    pod = context.pod
+    node = context.fleet.nodes.get(name)
     if pod is None or node is None:
         return []
     taints = list(untolerated(pod, node))
-    if any(t["key"].startswith(_STATE) or marks_fault(t["key"], "") for t in taints):
+    if any(t["key"].startswith(_NODE_STATE_PREFIX) or marks_fault(t["key"], "") for t in taints):
         return []
-    edits = [*map(_toleration, taints), *_selection(pod, node)]
+    edits = [*map(_toleration, taints), *_selector_edits(pod, node)]
     needs = requests(pod)
-    for resource, free in shortages(needs, node, places.fleet.used_on(node), places.backed):
-        edits += _less(pod, resource, needs[resource] - free)
+    for resource, free in shortages(needs, node, context.fleet.used_on(node), context.backed):
+        edits += _lower_request(pod, resource, needs[resource] - free)
     return edits
 
 
-def largest_users(places: Places, name: str) -> Iterator[Finding]:
+def largest_users(context: SchedulingContext, name: str) -> Iterator[Finding]:
     """Names the pods that use up the cpu or memory which the pod lacks on the node."""
-    resource = places.lacks(name)
-    if resource not in ("cpu", "memory") or places.pod is None:
+    resource = context.lacks(name)
+    if resource not in ("cpu", "memory") or context.pod is None:
         return
-    node = places.fleet.nodes[name]
+    node = context.fleet.nodes[name]
     total = Quantity.from_json(allocatable_of(node).get(resource))
-    pods = (pod for pod in places.fleet.pods if pod["spec"]["nodeName"] == name)
+    pods = (pod for pod in context.fleet.pods if pod["spec"]["nodeName"] == name)
     users = [
         f"pod {pod['metadata'].get('namespace') or 'default'}/{pod['metadata']['name']} "
         f"({of_nanos(requests(pod)[resource], total)})"
         for pod in sorted(pods, key=lambda pod: -requests(pod)[resource])
         if requests(pod)[resource]
     ]
-    free = of_nanos(max(total.nanos - places.fleet.used_on(node)[resource], 0), total)
-    wanted = of_nanos(requests(places.pod)[resource], total)
+    free = of_nanos(max(total.nanos - context.fleet.used_on(node)[resource], 0), total)
+    wanted = of_nanos(requests(context.pod)[resource], total)
     text = f"node {name} has {free} of {total} {resource} left, the pod requests {wanted}"
-    text += f"; used by {listed(users)}" if users else ""
+    if users:
+        text += f"; used by {listed(users)}"
     yield Finding(Code.NODE_RESOURCES, text, {"node": name, "resource": resource})
 
 
@@ -74,9 +76,10 @@ def _toleration(taint: JSON) -> Edit:
     )
 
 
-def _selection(pod: JSON, node: JSON) -> Iterator[Edit]:
+def _selector_edits(pod: JSON, node: JSON) -> Iterator[Edit]:
     """Yields the edits with which the pod's nodeSelector and node affinity accept the node."""
-    labels, wanted = node["metadata"].get("labels") or {}, pod["spec"].get("nodeSelector") or {}
+    labels = node["metadata"].get("labels") or {}
+    wanted = pod["spec"].get("nodeSelector") or {}
     if unmet_keys := [key for key, value in wanted.items() if labels.get(key) != value]:
         texts = (f"with {k}: {labels[k]}" if k in labels else f"without {k}" for k in unmet_keys)
         selector = {key: labels[key] for key in wanted if key in labels}
@@ -91,7 +94,7 @@ def _selection(pod: JSON, node: JSON) -> Iterator[Edit]:
         )
 
 
-def _less(pod: JSON, resource: str, excess: int) -> Iterator[Edit]:
+def _lower_request(pod: JSON, resource: str, excess: int) -> Iterator[Edit]:
     """Yields an edit that lowers the largest container's request by ``excess``, if possible."""
     amounts = {c["name"]: container_requests(c).get(resource) for c in pod["spec"]["containers"]}
     requested = [(amount, name) for name, amount in amounts.items() if amount]
@@ -100,7 +103,7 @@ def _less(pod: JSON, resource: str, excess: int) -> Iterator[Edit]:
         lowered = of_nanos(amount.nanos - excess, amount)
         yield Edit(
             f"with {resource}: {lowered} in container {name}",
-            spec=lambda spec: _limited(spec, resource, lowered, name),
+            spec=lambda spec: _capped_containers(spec, resource, lowered, name),
         )
 
 
@@ -109,12 +112,12 @@ def at_most(resource: str, count: int) -> Edit:
     amount = Quantity.whole(count)
     return Edit(
         f"with {resource}: {count}",
-        spec=lambda spec: _limited(spec, resource, amount),
+        spec=lambda spec: _capped_containers(spec, resource, amount),
         is_sacrifice=True,
     )
 
 
-def _limited(spec: JSON, resource: str, most: Quantity, only: str = "") -> JSON:
+def _capped_containers(spec: JSON, resource: str, most: Quantity, only: str = "") -> JSON:
     """Returns the container lists with the resource capped, in all containers or in ``only``."""
 
     def limited(container: JSON) -> JSON:

@@ -18,14 +18,16 @@ from dra_core.allocation.explaining.groups import Group
 from dra_core.allocation.explaining.selector_reasons import is_of_kind
 from dra_core.allocation.explaining.trials import Edit, Trials, request_edit, with_devices
 from dra_core.allocation.placement.extended_resources import CLAIM_NAME
-from dra_core.allocation.placement.feasible_nodes import COMPARED, Places, Result
+from dra_core.allocation.placement.feasible_nodes import COMPARED, Result, SchedulingContext
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
 from dra_core.wire import JSON
 
 #: On how many nodes a changed request is tried.
-_NODES, _POD_NODES = 10, 3
+_NODES = 10
+#: For how many nodes a change to the pod is tried.
+_POD_NODES = 3
 
 
 class RequestTrials:
@@ -35,8 +37,11 @@ class RequestTrials:
     """
 
     def __init__(self, claim: Claim, name: str, exact: ExactRequest, trials: Trials) -> None:
-        self._claim, self._name, self._exact = claim, name, exact
-        self.trials, self.places = trials, trials.places
+        self._claim = claim
+        self._name = name
+        self._exact = exact
+        self.trials = trials
+        self.context = trials.context
         #: Whether the pod requests an extended resource, of which only the amount can change.
         self._is_resource = claim.metadata.name == CLAIM_NAME
         self._key = claim.metadata.name, name if self._is_resource else name.partition("/")[0]
@@ -45,33 +50,35 @@ class RequestTrials:
         self,
         nodes: Iterable[JSON],
         exact: ExactRequest | None = None,
-        places: Places | None = None,
+        context: SchedulingContext | None = None,
         enough: int = 1,
     ) -> Result:
         """Searches for this request without the others, and without constraints."""
         request = DeviceRequest(self._name, exactly=replace(exact or self._exact, name=""))
         claim = with_devices(self._claim, DeviceClaim((request,)))
-        return (places or self.places).find_node([claim], nodes, enough=enough)
+        return (context or self.context).find_node([claim], nodes, enough=enough)
 
     def most_on_one_node(self, devices: Iterable[PublishedDevice]) -> int:
-        nodes = (node["metadata"]["name"] for item in devices for node in self.places.of(item))
+        nodes = (
+            node["metadata"]["name"] for item in devices for node in self.context.nodes_for(item)
+        )
         return max(Counter(nodes).values(), default=0)
 
     def _edit(self, text: str, change: Callable[[ExactRequest], ExactRequest]) -> Edit:
         return request_edit(text, self._claim, self._name, change)
 
-    def _count(self, count: int) -> Edit:
+    def _count_edit(self, count: int) -> Edit:
         if self._is_resource:
             return pod_changes.at_most(self._name, count)
         return count_edit(self._claim, self._name, self._exact, count)
 
     def fewer_devices(self, most: int) -> tuple[Finding, ...]:
         """Suggests the largest count up to ``most`` that fits, also for ``allocationMode: All``."""
-        count = self.trials.largest(self._count, most)
+        count = self.trials.largest(self._count_edit, most)
         if not count:
-            self.trials.partial.setdefault(self._key, [self._count(most)])
+            self.trials.partial.setdefault(self._key, [self._count_edit(most)])
             return ()
-        finding = self.trials.finding([self._count(count)])
+        finding = self.trials.finding([self._count_edit(count)])
         if self._is_resource:
             exact = replace(self._exact, count=count)
             claim = with_devices(self._claim, DeviceClaim((DeviceRequest(self._name, exact),)))
@@ -85,43 +92,49 @@ class RequestTrials:
         self, option: Option, group: Group, fitting: Sequence[PublishedDevice]
     ) -> tuple[Finding, ...]:
         """Suggests the smallest change with which the pod can use devices of ``group``, if any."""
-        free_first = sorted(group.devices, key=lambda d: self.places.devices.is_in_use(d.id))
+        free_first = sorted(group.devices, key=lambda d: self.context.devices.is_in_use(d.id))
         device_nodes = list(itertools.islice(self.trials.nodes([*free_first, *fitting]), _NODES))
-        for pod_edits, places, nodes in self._pods(group, free_first, device_nodes):
-            for edits, exact in self._changes(group):
-                if (edits or pod_edits) and self.alone(nodes, exact, places, COMPARED).node:
-                    if found := self.trials.tried([*edits, *pod_edits], nodes):
-                        return found
+        for pod_edits, context, nodes in self._pod_edits(group, free_first, device_nodes):
+            for edits, exact in self._request_edits(group):
+                if (edits or pod_edits) and self.alone(nodes, exact, context, COMPARED).node:
+                    if suggestion := self.trials.tried([*edits, *pod_edits], nodes):
+                        return suggestion
                     self.trials.partial.setdefault(self._key, [*edits, *pod_edits])
-                elif edits and not fitting and self._one_fits(exact, nodes, places):
+                elif edits and not fitting and self._one_fits(exact, nodes, context):
                     self.trials.partial.setdefault(self._key, [*edits, *pod_edits])
         if Code.SELECTOR_ERROR not in group.codes or self._is_resource:
             return ()
-        return self.other_class(self.places.classes, lambda found: is_of_kind(option, found))
+        return self.other_class(self.context.classes, lambda device: is_of_kind(option, device))
 
-    def _one_fits(self, exact: ExactRequest, nodes: Iterable[JSON], places: Places) -> bool:
+    def _one_fits(
+        self, exact: ExactRequest, nodes: Iterable[JSON], context: SchedulingContext
+    ) -> bool:
         """Returns whether the changed request could fit with a lower count."""
         return exact.device_count > 1 and bool(
-            self.alone(nodes, replace(exact, count=1), places).node
+            self.alone(nodes, replace(exact, count=1), context).node
         )
 
-    def _pods(
+    def _pod_edits(
         self, group: Group, devices: Sequence[PublishedDevice], near: Sequence[JSON]
-    ) -> Iterator[tuple[list[Edit], Places, Sequence[JSON]]]:
+    ) -> Iterator[tuple[list[Edit], SchedulingContext, Sequence[JSON]]]:
         """Yields edits that let the pod run on the devices' nodes.
 
         Each list of edits comes with the resulting context, and the nodes to try.
         """
         if Code.NODE not in group.codes:
-            yield [], self.places, near
+            yield [], self.context, near
             return
         names = Counter(filter(None, (item.node_selection[0] for item in devices)))
-        for name in [n for n, _ in names.most_common(_POD_NODES)] or list(self.places.refused)[:3]:
-            if edits := pod_changes.for_node(self.places, name):
-                places = self.trials.changed(edits)[1]
-                yield edits, places, [places.nodes[name]] if name in places.nodes else []
+        candidates = [name for name, _ in names.most_common(_POD_NODES)]
+        if not candidates:
+            candidates = list(self.context.refused)[:3]
+        for name in candidates:
+            if edits := pod_changes.for_node(self.context, name):
+                _, context = self.trials.changed(edits)
+                nodes = [context.nodes[name]] if name in context.nodes else []
+                yield edits, context, nodes
 
-    def _changes(self, group: Group) -> Iterator[tuple[list[Edit], ExactRequest]]:
+    def _request_edits(self, group: Group) -> Iterator[tuple[list[Edit], ExactRequest]]:
         """Yields the edits to try for a group of devices, each with the changed request."""
         variants = [
             [r for r in reasons if r.code is not Code.NODE] for reasons in group.variants.values()
@@ -131,7 +144,8 @@ class RequestTrials:
         elif not self._is_resource:
             for change in changes(variants):
                 edit = self._edit(change.text, change.apply)
-                edit = replace(edit, otherwise=" in the request") if change.ambiguous else edit
+                if change.ambiguous:
+                    edit = replace(edit, otherwise=" in the request")
                 yield [edit], change.apply(self._exact)
 
     def other_class(
@@ -145,10 +159,10 @@ class RequestTrials:
             def change(exact: ExactRequest, name: str = name) -> ExactRequest:
                 return replace(exact, device_class_name=name)
 
-            attempt = self.alone(self.places.nodes.values(), change(self._exact)).attempt
+            attempt = self.alone(self.context.nodes.values(), change(self._exact)).attempt
             if attempt and all(accepts(device) for _, device in attempt.answer.choices):
                 edits = [self._edit(f"with deviceClassName: {name}", change)]
-                if tried := self.trials.tried(edits, [self.places.nodes[attempt.node]]):
+                if tried := self.trials.tried(edits, [self.context.nodes[attempt.node]]):
                     return tried
                 self.trials.partial.setdefault(self._key, edits)
         return ()
@@ -176,17 +190,19 @@ def similar_classes(name: str, known: Iterable[str]) -> list[str]:
 
 def _is_same_kind(name: str, other: str) -> bool:
     """Returns whether two class names probably mean the same hardware."""
-    words, others = re.split(r"[.-]", name), re.split(r"[.-]", other)
+    words = re.split(r"[.-]", name)
+    others = re.split(r"[.-]", other)
     if name.split(".")[:2] == other.split(".")[:2]:  # the same kind and vendor
         return True
     only_in_name = "".join(word for word in words if word not in others)
     only_in_other = "".join(word for word in others if word not in words)
     if not only_in_name or not only_in_other:
         return words[0] in others or others[0] in words
-    if sorted(only_in_name) == sorted(only_in_other) or {only_in_name, only_in_other} == {
-        min(only_in_name, only_in_other),
-        f"{min(only_in_name, only_in_other)}s",
-    }:
+    is_transposed = sorted(only_in_name) == sorted(only_in_other)
+    is_plural = only_in_name == f"{only_in_other}s" or only_in_other == f"{only_in_name}s"
+    if is_transposed or is_plural:
         return True
     ratio = difflib.SequenceMatcher(None, only_in_name, only_in_other).ratio()
-    return ratio >= (0.8 if len(only_in_name) != len(only_in_other) or len(only_in_name) > 4 else 1)
+    if len(only_in_name) == len(only_in_other) <= 4:  # "gpu" is not a typo of "tpu"
+        return ratio >= 1
+    return ratio >= 0.8

@@ -58,7 +58,8 @@ def for_error(reason: Reason) -> Iterator[Change]:
     """Suggests fixes for a selector that fails to evaluate, such as adding a ``has()`` check."""
     if reason.facts["selectorOf"] == "class":
         return
-    expression, missing = reason.facts["expression"], reason.facts.get("missing")
+    expression = reason.facts["expression"]
+    missing = reason.facts.get("missing")
     if version := reason.facts.get("version"):
         yield from _for_version(expression, version)
     if missing is None:
@@ -84,7 +85,8 @@ def _for_version(expression: str, attribute: str) -> Iterator[Change]:
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:
     """Returns a change that reads the field ``similar`` instead of the field ``missing``."""
-    (old_domain, old), (domain, new) = map(_parts, (missing, similar))
+    old_domain, old = _domain_and_name(missing)
+    domain, new = _domain_and_name(similar)
     if missing.split("[", maxsplit=1)[0] != similar.split("[", maxsplit=1)[0] or (
         domain != old_domain and new != old
     ):
@@ -98,7 +100,7 @@ def _corrected(expression: str, missing: str, similar: str) -> Change:
     return _rewritten(f"with {domain} instead of {old_domain}", expression, changed)
 
 
-def _parts(field: str) -> list[str]:
+def _domain_and_name(field: str) -> list[str]:
     """Splits ``device.attributes["DOMAIN"].NAME`` into domain and name."""
     return field.split('["')[1].split('"].')
 

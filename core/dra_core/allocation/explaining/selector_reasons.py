@@ -43,11 +43,11 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
     """Yields a reason for each operand of ``&&`` in the selectors that is false for the device."""
     for selector in option.request.selectors:
         expression = selector.expression or ""
-        if _result(expression, published) is not False:
+        if _evaluate(expression, published) is not False:
             continue
-        operands = [o for o in conjuncts(expression) if _result(o, published) is False]
+        operands = [o for o in conjuncts(expression) if _evaluate(o, published) is False]
         for operand in operands or [expression]:
-            values = ", ".join(_values(operand, published))
+            values = ", ".join(_value_texts(operand, published))
             derived = _about_derived(option, operand, published)
             text = f"{_one_line(operand)} is false{derived}" + ("; found" if values else "")
             facts = {"expression": expression, "operand": operand}
@@ -63,9 +63,8 @@ def _distance(facts: dict[str, str]) -> float:
     versions = [re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text) for text in texts]
     try:
         numbers = [int(v[1]) * 1e8 + int(v[2]) * 1e4 + int(v[3]) for v in versions if v]
-        numbers = (
-            numbers if all(versions) else [Quantity.parse(t).approximate_float() for t in texts]
-        )
+        if not all(versions):
+            numbers = [Quantity.parse(text).approximate_float() for text in texts]
     except InvalidValue:
         return 1 - difflib.SequenceMatcher(None, texts[0].lower(), texts[1].lower()).ratio()
     return math.atan(abs(numbers[0] - numbers[1]) / max(abs(numbers[0]), 1e-9)) / math.pi
@@ -87,7 +86,7 @@ def is_of_kind(option: Option, published: PublishedDevice) -> bool:
     selectors = option.request.selectors or option.device_class.spec.selectors
     operands = (o for selector in selectors for o in conjuncts(selector.expression or ""))
     return names_driver(option, published.id.driver) and all(
-        _result(operand, published) is not False for operand in operands
+        _evaluate(operand, published) is not False for operand in operands
     )
 
 
@@ -115,10 +114,10 @@ def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> tuple[st
     """
     selectors = option.device_class.spec.selectors
     operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
-    unmet = [[o for o in operands if not _result(o, published)] for published in devices]
+    unmet = [[o for o in operands if not _evaluate(o, published)] for published in devices]
     nearest = min(range(len(devices)), key=lambda index: len(unmet[index]))
     operand = unmet[nearest][0]
-    values = ", ".join(_values(operand, devices[nearest]))
+    values = ", ".join(_value_texts(operand, devices[nearest]))
     return operand, f"{_one_line(operand)} is false" + (f" (found {values})" if values else "")
 
 
@@ -128,7 +127,7 @@ def failure(
     """Converts a selector error to a Reason, with a hint about the likely cause."""
     of_class = [item.expression or "" for item in option.device_class.spec.selectors]
     of_request = [item.expression or "" for item in option.request.selectors]
-    failed = next(e for e in chain(of_class, of_request) if _result(e, published) is None)
+    failed = next(e for e in chain(of_class, of_request) if _evaluate(e, published) is None)
     where = "class" if failed in of_class else "request"
     facts = {"expression": failed, "selectorOf": where}
     hint = ""
@@ -141,7 +140,8 @@ def failure(
             hint = derived
         elif missing_field:
             similar, hint = _about_missing(missing_field, published, devices)
-            facts |= {"similar": str(similar)} if similar else {}
+            if similar:
+                facts |= {"similar": str(similar)}
         elif version := next(versions, None):
             facts["version"] = version
             if not _INVALID_LITERAL.search(str(error)):
@@ -173,42 +173,42 @@ def _about_derived(option: Option, expression: str, published: PublishedDevice) 
 
 
 def _about_missing(
-    named: DeviceField, published: PublishedDevice, devices: Devices
+    field: DeviceField, published: PublishedDevice, devices: Devices
 ) -> tuple[DeviceField | None, str]:
     """Returns a hint for a selector that reads an attribute or capacity that the device lacks.
 
     The result is a pair: a field with a similar name (or None), and the text of the hint.
     """
-    if devices.have(named):
+    if devices.have(field):
         return None, "; other devices have this field"
-    other = replace(named, map="capacity" if named.map == "attributes" else "attributes")
-    if _has(published, other):
+    other = replace(field, map="capacity" if field.map == "attributes" else "attributes")
+    if _has_field(published, other):
         kind = "a capacity" if other.map == "capacity" else "an attribute"
-        return other, f"; {named.identifier} is {kind}: {other}"
-    domain, _, identifier = named.domain.partition("/")
-    if _has(published, split := replace(named, domain=domain, identifier=identifier)):
+        return other, f"; {field.identifier} is {kind}: {other}"
+    domain, _, identifier = field.domain.partition("/")
+    if _has_field(published, split := replace(field, domain=domain, identifier=identifier)):
         return split, f"; did you mean {split}?"
-    if near := similar_field(named, [published.candidate.input]):
-        if _has(published, near):
+    if near := similar_field(field, [published.candidate.input]):
+        if _has_field(published, near):
             return (
                 near,
-                f"; did you mean {near.identifier if near.domain == named.domain else near}?",
+                f"; did you mean {near.identifier if near.domain == field.domain else near}?",
             )
-        named = near
-    known = published.candidate.input.identifiers(named.map).get(named.domain, ())
-    if not known and "." not in named.domain:
-        form = DeviceField(named.map, published.id.driver, "NAME")
+        field = near
+    identifiers = published.candidate.input.identifiers(field.map).get(field.domain, ())
+    if not identifiers and "." not in field.domain:
+        form = DeviceField(field.map, published.id.driver, "NAME")
         return None, f"; the key in brackets must be a domain, as in {form}"
-    return None, f"; the device has: {', '.join(sorted(known)) or 'none'}"
+    return None, f"; the device has: {', '.join(sorted(identifiers)) or 'none'}"
 
 
-def _has(published: PublishedDevice, named: DeviceField) -> bool:
-    return named.identifier in published.candidate.input.identifiers(named.map).get(
-        named.domain, ()
+def _has_field(published: PublishedDevice, field: DeviceField) -> bool:
+    return field.identifier in published.candidate.input.identifiers(field.map).get(
+        field.domain, ()
     )
 
 
-def _result(expression: str, published: PublishedDevice) -> bool | None:
+def _evaluate(expression: str, published: PublishedDevice) -> bool | None:
     """Evaluates the selector for the device. Returns None if the evaluation fails."""
     try:
         return published.is_selected_by(expression)
@@ -218,10 +218,10 @@ def _result(expression: str, published: PublishedDevice) -> bool | None:
 
 def _missing_fields(expression: str, published: PublishedDevice) -> Iterator[DeviceField]:
     fields = compile_selector(expression).referenced_fields
-    return (named for named in fields if not _has(published, named))
+    return (named for named in fields if not _has_field(published, named))
 
 
-def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
+def _value_texts(expression: str, published: PublishedDevice) -> Iterator[str]:
     """Yields a text such as ``model "a100"`` for each field that the expression reads."""
     for field, value in _fields(expression, published):
         absent = f"no {field.identifier}"
@@ -235,7 +235,8 @@ def _fields(
     device = published.device
     for field in compile_selector(expression).referenced_fields:
         names = [f"{field.domain}/{field.identifier}"]
-        names += [field.identifier] if field.domain == published.id.driver else []
+        if field.domain == published.id.driver:
+            names += [field.identifier]
         attributes = [device.attributes[n] for n in names if n in device.attributes]
         capacities = [device.capacity[n].value for n in names if n in device.capacity]
         values = attributes if field.map == "attributes" else capacities

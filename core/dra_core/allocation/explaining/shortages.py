@@ -11,7 +11,7 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.explaining.groups import Group, grouped
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.placement.inter_pod_rules import REPELLED, labels_of, own_topologies
 from dra_core.allocation.placement.nodes import check_node
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
@@ -45,12 +45,10 @@ _STATES: Final = {
 }
 
 
-def none_of_class(option: Option, places: Places, *, is_known: bool) -> str:
+def none_of_class(option: Option, context: SchedulingContext, *, is_known: bool) -> str:
     """Says that the class has no device. ``is_known`` is False if the files have no slices."""
-    who, where = (
-        "the node has" if places.pinned else "there is",
-        "" if is_known else " in the files",
-    )
+    who = "the node has" if context.pinned else "there is"
+    where = "" if is_known else " in the files"
     return f"{who} no device of class {option.request.device_class_name}{where}"
 
 
@@ -58,7 +56,7 @@ def selector_fails(option: Option) -> str:
     return f"a selector for request {option.name} fails with an error"
 
 
-def none_fits(option: Option, groups: Sequence[Group], places: Places) -> str:
+def none_fits(option: Option, groups: Sequence[Group], context: SchedulingContext) -> str:
     """Summarizes why every device of the class is rejected."""
     if any(Code.SELECTOR_ERROR in group.codes for group in groups):
         return selector_fails(option)
@@ -67,7 +65,7 @@ def none_fits(option: Option, groups: Sequence[Group], places: Places) -> str:
         return _none_selected(option, groups)
     codes = {group.reasons[0].code for group in selected}
     if Code.COUNTERS_LEFT in codes and codes <= {Code.COUNTERS_LEFT, Code.IN_USE}:
-        return _none_free(option, selected, places)
+        return _none_free(option, selected, context)
     capacities = {group.reasons[0].facts.get("capacity", "") for group in selected}
     if len(capacities) == 1 and codes == {Code.CAPACITY_MISSING}:
         return _capacity_missing(option, capacities.pop(), groups)
@@ -102,25 +100,25 @@ def _none_selected(option: Option, groups: Sequence[Group]) -> str:
     return f"no device matches the selectors of request {option.name}"
 
 
-def _none_free(option: Option, groups: Sequence[Group], places: Places) -> str:
+def _none_free(option: Option, groups: Sequence[Group], context: SchedulingContext) -> str:
     """Says who uses the devices, or other partitions of the same hardware."""
     uses = []
     for group in groups:
         device = group.devices[0]
         reason = group.reasons[0]
         if reason.code is Code.IN_USE:
-            uses.append(f"{listed(places.devices.users(device.id))} has {device.id.device}")
+            uses.append(f"{listed(context.devices.users(device.id))} has {device.id.device}")
         else:
-            what = "a partition of" if _is_whole(device, places) else "a device that overlaps"
+            what = "a partition of" if _is_whole(device, context) else "a device that overlaps"
             uses.append(f"{reason.value or 'another claim'} has {what} {device.id.device}")
-    are_whole = all(_is_whole(group.devices[0], places) for group in groups)
+    are_whole = all(_is_whole(group.devices[0], context) for group in groups)
     noun = "whole device" if are_whole else "device"
     return f"no {noun} is free for request {option.name}: {listed(uses)}"
 
 
-def _is_whole(device: PublishedDevice, places: Places) -> bool:
+def _is_whole(device: PublishedDevice, context: SchedulingContext) -> bool:
     """Returns whether the device is a whole card: no device that overlaps it is larger."""
-    pool = places.devices.pool(device.id.pool_id)
+    pool = context.devices.pool(device.id.pool_id)
     overlapping = (
         other for other in pool.devices if other.counters.keys() & device.counters.keys()
     )
@@ -138,10 +136,13 @@ def _matching(
 
 
 def most_ever(
-    option: Option, fitting: Sequence[PublishedDevice], groups: Sequence[Group], places: Places
+    option: Option,
+    fitting: Sequence[PublishedDevice],
+    groups: Sequence[Group],
+    context: SchedulingContext,
 ) -> int:
     """Returns the most matching devices on any node, free or not, if that is too few. Else 0."""
-    if option.needs_all or places.pinned or any(group.codes & _UNSURE for group in groups):
+    if option.needs_all or context.pinned or any(group.codes & _UNSURE for group in groups):
         return 0
     by_node = Counter(device.node_selection[0] for device in _matching(fitting, groups))
     shared = by_node.pop(None, 0)
@@ -149,26 +150,26 @@ def most_ever(
     return most if most < option.request.device_count else 0
 
 
-def one_per_node(claims: Sequence[Claim], places: Places) -> Finding | None:
+def one_per_node(claims: Sequence[Claim], context: SchedulingContext) -> Finding | None:
     """Recognises a pod whose own replicas keep it off all nodes that have its kind of devices."""
-    keys = own_topologies(places.pod, "podAntiAffinity") if places.pod else []
-    if not keys or not claims or REPELLED not in places.refused.values():
+    keys = own_topologies(context.pod, "podAntiAffinity") if context.pod else []
+    if not keys or not claims or REPELLED not in context.refused.values():
         return None
     try:
         wanted = [
-            options(claim, request, places.classes, places.devices.features)
+            options(claim, request, context.classes, context.devices.features)
             for claim in claims
             for request in claim.spec.devices.requests
         ]
     except (Unschedulable, InvalidValue):
         return None
-    nodes = set(_selected_nodes(places))
+    nodes = set(_selected_nodes(context))
     for alternatives in wanted:
-        nodes &= {name for option in alternatives for name in _having(option, places)}
-    if not nodes or any(places.refused.get(name) != REPELLED for name in nodes):
+        nodes &= {name for option in alternatives for name in _nodes_with_enough(option, context)}
+    if not nodes or any(context.refused.get(name) != REPELLED for name in nodes):
         return None
     key = next((key for key in keys if key != _HOSTNAME), _HOSTNAME)
-    count = len({labels_of(places.fleet.nodes[name]).get(key) for name in nodes})
+    count = len({labels_of(context.fleet.nodes[name]).get(key) for name in nodes})
     if key == _HOSTNAME:
         verb = "has" if count == 1 else "have"
         limit = f"on a node, and only {counted(count, 'node')} {verb} such devices"
@@ -178,17 +179,17 @@ def one_per_node(claims: Sequence[Claim], places: Places) -> Finding | None:
     return Finding(Code.ONE_PER_NODE, text, {"topologyKey": key, "places": count})
 
 
-def _selected_nodes(places: Places) -> Iterator[str]:
+def _selected_nodes(context: SchedulingContext) -> Iterator[str]:
     """Yields the nodes on which the pod could run if they were empty."""
-    for name, node in places.fleet.nodes.items() if places.pod else ():
+    for name, node in context.fleet.nodes.items() if context.pod else ():
         with contextlib.suppress(Unschedulable):
-            check_node(places.pod or {}, node, Counter(), places.backed)
+            check_node(context.pod or {}, node, Counter(), context.backed)
             yield name
 
 
-def _having(option: Option, places: Places) -> Iterator[str]:
+def _nodes_with_enough(option: Option, context: SchedulingContext) -> Iterator[str]:
     """Returns the nodes that have enough matching devices, whether or not these are free."""
-    by_node = Counter(device.node_selection[0] for device in _matching(*grouped(option, places)))
+    by_node = Counter(device.node_selection[0] for device in _matching(*grouped(option, context)))
     shared = by_node.pop(None, 0)
     least = 1 if option.needs_all else option.request.device_count
-    return (name for name in places.fleet.nodes if by_node[name] + shared >= least)
+    return (name for name in context.fleet.nodes if by_node[name] + shared >= least)

@@ -10,7 +10,7 @@ from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.allocator.devices import PublishedDevice
-from dra_core.allocation.placement.feasible_nodes import COMPARED, Places
+from dra_core.allocation.placement.feasible_nodes import COMPARED, SchedulingContext
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
@@ -18,8 +18,10 @@ from dra_core.wire import JSON
 
 #: In a large cluster, a change is tried on so many promising nodes before it is tried on all.
 _SAMPLE: Final = 30
-#: How many changes are tried for one pod, and the limit of each search.
-_TRIALS_MAX, _CHECKS_MAX = 150, 50_000
+#: How many changes are tried for one pod.
+_TRIALS_MAX = 150
+#: How many checks of a device the search for one change may make on a node.
+_CHECKS_MAX = 50_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,13 +81,14 @@ class Trials:
     def __init__(
         self,
         claims: Sequence[Claim],
-        places: Places,
+        context: SchedulingContext,
         *,
         blocked: bool = False,
         knows_slices: bool = True,
     ) -> None:
-        self.claims, self.places = claims, places
-        self._left = 0 if blocked else _TRIALS_MAX
+        self.claims = claims
+        self.context = context
+        self._trials_left = 0 if blocked else _TRIALS_MAX
         self._promising: Counter[str] = Counter()
         self.succeeded = False
         self.knows_slices = knows_slices
@@ -96,7 +99,7 @@ class Trials:
         """Yields each node on which the pod could use one of the devices."""
         seen = set()
         for published in devices:
-            for node in self.places.of(published):
+            for node in self.context.nodes_for(published):
                 name = node["metadata"]["name"]
                 if name not in seen:
                     seen.add(name)
@@ -106,35 +109,38 @@ class Trials:
         """Remembers the nodes of these devices as those on which to try changes first."""
         self._promising.update(filter(None, (item.node_selection[0] for item in fitting)))
 
-    def changed(self, edits: Sequence[Edit]) -> tuple[list[Claim], Places]:
+    def changed(self, edits: Sequence[Edit]) -> tuple[list[Claim], SchedulingContext]:
         """Returns the pod's claims and scheduling context after the edits."""
-        claims, pod = list(self.claims), self.places.pod
+        claims = list(self.claims)
+        pod = self.context.pod
         for edit in edits:
             if edit.spec and pod:
                 pod = {**pod, "spec": pod["spec"] | edit.spec(pod["spec"])}
             for number, claim in enumerate(self.claims):
                 if edit.devices and claim is edit.claim:
                     claims[number] = with_devices(claim, edit.devices(claims[number].spec.devices))
-        same = pod is self.places.pod or pod is None
-        return claims, self.places if same or pod is None else self.places.with_pod(pod)
+        if pod is None or pod is self.context.pod:
+            return claims, self.context
+        return claims, self.context.with_pod(pod)
 
     def fits(self, edits: Sequence[Edit], near: Iterable[JSON] = ()) -> bool:
         """Returns whether the whole pod fits after the edits. ``near`` has promising nodes."""
-        if self._left <= 0:
+        if self._trials_left <= 0:
             return False
-        self._left -= 1
-        claims, places = self.changed(edits)
-        if self.places.admits and places.pod and not self.places.admits(places.pod, claims):
+        self._trials_left -= 1
+        claims, context = self.changed(edits)
+        if self.context.admits and context.pod and not self.context.admits(context.pod, claims):
             return False
-        if len(places.nodes) > COMPARED:
+        if len(context.nodes) > COMPARED:
             names = [node["metadata"]["name"] for node in itertools.islice(near, _SAMPLE)]
             names += [name for name, _ in self._promising.most_common(_SAMPLE)]
-            names += itertools.islice(places.nodes, 3)
-            sample = [places.nodes[name] for name in dict.fromkeys(names) if name in places.nodes]
-            if not places.find_node(claims, sample, whole=True, limit=_CHECKS_MAX).node:
+            names += itertools.islice(context.nodes, 3)
+            sample = [context.nodes[name] for name in dict.fromkeys(names) if name in context.nodes]
+            if not context.find_node(claims, sample, whole=True, limit=_CHECKS_MAX).node:
                 return False
-        result = places.place(claims, _CHECKS_MAX)
-        self._left -= 0 if result.complete else _TRIALS_MAX // 5
+        result = context.place(claims, _CHECKS_MAX)
+        if not result.complete:  # a search that reaches its limit is expensive
+            self._trials_left -= _TRIALS_MAX // 5
         return bool(result.node)
 
     def tried(self, edits: Sequence[Edit], near: Iterable[JSON] = ()) -> tuple[Finding, ...]:
@@ -143,7 +149,9 @@ class Trials:
 
     def largest(self, edit: Callable[[int], Edit], most: int, base: Sequence[Edit] = ()) -> int:
         """Returns the largest number up to ``most`` with whose ``edit`` the pod fits, or 0."""
-        low, high, number = 0, most, most
+        low = 0
+        high = most
+        number = most
         while low < high:
             if self.fits([*base, edit(number)]):
                 low = number
@@ -155,16 +163,19 @@ class Trials:
     def finding(self, edits: Sequence[Edit]) -> Finding:
         """Describes edits with which the pod fits."""
         self.succeeded = True
-        claims, places = self.changed(edits)
+        claims, context = self.changed(edits)
         several = len({edit.where for edit in edits}) > 1
-        texts = (e.text + (f" in {e.where}" if several and e.where else e.otherwise) for e in edits)
+        texts = []
+        for edit in edits:
+            suffix = f" in {edit.where}" if several and edit.where else edit.otherwise
+            texts.append(edit.text + suffix)
         text = f"would fit {' and '.join(texts)} (tried)"
         written = {
             new.metadata.name: wire.write(new)["spec"]["devices"]
             for new, old in zip(claims, self.claims, strict=True)
             if new is not old
         }
-        spec = _difference(self.places.pod, places.pod)
+        spec = _difference(self.context.pod, context.pod)
         is_sacrifice = any(edit.is_sacrifice for edit in edits)
         if len(written) == 1 and not spec:
             ((name, devices),) = written.items()

@@ -58,7 +58,8 @@ def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> 
     for resource, device_class in backed.items():
         class_request = device_class.spec.unknown.get("extendedResourceRequest") or {}
         exactly = {"deviceClassName": device_class.metadata.name, "allocationMode": "ExactCount"}
-        exactly |= {"capacity": class_request["capacity"]} if class_request.get("capacity") else {}
+        if class_request.get("capacity"):
+            exactly |= {"capacity": class_request["capacity"]}
         counts, users = _counts(pod, resource, reuse=reuse)
         requests += [{"name": n, "exactly": exactly | {"count": c}} for n, c in counts.items()]
         mappings += [
@@ -78,31 +79,37 @@ def _counts(
     An init container uses the devices of the containers that start after it. What it needs beyond
     these, it shares with the other init containers.
     """
-    first = len(pod["spec"].get("initContainers") or [])
-    lasting: list[tuple[int, str, str, int]] = []
-    brief: list[tuple[int, str, str, int]] = []
-    for index, item in enumerate(containers_of(pod)):
-        amounts = container_requests(item)
+    init_count = len(pod["spec"].get("initContainers") or [])
+    long_running: list[tuple[int, str, str, int]] = []
+    init_only: list[tuple[int, str, str, int]] = []
+    for index, container_spec in enumerate(containers_of(pod)):
+        amounts = container_requests(container_spec)
         if resource in amounts and (count := amounts[resource].value()):
             name = f"container-{index}-request-{sorted(amounts).index(resource)}"
-            ends = reuse and index < first and item.get("restartPolicy") != "Always"
-            (brief if ends else lasting).append((index, item["name"], name, count))
-    users = [(container, name) for _, container, name, _ in lasting]
-    more: dict[str, int] = {}
-    for index, container, name, count in brief:
+            ends = reuse and index < init_count and container_spec.get("restartPolicy") != "Always"
+            entry = index, container_spec["name"], name, count
+            if ends:
+                init_only.append(entry)
+            else:
+                long_running.append(entry)
+    users = [(container, name) for _, container, name, _ in long_running]
+    extra_counts: dict[str, int] = {}
+    for index, container, name, count in init_only:
         missing = count
-        for later, _, other, others in lasting:
-            if later > index and missing > 0:
-                users.append((container, other))
-                missing -= others
+        for other_index, _, other_request, other_count in long_running:
+            if other_index > index and missing > 0:
+                users.append((container, other_request))
+                missing -= other_count
         if missing > 0:
-            more[name] = missing
+            extra_counts[name] = missing
             users.append((container, name))
-    counts = {name: count for _, _, name, count in lasting}
-    if more:
-        largest = max(more, key=more.__getitem__)
-        counts[largest] = more[largest]
-        users = [(container, largest if name in more else name) for container, name in users]
+    counts = {name: count for _, _, name, count in long_running}
+    if extra_counts:
+        largest = max(extra_counts, key=extra_counts.__getitem__)
+        counts[largest] = extra_counts[largest]
+        users = [
+            (container, largest if name in extra_counts else name) for container, name in users
+        ]
     return counts, users
 
 
@@ -152,9 +159,9 @@ def dropped_name(
     )
 
 
-def _applied_name(item: DeviceClass) -> object:
+def _applied_name(device_class: DeviceClass) -> object:
     """Returns the ``extendedResourceName`` that ``kubectl apply`` last sent, or None."""
-    annotations = wire.write(item)["metadata"].get("annotations") or {}
+    annotations = wire.write(device_class)["metadata"].get("annotations") or {}
     try:
         sent = json.loads(annotations["kubectl.kubernetes.io/last-applied-configuration"])
         return sent["spec"]["extendedResourceName"]
@@ -164,10 +171,11 @@ def _applied_name(item: DeviceClass) -> object:
 
 def backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | None:
     """Returns the newest DeviceClass that provides the resource; on a tie, the first by name."""
-    found = [
-        item
-        for item in classes
-        if resource in (item.spec.extended_resource_name, _PREFIX + item.metadata.name)
+    candidates = [
+        device_class
+        for device_class in classes
+        if resource
+        in (device_class.spec.extended_resource_name, _PREFIX + device_class.metadata.name)
     ]
-    found.sort(key=lambda item: item.metadata.name)
-    return max(found, key=lambda c: c.metadata.creation_timestamp or times.FIRST, default=None)
+    candidates.sort(key=lambda device_class: device_class.metadata.name)
+    return max(candidates, key=lambda c: c.metadata.creation_timestamp or times.FIRST, default=None)

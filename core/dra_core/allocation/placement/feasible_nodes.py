@@ -19,7 +19,7 @@ from dra_core.allocation.placement.extended_resources import (
     backed_resources,
     extended_claim,
 )
-from dra_core.allocation.placement.inter_pod_rules import Neighbours, repels
+from dra_core.allocation.placement.inter_pod_rules import InterPodRules, repels
 from dra_core.allocation.placement.node_resources import Use
 from dra_core.allocation.placement.nodes import Amounts, check_node, offered, requests
 from dra_core.allocation.reasons import (
@@ -97,9 +97,11 @@ class Attempt:
     @functools.cached_property
     def rank(self) -> int:
         """Ranks the node, lower being better: the scheduler prefers earlier subrequests."""
-        chosen = {wish for wish, _ in self.answer.chosen or ()}
+        chosen = {demand for demand, _ in self.answer.chosen or ()}
         requested = self.answer.problem.requests
-        return sum(n for wishes in requested for n, wish in enumerate(wishes) if wish in chosen)
+        return sum(
+            n for demands in requested for n, demand in enumerate(demands) if demand in chosen
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +124,7 @@ class Result:
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class SchedulingContext:
     """The nodes on which a pod can run, and the devices and DeviceClasses of the cluster.
 
     ``refused`` maps the name of each remaining node to the reason why the pod cannot run there.
@@ -147,12 +149,19 @@ class Places:
     _extended: dict[tuple[str, ...], ExtendedClaim] = field(default_factory=dict)
     _options: KnownOptions = field(default_factory=dict)
 
-    def with_pod(self, pod: JSON) -> Places:
+    def with_pod(self, pod: JSON) -> SchedulingContext:
         """Returns the context for a changed version of the pod."""
-        known = self.allocated, self.fleet, self.devices, self.classes
-        return places_for(pod, *known, pinned=self.pinned, volumes=self.volumes)
+        return scheduling_context(
+            pod,
+            self.allocated,
+            self.fleet,
+            self.devices,
+            self.classes,
+            pinned=self.pinned,
+            volumes=self.volumes,
+        )
 
-    def of(self, published: PublishedDevice) -> Iterator[JSON]:
+    def nodes_for(self, published: PublishedDevice) -> Iterator[JSON]:
         """Yields the nodes on which the pod can use the device."""
         name = published.node_selection[0]
         nodes = self.nodes.values() if not name else filter(None, [self.nodes.get(name)])
@@ -160,7 +169,7 @@ class Places:
 
     def reason_against(self, published: PublishedDevice) -> Reason | None:
         """Returns why the pod cannot run on any node of the device, or None if it can."""
-        if next(self.of(published), None):
+        if next(self.nodes_for(published), None):
             return None
         name = published.node_selection[0]
         if not name:
@@ -200,16 +209,20 @@ class Places:
 
         Raises AllocatorFailed.
         """
-        name, extended = node["metadata"]["name"], self.extended_on(node) if whole else None
-        claims = [*claims, extended.claim] if extended else claims
+        name = node["metadata"]["name"]
+        extended = self.extended_on(node) if whole else None
+        if extended:
+            claims = [*claims, extended.claim]
         answer = allocate(claims, self.classes, node, self.devices, limit, known=self._options)
         if answer.chosen is None or gates.NODE_ALLOCATABLE in self.devices.gates_off:
             return Attempt(name, claims, answer, extended)
         uses = self._uses(answer)
         minor = self.devices.minor
         must_declare = behaviours.NODE_MUST_DECLARE_EXTRA_RESOURCES.applies_to(minor)
-        if uses and must_declare and (missing := node_resources.missing_feature(node)):
-            return Attempt(name, claims, answer, extended, short=missing)
+        if uses and must_declare:
+            missing = node_resources.missing_feature(node)
+            if missing:
+                return Attempt(name, claims, answer, extended, short=missing)
         if uses and self.pod and behaviours.POD_STATUS_HAS_EXTRA_RESOURCES.applies_to(minor):
             mappings = extended.mappings if extended else ()
             statuses = node_resources.extra_resources(self.pod, uses, mappings)
@@ -245,11 +258,14 @@ class Places:
         limit: int = CHECKS_MAX,
     ) -> Result:
         """Tries nodes until the claims fit on ``enough`` of them, and returns the best one."""
-        stopped, error, short = 0, "", ""
-        fitting, hard = list[Attempt](), list[Attempt]()
+        stopped = 0
+        error = ""
+        short = ""
+        fitting = list[Attempt]()
+        hard = list[Attempt]()
         for node in nodes:
             try:
-                found = self.attempt(claims, node, whole=whole, limit=limit)
+                attempt = self.attempt(claims, node, whole=whole, limit=limit)
             except Aborted as failure:
                 return Result(
                     error=f"on node {node['metadata']['name']}: {failure}", failure=failure
@@ -258,19 +274,20 @@ class Places:
                 stopped += isinstance(failure, SearchStopped)
                 error = str(failure)
             else:
-                short = short or found.short
-                if found.fits:
-                    fitting.append(found)
-                if found.answer.hard and len(hard) < _STOPPED_MAX:
-                    hard.append(found)
-            if stopped == _STOPPED_MAX or len(fitting) >= (min(enough, 3) if hard else enough):
+                short = short or attempt.short
+                if attempt.fits:
+                    fitting.append(attempt)
+                if attempt.answer.hard and len(hard) < _STOPPED_MAX:
+                    hard.append(attempt)
+            needed = min(enough, 3) if hard else enough
+            if stopped == _STOPPED_MAX or len(fitting) >= needed:
                 break
-        if best := min(fitting, key=lambda item: item.rank, default=None):
+        if best := min(fitting, key=lambda candidate: candidate.rank, default=None):
             return Result(best.node, not stopped, attempt=best, hard=hard)
         return Result(complete=not stopped, error=error, short=short, hard=hard)
 
 
-def places_for(
+def scheduling_context(
     pod: JSON | None,
     allocated: Sequence[Claim],
     fleet: Fleet,
@@ -280,22 +297,23 @@ def places_for(
     pinned: frozenset[str] = frozenset(),
     alone: bool = False,
     volumes: Sequence[tuple[str, NodeSelector]] = (),
-) -> Places:
+) -> SchedulingContext:
     """Finds the nodes on which the pod can run, and can reach its ``allocated`` claims.
 
-    With ``alone``, the caller checks the rules of :class:`Neighbours` itself.
+    With ``alone``, the caller checks the rules of :class:`InterPodRules` itself.
     """
     if pod is None:
-        return Places(devices, classes, fleet.nodes, {}, None, fleet)
+        return SchedulingContext(devices, classes, fleet.nodes, {}, None, fleet)
     backed = {} if gates.EXTENDED in devices.gates_off else backed_resources(pod, classes)
     extended_status = extended_claim_status(pod)
     served = {
         *backed,
         *(mapping["resourceName"] for mapping in extended_status.get("requestMappings") or []),
     }
-    pod_rules = None if alone else Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
+    pod_rules = None if alone else InterPodRules(pod, fleet.nodes, fleet.pods, fleet.repelling)
     needs = requests(pod)
-    nodes, refused = {}, {}
+    nodes = {}
+    refused = {}
     for name, node in fleet.nodes.items():
         if pinned and name not in pinned:
             continue
@@ -306,12 +324,17 @@ def places_for(
                 why = pod_rules.refusal(node) if pod_rules else ""
             except Unschedulable as error:
                 why = str(error)
-        if why := why or _out_of_reach(allocated, volumes, node):
+        if not why:
+            why = _out_of_reach(allocated, volumes, node)
+        if why:
             refused[name] = why
         else:
             nodes[name] = node
-    backed = {} if extended_status else backed
-    return Places(devices, classes, nodes, refused, pod, fleet, allocated, backed, pinned, volumes)
+    if extended_status:
+        backed = {}
+    return SchedulingContext(
+        devices, classes, nodes, refused, pod, fleet, allocated, backed, pinned, volumes
+    )
 
 
 def _out_of_reach(

@@ -83,8 +83,11 @@ def own_topologies(pod: JSON, kind: str) -> list[str]:
 
 def applies(term: JSON, owner: JSON, other: JSON) -> bool:
     """Returns whether an affinity term or spread constraint of ``owner`` selects ``other``."""
-    names, selector = term.get("namespaces") or [], term.get("namespaceSelector")
-    namespace, owner_labels, labels = _namespace(other), labels_of(owner), labels_of(other)
+    names = term.get("namespaces") or []
+    selector = term.get("namespaceSelector")
+    namespace = _namespace(other)
+    owner_labels = labels_of(owner)
+    labels = labels_of(other)
     if not names and selector is None:
         names = [_namespace(owner)]
     return (
@@ -112,7 +115,7 @@ def _ports(pod: JSON) -> Iterator[tuple[int, str, str]]:
             yield number, port.get("protocol") or "TCP", address
 
 
-class Neighbours:
+class InterPodRules:
     """Checks on which nodes the other pods allow one pod to run.
 
     ``pods`` are all pods that have a node, and ``repelling`` those of them with an anti-affinity.
@@ -121,40 +124,44 @@ class Neighbours:
     def __init__(
         self, pod: JSON, nodes: Mapping[str, JSON], pods: Sequence[JSON], repelling: Sequence[JSON]
     ) -> None:
-        self._pod, self._nodes, self._ports = pod, nodes, list(_ports(pod))
-        self._wanted, self._unwanted = (
-            required_terms(pod, "podAffinity"),
-            required_terms(pod, "podAntiAffinity"),
-        )
+        self._pod = pod
+        self._nodes = nodes
+        self._ports = list(_ports(pod))
+        self._affinity_terms = required_terms(pod, "podAffinity")
+        self._anti_affinity_terms = required_terms(pod, "podAntiAffinity")
         self._ports_used: dict[str, int] = {}
-        self._avoided: set[tuple[str, str | None]] = set()
+        self._avoided_domains: set[tuple[str, str | None]] = set()
         #: The domains that other pods' anti-affinity rules out, each with one such pod.
-        self._barred: dict[tuple[str, str | None], JSON] = {}
-        self._near: set[tuple[str, str | None]] = set()
-        self._wants_itself = all(applies(term, pod, pod) for term in self._wanted)
+        self._barred_domains: dict[tuple[str, str | None], JSON] = {}
+        self._affinity_domains: set[tuple[str, str | None]] = set()
+        self._matches_own_affinity = all(applies(term, pod, pod) for term in self._affinity_terms)
         self._spread = [
             _Spread(item, pod, nodes)
             for item in pod["spec"].get("topologySpreadConstraints") or []
             if item.get("whenUnsatisfiable") == "DoNotSchedule"
         ]
-        has_rules = self._ports or self._wanted or self._unwanted or self._spread
+        has_rules = self._ports or self._affinity_terms or self._anti_affinity_terms or self._spread
         for other in pods if has_rules else repelling:
             self.add(other)
 
     def add(self, other: JSON) -> None:
         """Takes note of a pod on a node."""
         pod = self._pod
-        for port in _ports(other) if self._ports else ():
-            same = (own for own in self._ports if own[:2] == port[:2])
-            if any(own[2] == port[2] or "" in (own[2], port[2]) for own in same):
-                self._ports_used[other["spec"]["nodeName"]] = port[0]
-        matching_terms = [term for term in self._unwanted if applies(term, pod, other)]
-        self._avoided.update(self._domain(other, term) for term in matching_terms)
+        if self._ports:
+            for number, protocol, address in _ports(other):
+                for own_number, own_protocol, own_address in self._ports:
+                    overlaps = own_address == address or "" in (own_address, address)
+                    if own_number == number and own_protocol == protocol and overlaps:
+                        self._ports_used[other["spec"]["nodeName"]] = number
+        matching_terms = [term for term in self._anti_affinity_terms if applies(term, pod, other)]
+        self._avoided_domains.update(self._domain(other, term) for term in matching_terms)
         for term in required_terms(other, "podAntiAffinity"):
             if applies(term, other, pod):
-                self._barred[self._domain(other, term)] = other
-        if all(applies(term, pod, other) for term in self._wanted):
-            self._near.update(self._domain(other, term) for term in self._wanted)
+                self._barred_domains[self._domain(other, term)] = other
+        if all(applies(term, pod, other) for term in self._affinity_terms):
+            self._affinity_domains.update(
+                self._domain(other, term) for term in self._affinity_terms
+            )
         for spread in self._spread:
             spread.add(other)
 
@@ -167,14 +174,16 @@ class Neighbours:
         labels = labels_of(node)
         if port := self._ports_used.get(node["metadata"]["name"]):
             return f"host port {port} is in use"
-        if self._avoided and not self._avoided.isdisjoint(labels.items()):
+        if self._avoided_domains and not self._avoided_domains.isdisjoint(labels.items()):
             return REPELLED
-        if self._barred and (domains := self._barred.keys() & labels.items()):
-            return repelled_by(self._barred[min(domains)])
+        if self._barred_domains:
+            domains = self._barred_domains.keys() & labels.items()
+            if domains:
+                return repelled_by(self._barred_domains[min(domains)])
         # The first pod of a group that wants to be together can go anywhere.
-        is_first = not self._near and self._wants_itself
-        for key in (term["topologyKey"] for term in self._wanted):
-            if key not in labels or not (is_first or (key, labels[key]) in self._near):
+        is_first = not self._affinity_domains and self._matches_own_affinity
+        for key in (term["topologyKey"] for term in self._affinity_terms):
+            if key not in labels or not (is_first or (key, labels[key]) in self._affinity_domains):
                 return "ruled out by the pod's affinity to other pods"
         for spread in self._spread:
             if not spread.allows(labels):
@@ -187,7 +196,9 @@ class _Spread:
     """Counts the pods that a topology spread constraint selects, in each domain open to the pod."""
 
     def __init__(self, constraint: JSON, pod: JSON, nodes: Mapping[str, JSON]) -> None:
-        self._constraint, self._pod, self.key = constraint, pod, constraint["topologyKey"]
+        self._constraint = constraint
+        self._pod = pod
+        self.key = constraint["topologyKey"]
         selector = (pod["spec"].get("nodeSelector") or {}).items()
         any_labels = constraint.get("nodeAffinityPolicy") == "Ignore"
         any_taints = constraint.get("nodeTaintsPolicy") != "Honor"
@@ -199,25 +210,25 @@ class _Spread:
             and (any_taints or not list(untolerated(pod, node)))
         }
         self._counts = Counter(dict.fromkeys(self._domains.values(), 0))
-        self._own = applies(constraint, pod, pod)
-        self._least: int | None = None
+        self._selects_itself = applies(constraint, pod, pod)
+        self._lowest_count: int | None = None
         self._emptiest = ""
 
     def add(self, other: JSON) -> None:
         domain = self._domains.get(other["spec"]["nodeName"])
         if domain is not None and not is_deleting(other):
             self._counts[domain] += applies(self._constraint, self._pod, other)
-            self._least = None
+            self._lowest_count = None
             self._emptiest = ""
 
     def allows(self, labels: Mapping[str, str]) -> bool:
         """Returns whether the pod stays within ``maxSkew`` on a node with these labels."""
-        if self._least is None:
+        if self._lowest_count is None:
             enough = len(self._counts) >= (self._constraint.get("minDomains") or 1)
-            self._least = min(self._counts.values()) if enough else 0
+            self._lowest_count = min(self._counts.values()) if enough else 0
         if self.key not in labels:
             return False
-        skew = self._counts[labels[self.key]] + self._own - self._least
+        skew = self._counts[labels[self.key]] + self._selects_itself - self._lowest_count
         return bool(skew <= self._constraint["maxSkew"])
 
     def why(self, labels: Mapping[str, str]) -> str:
@@ -225,7 +236,7 @@ class _Spread:
         if self.key not in labels:
             return "the node lacks that label"
         if not self._emptiest:
-            names = (name for name, count in self._counts.items() if count == self._least)
+            names = (name for name, count in self._counts.items() if count == self._lowest_count)
             self._emptiest = listed(sorted(names))
         if not self._emptiest:
             return "there are fewer domains than minDomains"

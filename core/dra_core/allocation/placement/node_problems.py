@@ -13,7 +13,9 @@ def old_kubelet(node: JSON) -> str:
     """Returns the version of the kubelet if it does not know ``resource.k8s.io/v1``, or ""."""
     version = ((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion")
     match = re.match(r"v?(1\.(\d{1,4}))", str(version))
-    return match[1] if match and int(match[2]) < min(GATES) else ""
+    if match and int(match[2]) < min(GATES):
+        return match[1]
+    return ""
 
 
 def plugin_resources(node: JSON, driver: str) -> list[str]:

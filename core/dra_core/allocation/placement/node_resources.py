@@ -29,7 +29,7 @@ from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, containers_of, extended_claim_status, status_of
 
-_NONE: Final = Quantity.parse("0")
+_ZERO: Final = Quantity.parse("0")
 _ONE: Final = Quantity.parse("1")
 _FIELD: Final = "nodeAllocatableResourceClaimStatuses"
 _FIELD_138: Final = "extraNodeAllocatableResources"
@@ -128,7 +128,7 @@ def _peak(pod: JSON, added: Mapping[str, Amounts]) -> Amounts:
 
 
 def _texts(amounts: Amounts) -> dict[str, str]:
-    return {name: str(of_nanos(amount, _NONE)) for name, amount in sorted(amounts.items())}
+    return {name: str(of_nanos(amount, _ZERO)) for name, amount in sorted(amounts.items())}
 
 
 def _containers_of_request(
@@ -148,56 +148,61 @@ def _containers_of_request(
     }
 
 
-def with_statuses(pod: JSON, found: Sequence[JSON]) -> JSON:
+def with_statuses(pod: JSON, entries: Sequence[JSON]) -> JSON:
     """Returns the pod with the node resources of its devices in its status.
 
-    ``found`` is the result of :func:`statuses` or of :func:`extra_resources`.
+    ``entries`` is the result of :func:`statuses` or of :func:`extra_resources`.
     """
-    if not found:
+    if not entries:
         return pod
-    field = _FIELD if "resourceClaimName" in found[0] else _FIELD_138
-    return {**pod, "status": {**status_of(pod), field: list(found)}}
+    field = _FIELD if "resourceClaimName" in entries[0] else _FIELD_138
+    return {**pod, "status": {**status_of(pod), field: list(entries)}}
 
 
 def claims_in_statuses(pod: JSON) -> set[str]:
     return {item.get("resourceClaimName", "") for item in status_of(pod).get(_FIELD) or []}
 
 
-def status_for(found: Sequence[JSON], minor: int) -> JSON:
+def status_for(entries: Sequence[JSON], minor: int) -> JSON:
     """Returns the result of :func:`statuses` as the status of a pod in Kubernetes 1.36 or 1.37."""
     if behaviours.POD_STATUS_SEPARATES_OVERHEAD.applies_to(minor):
-        return {_FIELD: list(found)}
+        return {_FIELD: list(entries)}
     return {
         _FIELD: [
             {name: item[name] for name in ("resourceClaimName", "containers")}
             | {"resources": {entry["name"]: entry["quantity"] for entry in item.get("mapping", [])}}
-            for item in found
+            for item in entries
         ]
     }
 
 
-def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON]) -> str:
+def shortage(pod: JSON | None, node: JSON, used: Amounts, entries: Sequence[JSON]) -> str:
     """Returns a message if the node lacks a resource, such as cpu, for the pod and its devices.
 
     Returns "" if the pod fits or the node's capacity is unknown. ``used`` is the total that other
-    pods on the node request, and ``found`` is as for :func:`with_statuses`.
+    pods on the node request, and ``entries`` is as for :func:`with_statuses`.
     """
     pod = {"spec": pod["spec"] if pod else {"containers": []}}
-    whole = with_statuses(pod, found)
-    parts, total = parts_requests(whole), requests(whole)
+    with_devices = with_statuses(pod, entries)
+    parts = parts_requests(with_devices)
+    total = requests(with_devices)
     for resource in (pod["spec"].get("resources") or {}).get("requests") or {}:
         if parts[resource] > total[resource]:
             return f"the pod's own request for {resource} is less than containers and devices need"
-    own = parts_requests(pod)
-    for resource, left in shortages(total, node, used) if allocatable_of(node) else ():
-        if parts[resource] > own[resource]:
+    of_containers = parts_requests(pod)
+    for resource, free in shortages(total, node, used) if allocatable_of(node) else ():
+        if parts[resource] > of_containers[resource]:
             like = stored_quantity(allocatable_of(node).get(resource))
-            need = of_nanos(parts[resource] - own[resource], like)
-            subject = "the claims need" if len(claims_in_statuses(whole)) > 1 else "the claim needs"
+            need = of_nanos(parts[resource] - of_containers[resource], like)
+            subject = (
+                "the claims need"
+                if len(claims_in_statuses(with_devices)) > 1
+                else "the claim needs"
+            )
             text = f"{subject} {need} of the node's {resource}"
-            if own[resource]:
-                text += f" and the containers need {of_nanos(own[resource], like)}"
-            return f"{text}, but only {of_nanos(left, like)} is free on {node['metadata']['name']}"
+            if of_containers[resource]:
+                text += f" and the containers need {of_nanos(of_containers[resource], like)}"
+            return f"{text}, but only {of_nanos(free, like)} is free on {node['metadata']['name']}"
     return ""
 
 
@@ -251,7 +256,7 @@ def _needs(use: Use) -> Iterator[tuple[str, str, str, Quantity]]:
     for name, key, multiplier in mappings:
         amount = multiplier or _ONE
         if key:
-            used = use.consumed.get(key, _NONE)
+            used = use.consumed.get(key, _ZERO)
             amount = used if amount == _ONE else used.times(amount)
         yield "mapping", name, "quantity", amount
     for name, need in device.node_allocatable.items():

@@ -105,15 +105,15 @@ def untolerated(pod: JSON, node: JSON, *, preferred: bool = False) -> Iterable[J
     """
     tolerations = pod["spec"].get("tolerations") or []
     fields = ("key", "operator", "value", "effect")
-    known = [DeviceToleration(*(item.get(name, "") for name in fields)) for item in tolerations]
+    decoded = [DeviceToleration(*(item.get(name, "") for name in fields)) for item in tolerations]
     spec = node.get("spec") or {}
     taints = list(spec.get("taints") or [])
     if spec.get("unschedulable"):
         taints.append(_CORDONED)
     for taint in taints:
-        placed = DeviceTaint(taint["key"], taint["effect"], taint.get("value", ""))
+        device_taint = DeviceTaint(taint["key"], taint["effect"], taint.get("value", ""))
         is_preference = taint["effect"] == "PreferNoSchedule"
-        if is_preference == preferred and not any(tolerates(t, placed) for t in known):
+        if is_preference == preferred and not any(tolerates(t, device_taint) for t in decoded):
             yield taint
 
 
@@ -122,7 +122,8 @@ def requests(pod: JSON) -> Amounts:
 
     Amounts are in units of 10^-9. Requests of the pod as a whole replace those of its parts.
     """
-    spec, total = pod["spec"], parts_requests(pod)
+    spec = pod["spec"]
+    total = parts_requests(pod)
     for name, amount in ((spec.get("resources") or {}).get("requests") or {}).items():
         total[name] = stored_quantity(amount).nanos
     for name, amount in ((spec.get("resources") or {}).get("limits") or {}).items():
@@ -135,7 +136,8 @@ def requests(pod: JSON) -> Amounts:
 
 def parts_requests(pod: JSON) -> Amounts:
     """Returns the most that the containers of a pod request at one time, plus its devices."""
-    total, init_peak = Counter[str](), Counter[str]()
+    total = Counter[str]()
+    init_peak = Counter[str]()
     for container in pod["spec"].get("initContainers") or []:
         amounts = Counter({name: a.nanos for name, a in container_requests(container).items()})
         init_peak |= total + amounts

@@ -21,7 +21,7 @@ from dra_core import wire
 from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.search import search
 from dra_core.allocation.explaining.explanation import explain_claims
-from dra_core.allocation.placement.feasible_nodes import Places
+from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.reasons import Code, Unschedulable
 from dra_core.wire import claim_from_json
 from dra_testing.allocation_pairs import ALWAYS, FEATURES, GATES, NODE, Pair, pairs
@@ -55,10 +55,10 @@ def our_answers(pair: Pair) -> tuple[bool, bool]:
     for claim in cluster["allocated"]:
         devices.set_allocation(claim["metadata"]["name"], claim["status"]["allocation"])
     classes: Any = {"gpu": wire.read(objects("DeviceClass", cluster["classes"])[0])}
-    places = Places(devices, classes, {NODE: cluster["node"]}, {})
+    context = SchedulingContext(devices, classes, {NODE: cluster["node"]}, {})
     claims = [claim_from_json(item) for item in cluster["claims"]]
-    found = places.find_node(claims, places.nodes.values())
-    explained = explain_claims(claims, places)
+    found = context.find_node(claims, context.nodes.values())
+    explained = explain_claims(claims, context)
     return found.node == NODE, [finding.code for finding in explained] == [Code.FITS]
 
 
