@@ -83,8 +83,10 @@ def _workloads_of(item: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     for owner in (itself, *(metadata.get("ownerReferences") or ())):
         owned += cluster.kueue().workloads(namespace, owner)
     # A group's Workload has the group's name, and may not list a new member as an owner yet.
-    if not owned and (of_group := cluster.find("Workload", namespace, pod_group(item))):
-        owned.append(of_group)
+    if not owned:
+        of_group = cluster.find("Workload", namespace, pod_group(item))
+        if of_group:
+            owned.append(of_group)
     return owned
 
 

@@ -209,11 +209,11 @@ def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[
     anywhere = claims.context(cluster, anywhere=True)
     if not anywhere.nodes:
         yield from claims.volumes.obstacles
-        if not claims.obstacles and (
-            anti_affinity := shortages.one_per_node(claims.waiting, anywhere)
-        ):
-            yield anti_affinity
-            return
+        if not claims.obstacles:
+            anti_affinity = shortages.one_per_node(claims.waiting, anywhere)
+            if anti_affinity:
+                yield anti_affinity
+                return
         yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
         yield from other_factors.pauses(anywhere)
         yield from other_factors.device_plugins(pod, anywhere)

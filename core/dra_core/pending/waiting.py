@@ -119,7 +119,8 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
         groups = tuple(_without_hang(hang, group) for group in groups)
     elif cause := cause_of(failures):
         text = f"{name} has only {_pod_count(len(pods))}: {cause}"
-    elif len(groups) == 1 and groups[0].code is Code.POD_PENDING and (cause := groups[0].summary):
+    elif len(groups) == 1 and groups[0].code is Code.POD_PENDING and groups[0].summary:
+        cause = groups[0].summary
         text += f": {cause}"
         groups = (replace(groups[0], text=_pending_text(groups[0].facts["pods"], "")),)
     return Finding(Code.PODS, text, facts, (*details, *groups), cause)

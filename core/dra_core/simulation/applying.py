@@ -145,7 +145,8 @@ class Application:
         pods = self._existing([key_of(pod) for pod in self._previous_pods])
         old = list(filter(self._is_old, pods))
         current = [pod for pod in pods if not self._is_old(pod)]
-        if old and (why := revisions.why_held(self._workload)):
+        why = revisions.why_held(self._workload) if old else ""
+        if why:
             text = f"{why}, so its old pods stay for now; the answer is for when they are gone"
             self._add_caveat("rollout", text)
             self._remove(old)

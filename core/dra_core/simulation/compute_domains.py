@@ -31,7 +31,9 @@ def add_caveats(outcomes: Sequence[Outcome], cluster: ClusterSnapshot) -> None:
     for outcome in outcomes:
         for placed in outcome.placed:
             clique = labels_of(nodes[placed.node]).get(_CLIQUE) if placed.node in nodes else None
-            for template in _templates(placed.pod) if clique else ():
+            if not clique:
+                continue
+            for template in _templates(placed.pod):
                 cliques[template].add(str(clique))
                 members[template][id(outcome)] = outcome
     for template, racks in cliques.items():

@@ -135,7 +135,8 @@ class Simulation:
         ]
         removed = [pod for item in applications for pod in item.scale_down()]
         competing_pods.schedule(self.cluster, removed, tie_breaks=tie_breaks)
-        for item in reversed(applications) if tie_breaks.is_reversed else applications:
+        in_order = applications[::-1] if tie_breaks.is_reversed else applications
+        for item in in_order:
             item.start()
         for item in applications:
             item.follow()

@@ -77,12 +77,13 @@ def unchecked(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Names what could change or refuse a new pod, and was not read."""
     if not is_manifest(pod):
         return
-    missing = {
-        kind: f"{kind} {name}"
-        for kind, field in _CLASS_FIELDS.items()
-        if (name := pod["spec"].get(field)) and name not in _BUILT_IN_PRIORITIES
-        if not cluster.has_all(kind) and not cluster.find(kind, "default", name)
-    }
+    missing = {}
+    for kind, field in _CLASS_FIELDS.items():
+        name = pod["spec"].get(field)
+        if not name or name in _BUILT_IN_PRIORITIES:
+            continue
+        if not cluster.has_all(kind) and not cluster.find(kind, "default", name):
+            missing[kind] = f"{kind} {name}"
     if cluster.whole or cluster.header:
         kinds = (kind for kind in ("LimitRange", "ResourceQuota") if not cluster.has_all(kind))
         missing |= {kind: f"{kind}s" for kind in kinds}
@@ -219,7 +220,8 @@ def violations(pod: JSON, cluster: ClusterSnapshot, given: JSON | None = None) -
     """
     spec = pod["spec"]
     for key, value in _runtime_parts(_runtime_class(spec, cluster))[0].items():
-        if (pod_value := (spec.get("nodeSelector") or {}).get(key)) != value:
+        pod_value = (spec.get("nodeSelector") or {}).get(key)
+        if pod_value != value:
             name = spec["runtimeClassName"]
             yield f"its nodeSelector has {key}: {pod_value}, but RuntimeClass {name} has {value}"
     for container, written in zip(containers_of(pod), containers_of(given or pod), strict=True):

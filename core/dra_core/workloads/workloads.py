@@ -270,8 +270,10 @@ def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str,
     """
     unscheduled = [pod for pod in pods if is_pending(pod) and not node_of(pod)]
     waiting = {owner_of(pod): pod for pod in sorted(unscheduled, key=created_at)}
+    if not any(waiting):  # no waiting pod has an owner
+        return {}
     updating = {}
-    for other in cluster.objects.get("Pod", {}).values() if any(waiting) else ():
+    for other in cluster.objects.get("Pod", {}).values():
         owner = owner_of(other)
         if owner is None or owner not in waiting:
             continue

@@ -88,10 +88,8 @@ def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
     """
     values = [need.by_value(rule) for need in needs]
     if rule.distinct:
-        numbers = {
-            value: index
-            for index, value in enumerate({v for available in values for v in available})
-        }
+        all_values = {value for available in values for value in available}
+        numbers = {value: index for index, value in enumerate(all_values)}
         wanted = [
             (need.count, [numbers[value] for value in available])
             for need, available in zip(needs, values, strict=True)
@@ -124,6 +122,7 @@ def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
 
     For example, four pairs of a GPU and a NIC need room for four pairs, summed over all values.
     """
+    # A group's shape says how many devices it needs from which candidates, given by their values.
     shapes: Counter[frozenset[tuple[frozenset[tuple[Hashable, int]], int]]] = Counter()
     counted: set[tuple[str, Need]] = set()
     for rule, needs in groups.items():
@@ -161,9 +160,11 @@ def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: PartialAllocati
             amounts: dict[Hashable, list[int]] = defaultdict(list)
             for offer in need.offers:
                 consumed: Counter[Hashable] = Counter()
-                for budget, amount in offer.amounts if offer.shared else offer.counters:
-                    consumed[offer.shared, budget[2]] += amount
-                    budgets[offer.shared, budget[2]].add(budget)
+                costs = offer.amounts if offer.shared else offer.counters
+                for budget, amount in costs:
+                    _, _, budget_name = budget
+                    consumed[offer.shared, budget_name] += amount
+                    budgets[offer.shared, budget_name].add(budget)
                 for name, amount in consumed.items():
                     amounts[name].append(amount)
             sums: Counter[Hashable] = Counter()

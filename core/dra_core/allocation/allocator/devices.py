@@ -357,11 +357,12 @@ class Devices:
         """Returns the newest generation of each pool, reduced to the devices for the node."""
         local = self._node_pools.get(node["metadata"]["name"], set())
         pools = map(self.pool, sorted(local | self._node_pools.get("", set())))
-        return [
-            replace(pool, devices=devices)
-            for pool in pools
-            if (devices := tuple(item for item in pool.devices if item.is_available_on(node)))
-        ]
+        reduced_pools = []
+        for pool in pools:
+            devices = tuple(device for device in pool.devices if device.is_available_on(node))
+            if devices:
+                reduced_pools.append(replace(pool, devices=devices))
+        return reduced_pools
 
 
 def _uses_variable_counters(resource_slice: ResourceSlice) -> bool:

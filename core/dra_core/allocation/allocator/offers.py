@@ -50,7 +50,7 @@ class Rule:
 
 @dataclass(slots=True, eq=False)
 class Offer:
-    """A device that a request selects. ``position`` is its position in the scheduler's order."""
+    """A device that a request selects, and what choosing it would consume."""
 
     position: int
     published: PublishedDevice
@@ -61,6 +61,7 @@ class Offer:
     barred: bool = False
     #: The device's attribute values for each rule of the request.
     values: tuple[Values | Aborted, ...] = ()
+    #: What the request would consume of the device's capacities, and of the pool's counters.
     amounts: tuple[tuple[Budget, int], ...] = ()
     counters: tuple[tuple[Budget, int], ...] = ()
     #: The compatibility groups for each counter set.
@@ -69,7 +70,7 @@ class Offer:
 
 @dataclass(slots=True, eq=False)
 class Demand:
-    """A request or subrequest. ``claim`` is the position of its claim."""
+    """A request or subrequest. ``claim`` is the index of its claim among those of the pod."""
 
     option: Option
     claim: int
@@ -125,9 +126,9 @@ class Problem:
         for request in device_claim.requests:
             key = id(claim), id(request)
             try:
-                alternatives = self._option_cache.get(key) or options(
-                    claim, request, classes, self.features
-                )
+                alternatives = self._option_cache.get(key)
+                if not alternatives:
+                    alternatives = options(claim, request, classes, self.features)
             except Aborted as error:
                 raise Aborted(f"{name}: {error}") from error
             self._option_cache[key] = alternatives
@@ -267,7 +268,9 @@ class Problem:
                 device = demand.option.device_for(published)
                 amounts = capacity.consumption(request, device, fractions=fractions)
                 fitting = {
-                    n: a.nanos for n, a in amounts.items() if a and not capacities[n].value < a
+                    name: amount.nanos
+                    for name, amount in amounts.items()
+                    if amount and not capacities[name].value < amount
                 }
             if fitting is not None and len(fitting) != len(capacities):
                 fitting = None

@@ -84,10 +84,11 @@ class PartialAllocation:
         return self.values.get(key) or self._problem.groups.get(key)
 
     def _is_incompatible(self, offer: Offer) -> bool:
-        return any(
-            (common := self._common_groups(key)) is not None and common.isdisjoint(groups)
-            for key, groups in offer.groups
-        )
+        for key, groups in offer.groups:
+            common = self._common_groups(key)
+            if common is not None and common.isdisjoint(groups):
+                return True
+        return False
 
     def _satisfies(self, rule: Rule, values: Values | Aborted) -> bool:
         """Returns whether a device with these attribute values satisfies the constraint."""

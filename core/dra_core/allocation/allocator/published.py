@@ -159,8 +159,10 @@ def whole_pool(
     if gates.COMPATIBILITY in features.off and any(item.has_groups for item in newest):
         problems = (*problems, gates.NO_COMPATIBILITY_GROUPS)
     devices = tuple(device for item in newest for device in item.devices)
-    if not problems and (negative := _negative_counter(newest, features)):
-        return PublishedPool(pool, devices, (negative,), state.slices, invalid=True)
+    if not problems:
+        negative = _negative_counter(newest, features)
+        if negative:
+            return PublishedPool(pool, devices, (negative,), state.slices, invalid=True)
     return PublishedPool(pool, devices, problems, state.slices, state.invalid)
 
 
@@ -201,12 +203,7 @@ def node_pool(
         return None
     generation = max(item.spec.pool.generation for item in seen)
     node_slices = [item for item in seen if item.spec.pool.generation == generation]
-    first = (
-        node_slices[0]
-        if features.stable
-        else min(node_slices, key=lambda item: not item.spec.node_name)
-    )
-    count = first.spec.pool.slice_count
+    count = _expected_slice_count(node_slices, features)
     pool_slices = node_slices
     problem = ""
     if len(node_slices) != count:
@@ -232,6 +229,14 @@ def node_pool(
     slices = tuple(item.whole for item in (*node_slices, *other_slices))
     is_last = not features.stable and any(item.device.binding_conditions for item in devices)
     return NodePool(pool, devices, slices, problem, is_last=is_last)
+
+
+def _expected_slice_count(slices: Sequence[PublishedSlice], features: gates.Features) -> int:
+    """Returns the first slice's ``resourceSliceCount``. Newer allocators prefer a local slice."""
+    first = slices[0]
+    if not features.stable:
+        first = min(slices, key=lambda item: not item.spec.node_name)
+    return first.spec.pool.slice_count
 
 
 def _not_shared(published: PublishedDevice) -> PublishedDevice:

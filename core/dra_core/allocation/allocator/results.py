@@ -77,16 +77,18 @@ def _node_selector(choices: Sequence[Choice], node: str) -> NodeSelector | None:
         if pins_to_node(option, published):
             this_node = NodeSelectorRequirement("metadata.name", "In", (node,))
             return NodeSelector((NodeSelectorTerm(match_fields=(this_node,)),))
-        for term in selector.terms if selector else ():
-            for merged, requirements in (
-                (expressions, term.match_expressions),
-                (fields, term.match_fields),
-            ):
-                for requirement in requirements:
-                    merged.setdefault(
-                        (requirement.key, requirement.operator, frozenset(requirement.values)),
-                        requirement,
-                    )
+        if not selector:
+            continue
+        for term in selector.terms:
+            for requirement in term.match_expressions:
+                expressions.setdefault(_identity(requirement), requirement)
+            for requirement in term.match_fields:
+                fields.setdefault(_identity(requirement), requirement)
     if not expressions and not fields:
         return None
     return NodeSelector((NodeSelectorTerm(tuple(expressions.values()), tuple(fields.values())),))
+
+
+def _identity(requirement: NodeSelectorRequirement) -> object:
+    """Returns a key that is equal for equal requirements, whatever the order of their values."""
+    return requirement.key, requirement.operator, frozenset(requirement.values)

@@ -91,12 +91,10 @@ def _describe_shortage(fitting: _Fitting, trials: Trials) -> str:
     exact_requests = {
         option: devices for option, devices in fitting.items() if "/" not in option.name
     }
-    nodes = {
-        option: Counter(
-            n["metadata"]["name"] for item in devices for n in trials.context.nodes_for(item)
-        )
-        for option, devices in exact_requests.items()
-    }
+    nodes: dict[Option, Counter[str]] = {}
+    for option, devices in exact_requests.items():
+        reachable = (node for device in devices for node in trials.context.nodes_for(device))
+        nodes[option] = Counter(node["metadata"]["name"] for node in reachable)
     enough = {
         option: [name for name, count in devices.items() if count >= option.request.device_count]
         for option, devices in nodes.items()
@@ -147,17 +145,12 @@ def remedies(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
 
 def _suggest_lower_count(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     """Suggests a lower count for one request or extended resource, trying large requests first."""
-    wanted = [
-        (
-            DEVICES_MAX + 1 if exact.allocation_mode == "All" else exact.device_count,
-            claim,
-            device_request,
-            exact,
-        )
-        for claim in trials.claims
-        for device_request in claim.spec.devices.requests
-        if (exact := device_request.exactly)
-    ]
+    wanted = []
+    for claim in trials.claims:
+        for request in claim.spec.devices.requests:
+            if exact := request.exactly:
+                count = DEVICES_MAX + 1 if exact.allocation_mode == "All" else exact.device_count
+                wanted.append((count, claim, request, exact))
     for count, claim, request, exact in sorted(wanted, key=lambda item: -item[0]):
         edit = functools.partial(count_edit, claim, request.name, exact)
         others = [e for e in base if e.where != edit(1).where or not e.sets_count]
@@ -166,10 +159,11 @@ def _suggest_lower_count(base: Sequence[Edit], trials: Trials) -> tuple[Finding,
             if len(wanted) > 1 and not others:
                 best_edit = replace(best_edit, text=f"{best_edit.text} in request {request.name}")
             return (trials.finding([*others, best_edit]),)
-    for resource in trials.context.backed if trials.context.pod else ():
-        amounts = (
-            container_requests(c).get(resource) for c in containers_of(trials.context.pod or {})
-        )
+    pod = trials.context.pod
+    if not pod:
+        return ()
+    for resource in trials.context.backed:
+        amounts = (container_requests(container).get(resource) for container in containers_of(pod))
         most = min(max(amount.value() for amount in amounts if amount) - 1, DEVICES_MAX)
         if fitting := trials.largest(functools.partial(pod_changes.at_most, resource), most, base):
             return (trials.finding([*base, pod_changes.at_most(resource, fitting)]),)
@@ -391,7 +385,8 @@ def _constraint_finding(
     facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
     text = f"{kind} {attribute} needs {needed}; {'; '.join(parts)}"
     summary = f"no node has enough free devices that satisfy {kind} {attribute}"
-    if first.match_attribute and (mismatch := _type_mismatch(attribute, of_first)):
+    mismatch = _type_mismatch(attribute, of_first) if first.match_attribute else ""
+    if mismatch:
         summary = f"{kind} {attribute} cannot be met: {mismatch}"
         text = f"{kind} {attribute} needs {needed}; {mismatch}"
     elif first.match_attribute and _are_on_one_card(attribute, of_first, len(group), trials):
@@ -412,7 +407,8 @@ def _type_mismatch(attribute: str, fitting: _Fitting) -> str:
         request = option.name.partition("/")[0]  # any of its subrequests may match
         for device in devices:
             value = _value(attribute, option, device)
-            for scalar in value if isinstance(value, tuple) else (value,):
+            scalars = value if isinstance(value, tuple) else (value,)
+            for scalar in scalars:
                 if type_name := _TYPE_NAMES.get(type(scalar)):
                     types.setdefault(request, set()).add(type_name)
     for first, second in itertools.combinations(types, 2):
@@ -435,15 +431,12 @@ def _are_on_one_card(attribute: str, fitting: _Fitting, groups: int, trials: Tri
         for matching in values.values()
         if _times_covered(matching, fitting)
     ]
-    sets = (
-        [
-            {name for name, _ in device.counters}
-            for devices in matching.values()
-            for device in devices
-        ]
-        for matching in enough
-    )
-    return bool(enough) and all(set.intersection(*names) for names in sets)
+    for matching in enough:
+        devices = itertools.chain.from_iterable(matching.values())
+        counter_sets = [{name for name, _ in device.counters} for device in devices]
+        if not set.intersection(*counter_sets):
+            return False
+    return bool(enough)
 
 
 def _describe_counts(
@@ -460,12 +453,14 @@ def _describe_counts(
     shared = (
         set().union(*matching.values()) for node in nodes.values() for matching in node.values()
     )
-    if (most := max(map(len, shared))) < needed:
+    most = max(map(len, shared))
+    if most < needed:
         text = f"at most {most} free devices share a value on one node, {needed} are needed"
         return text if most > 1 else "no two free devices of a node share a value"
     room = functools.partial(_times_covered, wanted=fitting)
     name = max(nodes, key=lambda name: sum(map(room, nodes[name].values())))
-    if (most := sum(map(room, nodes[name].values()))) >= groups:
+    most = sum(map(room, nodes[name].values()))
+    if most >= groups:
         return ""
     unmatched: list[PublishedDevice] = []
     for matching in nodes[name].values():

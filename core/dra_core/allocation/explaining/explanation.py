@@ -51,8 +51,10 @@ def explain_claims(
     result = context.place(claims)
     if result.node:
         return [_fits_finding(result, context), *slow_search(result)]
-    if not result.failure and (anti_affinity := shortages.one_per_node(claims, context)):
-        return [anti_affinity]
+    if not result.failure:
+        anti_affinity = shortages.one_per_node(claims, context)
+        if anti_affinity:
+            return [anti_affinity]
     trials = Trials(claims, context, blocked=blocked, knows_slices=knows_slices)
     findings = [
         explain_request(claim, request, trials)
@@ -97,9 +99,7 @@ def slow_search(result: Result) -> Iterator[Finding]:
 
 def _extended_resource_claim(context: SchedulingContext) -> Iterator[Claim]:
     """Yields the claim that most nodes need for extended resources, one request per resource."""
-    node_claims = [
-        extended for node in context.nodes.values() if (extended := context.extended_on(node))
-    ]
+    node_claims = list(filter(None, map(context.extended_on, context.nodes.values())))
     if not node_claims:
         return
     commonest = Counter(map(id, node_claims)).most_common(1)[0][0]
@@ -289,10 +289,11 @@ def _unpublished(
         d for d in devices.unpublished() if d.driver in drivers or names_driver(option, d.driver)
     ]
     if gone:
+        names = listed(f"{item.device} of pool {item.pool}" for item in gone)
+        users = dict.fromkeys(user for item in gone for user in devices.users(item))
         text = (
-            f"{listed(f'{item.device} of pool {item.pool}' for item in gone)}: in use by "
-            f"{listed(dict.fromkeys(user for item in gone for user in devices.users(item)))}, and "
-            "not in a ResourceSlice; some drivers remove a device from there while a pod has it"
+            f"{names}: in use by {listed(users)}, and not in a ResourceSlice; some drivers remove "
+            "a device from there while a pod has it"
         )
         yield Finding(Code.IN_USE_UNPUBLISHED, text, {"examples": [str(item) for item in gone[:3]]})
 
@@ -348,18 +349,16 @@ def _holders(
     """Names unused or terminating claims that hold the devices, or else advises to wait."""
     devices = trial.context.devices
     claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
-    left_over = [
-        Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim})
-        for claim in claims
-        if (text := devices.left_over(claim))
-    ]
-    left_over += [
-        Finding(Code.HOLDER_TERMINATING, text, {"claim": claim})
-        for claim in claims
-        if not devices.left_over(claim) and (text := devices.terminating(claim))
-    ]
-    if left_over or not advise:
-        return tuple(left_over[:3])
+    left_over = []
+    terminating = []
+    for claim in claims:
+        if text := devices.left_over(claim):
+            left_over.append(Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim}))
+        elif text := devices.terminating(claim):
+            terminating.append(Finding(Code.HOLDER_TERMINATING, text, {"claim": claim}))
+    holders = (*left_over, *terminating)
+    if holders or not advise:
+        return holders[:3]
     if trial.most_on_one_node(in_use.devices) < option.request.device_count:
         return ()
     text = "wait, or delete a pod or claim that uses such a device"

@@ -112,7 +112,9 @@ def requested_among(
 def _needs(claims: Sequence[Claim], context: SchedulingContext) -> Iterator[_Need]:
     """Yields each request of the claims and of the pod's extended resources."""
     extended = next(filter(None, map(context.extended_on, context.nodes.values())), None)
-    for claim in [*claims, extended.claim] if extended else claims:
+    if extended:
+        claims = [*claims, extended.claim]
+    for claim in claims:
         for request in claim.spec.devices.requests:
             alternatives = options(claim, request, context.classes, context.devices.features)
             is_extended = extended is not None and claim is extended.claim

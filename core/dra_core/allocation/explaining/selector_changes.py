@@ -26,7 +26,8 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
         # A number alone could be taken for a count.
         text = " ".join(new.split()) if old.isdigit() else f"{value} instead of {old}"
         yield Change(f"with {text}", lambda r: _with_operand(r, operand, new))
-        if (wider := _inclusive(new)) != new:
+        wider = _inclusive(new)
+        if wider != new:
             yield Change(
                 f"with {' '.join(wider.split())}", lambda r: _with_operand(r, operand, wider)
             )

@@ -163,7 +163,9 @@ def _about_version(expression: str, attribute: str) -> str:
 def _about_derived(option: Option, expression: str, published: PublishedDevice) -> str:
     """Returns a hint if the expression reads a derived attribute of the request, or ""."""
     names = [item.name for item in option.request.derived_attributes]
-    for field in _missing_fields(expression, published) if names else ():
+    if not names:
+        return ""
+    for field in _missing_fields(expression, published):
         if field.is_attribute(names):
             return (
                 f"; {field.domain}/{field.identifier} is a derived attribute, which selectors "
@@ -186,7 +188,8 @@ def _about_missing(
         kind = "a capacity" if other.map == "capacity" else "an attribute"
         return other, f"; {field.identifier} is {kind}: {other}"
     domain, _, identifier = field.domain.partition("/")
-    if _has_field(published, split := replace(field, domain=domain, identifier=identifier)):
+    split = replace(field, domain=domain, identifier=identifier)
+    if _has_field(published, split):
         return split, f"; did you mean {split}?"
     if near := similar_field(field, [published.candidate.input]):
         if _has_field(published, near):

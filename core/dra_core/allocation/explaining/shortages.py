@@ -181,9 +181,11 @@ def one_per_node(claims: Sequence[Claim], context: SchedulingContext) -> Finding
 
 def _selected_nodes(context: SchedulingContext) -> Iterator[str]:
     """Yields the nodes on which the pod could run if they were empty."""
-    for name, node in context.fleet.nodes.items() if context.pod else ():
+    if not context.pod:
+        return
+    for name, node in context.fleet.nodes.items():
         with contextlib.suppress(Unschedulable):
-            check_node(context.pod or {}, node, Counter(), context.backed)
+            check_node(context.pod, node, Counter(), context.backed)
             yield name
 
 

@@ -43,11 +43,11 @@ def backed_resources(pod: JSON, classes: Mapping[str, DeviceClass]) -> dict[str,
         for name, amount in container_requests(container).items()
         if "/" in name and amount.sign() > 0
     }
-    return {
-        name: device_class
-        for name in sorted(names)
-        if (device_class := backing(name, classes.values()))
-    }
+    backed = {}
+    for name in sorted(names):
+        if device_class := backing(name, classes.values()):
+            backed[name] = device_class
+    return backed
 
 
 def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> ExtendedClaim:
@@ -80,11 +80,13 @@ def _counts(
     these, it shares with the other init containers.
     """
     init_count = len(pod["spec"].get("initContainers") or [])
+    # Each entry has a container's index and name, and its request's name and count.
     long_running: list[tuple[int, str, str, int]] = []
     init_only: list[tuple[int, str, str, int]] = []
     for index, container_spec in enumerate(containers_of(pod)):
         amounts = container_requests(container_spec)
-        if resource in amounts and (count := amounts[resource].value()):
+        count = amounts[resource].value() if resource in amounts else 0
+        if count:
             name = f"container-{index}-request-{sorted(amounts).index(resource)}"
             ends = reuse and index < init_count and container_spec.get("restartPolicy") != "Always"
             entry = index, container_spec["name"], name, count
@@ -133,11 +135,10 @@ def dropped_name(
         )
         facts = {"resource": resource, "class": candidate}
         return Finding(Code.EXTENDED_RESOURCE_DROPPED, text, facts) if candidate else None
-    advice = (
-        f"class {candidate}"
-        if candidate
-        else "the class of these devices (kubectl get deviceclasses)"
-    )
+    if candidate:
+        advice = f"class {candidate}"
+    else:
+        advice = "the class of these devices (kubectl get deviceclasses)"
     text = (
         f"no device plugin offers {resource}, and this cluster drops extendedResourceName of "
         f"DeviceClasses (feature gate DRAExtendedResource); use a ResourceClaim with {advice}"

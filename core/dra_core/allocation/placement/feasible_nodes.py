@@ -66,7 +66,10 @@ class Fleet:
 
     def remove(self, pod: JSON) -> None:
         self.used[pod["spec"]["nodeName"]].subtract(requests(pod))
-        for pods in (self.pods, self.repelling) if repels(pod) else (self.pods,):
+        pod_lists = [self.pods]
+        if repels(pod):
+            pod_lists.append(self.repelling)
+        for pods in pod_lists:
             # Most pods that are removed were added last, by a simulation.
             index = next(i for i in reversed(range(len(pods))) if pods[i] is pod)
             del pods[index]

@@ -141,7 +141,8 @@ class InterPodRules:
             if item.get("whenUnsatisfiable") == "DoNotSchedule"
         ]
         has_rules = self._ports or self._affinity_terms or self._anti_affinity_terms or self._spread
-        for other in pods if has_rules else repelling:
+        relevant_pods = pods if has_rules else repelling
+        for other in relevant_pods:
             self.add(other)
 
     def add(self, other: JSON) -> None:

@@ -50,17 +50,17 @@ def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON
     """Returns ``status.nodeAllocatableResourceClaimStatuses`` of a pod with these claims."""
     claim_statuses = []
     for name, uses in sorted(claims.items()):
+        # The amounts by list in the status (mapping or overhead), resource and field.
         totals: dict[str, dict[str, dict[str, Quantity]]] = {}
         for part, resource, field, amount in (need for use in uses for need in _needs(use)):
             entry = totals.setdefault(part, {}).setdefault(resource, {})
             entry[field] = entry[field].add(amount) if field in entry else amount
-        status: JSON = {
-            part: [
-                {"name": resource} | {field: str(amount) for field, amount in entry.items()}
-                for resource, entry in sorted(entries.items())
-            ]
-            for part, entries in totals.items()
-        }
+        status: JSON = {}
+        for part, entries in totals.items():
+            status[part] = []
+            for resource, entry in sorted(entries.items()):
+                amounts = {field: str(amount) for field, amount in entry.items()}
+                status[part].append({"name": resource} | amounts)
         if status:
             claim_statuses.append(
                 {"resourceClaimName": name, "containers": _containers(pod, name), **status}
@@ -167,13 +167,12 @@ def status_for(entries: Sequence[JSON], minor: int) -> JSON:
     """Returns the result of :func:`statuses` as the status of a pod in Kubernetes 1.36 or 1.37."""
     if behaviours.POD_STATUS_SEPARATES_OVERHEAD.applies_to(minor):
         return {_FIELD: list(entries)}
-    return {
-        _FIELD: [
-            {name: item[name] for name in ("resourceClaimName", "containers")}
-            | {"resources": {entry["name"]: entry["quantity"] for entry in item.get("mapping", [])}}
-            for item in entries
-        ]
-    }
+    converted = []
+    for entry in entries:
+        status = {name: entry[name] for name in ("resourceClaimName", "containers")}
+        status["resources"] = {item["name"]: item["quantity"] for item in entry.get("mapping", [])}
+        converted.append(status)
+    return {_FIELD: converted}
 
 
 def shortage(pod: JSON | None, node: JSON, used: Amounts, entries: Sequence[JSON]) -> str:
@@ -190,15 +189,14 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, entries: Sequence[JSON
         if parts[resource] > total[resource]:
             return f"the pod's own request for {resource} is less than containers and devices need"
     of_containers = parts_requests(pod)
-    for resource, free in shortages(total, node, used) if allocatable_of(node) else ():
+    if not allocatable_of(node):
+        return ""
+    for resource, free in shortages(total, node, used):
         if parts[resource] > of_containers[resource]:
             like = stored_quantity(allocatable_of(node).get(resource))
             need = of_nanos(parts[resource] - of_containers[resource], like)
-            subject = (
-                "the claims need"
-                if len(claims_in_statuses(with_devices)) > 1
-                else "the claim needs"
-            )
+            claim_count = len(claims_in_statuses(with_devices))
+            subject = "the claims need" if claim_count > 1 else "the claim needs"
             text = f"{subject} {need} of the node's {resource}"
             if of_containers[resource]:
                 text += f" and the containers need {of_nanos(of_containers[resource], like)}"

@@ -70,6 +70,7 @@ class Scores:
         """Returns the score of each node. It depends on which others it is compared with."""
         nodes = [self._fleet.nodes[attempt.node] for attempt in attempts]
         taints = [len(list(untolerated(self._pod, node, preferred=True))) for node in nodes]
+        # Each plugin has its weight, and a score for each node.
         plugins = (
             (3, [MAX_SCORE - score for score in _normalized(taints)]),
             (2, _normalized([node_preference(self._pod, node) for node in nodes])),
