@@ -218,7 +218,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
             "or delete it"
         ),
     ),
-    Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
+    Code.RULE_FOR_ALL_DEVICES: (
+        _WARNING,
+        "narrow its deviceSelector to the driver, pool and device that you mean",
+    ),
     Code.RULE_ORPHANED: (_WARNING, "delete the rule, if its device is to be used again"),
     Code.DRIVER_DOWN: (_ERROR, "see the driver's log, and the Events of its pod"),
     Code.DRIVER_UNREADY: (_WARNING, "see the driver's log"),
