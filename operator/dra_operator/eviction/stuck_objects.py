@@ -112,7 +112,8 @@ class StuckObjects:
         return (
             f"still starting on node {pod.node} after {self._pending_limit.total_seconds():g} s, "
             f"and no ResourceSlice of pool {pools} exists: check that driver {drivers} runs on the "
-            "node, or delete the pod to have it rescheduled"
+            "node, or delete the pod to have it rescheduled; for a named claim, see "
+            "docs/operate/troubleshooting.md#move-pods-to-other-devices"
         )
 
     # -- claims

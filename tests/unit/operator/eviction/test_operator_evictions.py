@@ -1148,7 +1148,8 @@ def test_a_pod_without_a_driver_is_reported_once() -> None:
     assert harness.notes[-1] == (
         "Warning still starting on node n after 120 s, and no ResourceSlice of pool "
         "a.example.com/p exists: check that driver a.example.com runs on the node, or delete the "
-        "pod to have it rescheduled"
+        "pod to have it rescheduled; for a named claim, see "
+        "docs/operate/troubleshooting.md#move-pods-to-other-devices"
     )
     assert harness.metrics["pods_without_driver"] == 1
 
