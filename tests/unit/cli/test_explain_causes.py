@@ -343,9 +343,9 @@ FINDINGS = [
         """app -p '{"spec":{"strategy":{"rollingUpdate":{"maxUnavailable":1""",
     ),
     (OLD_KUBELET, "kubelet-old", "upgrade the node"),
-    (offering("nvidia.com/gpu", "gpu.nvidia.com"), "plugin-beside-driver", "only one"),
-    (offering("nvidia.com/mig-1g.5gb", "gpu.nvidia.com"), "plugin-beside-driver", "only one"),
-    (offering("gpu.intel.com/i915", "gpu.intel.com"), "plugin-beside-driver", "only one"),
+    (offering("nvidia.com/gpu", "gpu.nvidia.com"), "plugin-beside-driver", "split"),
+    (offering("nvidia.com/mig-1g.5gb", "gpu.nvidia.com"), "plugin-beside-driver", "split"),
+    (offering("gpu.intel.com/i915", "gpu.intel.com"), "plugin-beside-driver", "split"),
     (offering("nvidia.com/gpu", "compute-domain.nvidia.com"), "", ""),
     (
         [*ONE, resource("DeviceClass", "c", {"selectors": [{"cel": {"expression": PICKY}}]})],
