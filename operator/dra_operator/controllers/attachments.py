@@ -8,7 +8,7 @@ import structlog
 
 from dra_core.model.reduced import ClaimInUse
 from dra_core.model.taints import DeviceTaintRule
-from dra_operator.attaching import attacher_loader, claim_client
+from dra_operator.attaching import api_clients, attacher_loader
 from dra_operator.attaching.controller import STEPS, AttachmentController
 from dra_operator.attaching.interfaces import Dependencies, Limits
 from dra_operator.cache.store import Change
@@ -36,7 +36,7 @@ def setup(manager: Manager) -> None:
     workers = {driver: manager.workers(NAME, "attach", STEPS, growing=True) for driver in attachers}
     cluster_id = ""
     if attachers:
-        cluster_id = retries.repeat(lambda: claim_client.cluster_id(api), manager.sleep, _TRIES)
+        cluster_id = retries.repeat(lambda: api_clients.cluster_id(api), manager.sleep, _TRIES)
 
     def evicting_taint(claim_uid: str) -> str:
         with manager.store.locked() as cluster:
@@ -45,8 +45,8 @@ def setup(manager: Manager) -> None:
     controller = AttachmentController(
         attachers,
         Dependencies(
-            claims=claim_client.ClaimStatusClient(api, manager.path),
-            rules=claim_client.TaintRuleClient(api, manager.path),
+            claims=api_clients.ClaimStatusClient(api, manager.path),
+            rules=api_clients.TaintRuleClient(api, manager.path),
             events=manager.events("Attach"),
             metrics=manager.metrics,
             clock=manager.clock,

@@ -24,7 +24,7 @@ from dra_core import wire
 from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.model.devices import DeviceId
 from dra_core.names import DeviceName, DriverName, PoolName
-from dra_operator.attaching.claim_client import TaintRuleClient
+from dra_operator.attaching.api_clients import TaintRuleClient
 from dra_operator.eviction.rule_client import ProbeRuleClient
 from dra_service.kube.client import ApiClient
 from dra_testing import operator_harness

@@ -25,7 +25,7 @@ from dra_driver.claims.storage_check import StorageCheck
 from dra_driver.kubelet.registration_wait import RegistrationWait
 from dra_driver.process.event_sender import EventSender
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_operator.attaching.claim_client import TaintRuleClient
+from dra_operator.attaching.api_clients import TaintRuleClient
 from dra_operator.process.events import KubeEventRecorder
 from dra_service.kube.client import ApiClient
 from dra_testing import attaching_simulation, embedded_api

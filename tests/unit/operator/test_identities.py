@@ -15,7 +15,7 @@ from dra_core.model.reduced import ClaimInUse, Pod, PodClaim, SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
 from dra_core.pools import taints
 from dra_core.wire import reduced
-from dra_operator.attaching.claim_client import ClaimStatusClient
+from dra_operator.attaching.api_clients import ClaimStatusClient
 from dra_operator.attaching.interfaces import CurrentClaim
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.eviction.taint_client import TaintClient

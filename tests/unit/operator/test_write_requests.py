@@ -12,7 +12,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
 from dra_core.model.reduced import ClaimInUse, Pod
 from dra_core.model.taints import Effect
-from dra_operator.attaching.claim_client import ClaimStatusClient, TaintRuleClient
+from dra_operator.attaching.api_clients import ClaimStatusClient, TaintRuleClient
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.eviction.rule_client import ProbeRuleClient, RuleStatusClient

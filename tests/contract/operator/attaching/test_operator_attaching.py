@@ -22,7 +22,7 @@ from dra_core.control.binding import ReportedState, StatusReport
 from dra_core.errors import ApiConflict, ApiInvalid, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName
-from dra_operator.attaching.claim_client import ClaimStatusClient
+from dra_operator.attaching.api_clients import ClaimStatusClient
 from dra_service.kube.client import ApiClient
 from dra_testing import attaching_harness, pods
 from dra_testing.attaching_harness import DRIVER, OTHER, READY, AttachingHarness, FabricProcess
