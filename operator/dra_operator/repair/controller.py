@@ -15,9 +15,9 @@ from dra_operator.process.work_queue import WorkQueue
 from dra_operator.repair import gauges
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
+from dra_operator.repair.new_taints import SIGHTINGS_MAX, Sighting, sightings_in
 from dra_operator.repair.policy import PolicyRunner
 from dra_operator.repair.reboots import RebootRequests
-from dra_operator.repair.sightings import SIGHTINGS_MAX, Sighting, sightings_in
 from dra_service.process.retries import Again
 
 NAME: Final = "repair"

@@ -12,7 +12,7 @@ from dra_core.repair.repair_waits import Awaited, waits_for
 from dra_operator.repair import lost_cards, retries
 from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
-from dra_operator.repair.reboot_line import RequestState, state_of
+from dra_operator.repair.reboot_queue import RequestState, state_of
 from dra_operator.repair.status import Plan
 
 

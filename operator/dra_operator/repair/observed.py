@@ -27,7 +27,7 @@ from dra_operator.repair.faults import Fault, Symptom, Target
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.latching import Latches
 from dra_operator.repair.nodes import NodePods, NodeState
-from dra_operator.repair.reboot_line import RebootLine
+from dra_operator.repair.reboot_queue import RebootLine
 
 T = TypeVar("T")
 

@@ -28,7 +28,7 @@ from dra_operator.repair.history import History
 from dra_operator.repair.latching import LatchReader
 from dra_operator.repair.moved_cards import MovedCards
 from dra_operator.repair.observed import Answers, Observed
-from dra_operator.repair.reboot_line import RebootLine
+from dra_operator.repair.reboot_queue import RebootLine
 from dra_operator.repair.recent_faults import RecentFaults
 from dra_operator.repair.sources import DeviceTaints, Sources
 

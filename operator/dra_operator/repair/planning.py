@@ -14,12 +14,12 @@ from dra_core.repair.repair_states import Phase
 from dra_core.wire.metadata import label_of
 from dra_operator.repair import adoption, cordons, escalation, pod_results, restarts
 from dra_operator.repair.actions import CreatePod, Step
-from dra_operator.repair.brake import Brake
 from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.reconciler import RepairReconciler
 from dra_operator.repair.starter import RepairStarter
 from dra_operator.repair.status import Plan
+from dra_operator.repair.unavailable_cards import Brake
 
 
 def adopted(observed: Observed) -> list[Repair]:

@@ -14,7 +14,7 @@ from dra_core.repair.repair_steps import PodEnd, Wait
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
-from dra_operator.repair import jobs, pod_results, restarts, sidecars
+from dra_operator.repair import pod_creation, pod_results, restarts, sidecars
 from dra_operator.repair.actions import DeleteClaim, DeletePod, Step
 from dra_operator.repair.card_state import CardState
 from dra_operator.repair.nodes import NodeState
@@ -85,7 +85,7 @@ class PodRun:
         if self._repair.attempt.is_healthy or not self._repair.fault.from_pods or job is None:
             return False
         classes = self._observed.device_classes
-        return not jobs.why_untestable(self._observed, job, self._card, classes)
+        return not pod_creation.why_untestable(self._observed, job, self._card, classes)
 
     def step(self) -> Step:
         if not self._repair.pod.uid:
@@ -178,7 +178,7 @@ class PodRun:
             return unfinished
         if card.replacement or card.as_published() != repair:
             return Step(Wait("the slices of the card are changing"))
-        creation = jobs.create(self._observed, job, card)
+        creation = pod_creation.create(self._observed, job, card)
         if self._needs_pause:
             self._pauses.adapt_reset(creation.body)
         return Step(repair, [creation])

@@ -26,7 +26,7 @@ from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
 from dra_operator.repair.observed import Observed, Setup
 from dra_operator.repair.observer import Observer, Reads
-from dra_operator.repair.reboot_line import RebootLine
+from dra_operator.repair.reboot_queue import RebootLine
 from dra_operator.repair.reconciler import RepairReconciler
 from dra_operator.repair.reporting import Reporter
 from dra_operator.repair.setup_checks import SetupChecks

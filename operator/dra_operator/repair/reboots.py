@@ -1,4 +1,4 @@
-"""Writes the condition DeviceNeedsReboot as :mod:`~dra_operator.repair.reboot_line` decides.
+"""Writes the condition DeviceNeedsReboot as :mod:`~dra_operator.repair.reboot_queue` decides.
 
 Node remediation acts on the condition. The operator reboots nothing.
 """
@@ -16,10 +16,10 @@ from dra_core.repair.repair_policy import Policy
 from dra_core.repair.repair_states import REBOOT_CONDITION
 from dra_core.wire.metadata import next_condition
 from dra_operator.cache.custom_objects import CustomObject, policies_of
-from dra_operator.repair import reboot_line
+from dra_operator.repair import reboot_queue
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.nodes import NodeState, Polled
-from dra_operator.repair.reboot_line import ConditionChange, RebootLine, RequestState, state_of
+from dra_operator.repair.reboot_queue import ConditionChange, RebootLine, RequestState, state_of
 from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
@@ -57,11 +57,11 @@ class RebootRequests:
     def _decide(
         self, policies: Sequence[Policy], read: Callable[[str], NodeState], limit: int
     ) -> tuple[Mapping[str, NodeState], RebootLine]:
-        names = self._unsettled | {wish.repair.node for wish in reboot_line.wishes(policies)}
+        names = self._unsettled | {wish.repair.node for wish in reboot_queue.wishes(policies)}
         nodes = {name: read(name) for name in sorted(names)}
         self._refused_at = {name: at for name, at in self._refused_at.items() if name in names}
         now = self._dependencies.clock.now()
-        return nodes, reboot_line.decide(policies, nodes, self._refused_at, limit, now)
+        return nodes, reboot_queue.decide(policies, nodes, self._refused_at, limit, now)
 
     def _read_policies(self) -> list[Policy]:
         try:

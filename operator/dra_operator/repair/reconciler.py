@@ -5,8 +5,9 @@ tests it, and returns it to service. Each step first reacts to changes of the no
 faults (the ``_follow`` methods), and only then continues the current phase.
 
 A step acts only on the *stored* repair, and can be repeated. So another instance can continue at
-any moment, and nothing happens that the policy's limits (:mod:`.brake`) have not counted. This
-module finds what is to be done; :mod:`dra_core.repair.repair_steps` says which phase follows.
+any moment, and nothing happens that the policy's limits (:mod:`.unavailable_cards`) have not
+counted. This module finds what is to be done; :mod:`dra_core.repair.repair_steps` says which phase
+follows.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from dra_core.repair.repair_policy import Job
 from dra_core.repair.repair_progress import Cause, Repair
 from dra_core.repair.repair_states import Phase
 from dra_core.wire import JSON
-from dra_operator.repair import actions, jobs, pausing
+from dra_operator.repair import actions, pausing, pod_creation
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.faults import Target
 from dra_operator.repair.history import History
@@ -170,5 +170,7 @@ def _why_futile(observed: Observed, reads: Reads, repair: Repair) -> str:
             return str(error)
     test = observed.spec.test
     if test and test.device_class:
-        return jobs.why_untestable(observed, test, observed.card_of(repair), reads.device_classes())
+        return pod_creation.why_untestable(
+            observed, test, observed.card_of(repair), reads.device_classes()
+        )
     return ""

@@ -25,8 +25,8 @@ from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.faults import Symptom, Target
 from dra_operator.repair.fleet import Fleet, Layouts
 from dra_operator.repair.history import History
+from dra_operator.repair.new_taints import SIGHTINGS_MAX, Sighting
 from dra_operator.repair.prometheus import Alert, Answer
-from dra_operator.repair.sightings import SIGHTINGS_MAX, Sighting
 
 #: Seconds that a driver gets to publish its cards again after a pause or restart.
 _REPUBLISH: Final = 120.0

@@ -14,7 +14,7 @@ from dra_core.repair.latches import cordon_kind
 from dra_core.repair.repair_policy import FAILED_MAX, REPAIRS_MAX
 from dra_core.repair.repair_progress import Cause, Repair, maintenance_name
 from dra_core.repair.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
-from dra_operator.repair import lost_cards, node_faults, retries, verdicts
+from dra_operator.repair import lost_cards, node_faults, repeated_faults, retries
 from dra_operator.repair.card_state import holders
 from dra_operator.repair.faults import Fault, Target, has_had_reboot, needs_reset
 from dra_operator.repair.observed import Observed
@@ -239,14 +239,14 @@ class RepairStarter:
         needs_reboot = fault.needs_reboot and not fault.is_before_boot(inspection.boot_id)
         verdict = None
         if not fault.is_of_node:
-            verdict = verdicts.of_card(self._observed, inspection, earlier)
+            verdict = repeated_faults.of_card(self._observed, inspection, earlier)
         # Once the lost card is out for good, a further reboot is worth a try for the others.
         is_cause_out = any(
             item.node == repair.node and item.reason in PERMANENT and item.reboot.is_needed
             for item in plan.counted
         )
         if needs_reboot and not (verdict or is_cause_out):
-            why = verdicts.of_node(self._observed, inspection, earlier)
+            why = repeated_faults.of_node(self._observed, inspection, earlier)
             verdict = (Reason.NO_REMEDY, f"{why}; mend the node") if why else None
         if verdict is None:
             return repair

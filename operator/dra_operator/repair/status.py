@@ -18,9 +18,9 @@ from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.maintenance.status import MAX_DETAILS
-from dra_operator.repair.brake import Brake, failed_places, places
 from dra_operator.repair.faults import Target
 from dra_operator.repair.record_status import Report
+from dra_operator.repair.unavailable_cards import Brake, failed_places, places
 from dra_service.kube.events import truncate
 
 _CALM: Final = "no device has failed"
