@@ -26,6 +26,7 @@ _HOOKS: Final = hooks.Hooks()
 
 @kopf.on.startup(id=hooks.ID, errors=kopf.ErrorsMode.PERMANENT)
 async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
+    """Build the operator. It starts later, when kopf logs in."""
     command = own_handlers.kopf_command()
     control = program.Control()
     try:
@@ -43,7 +44,10 @@ async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
 
 @kopf.on.cleanup(id=hooks.ID, errors=kopf.ErrorsMode.PERMANENT)
 async def stop(**_: Any) -> None:
-    """For a program that calls kopf by itself, and so does not tell when kopf has returned."""
+    """Stop the operator in a program that calls kopf itself.
+
+    Under ``kopf run``, :func:`_finish_command` does that instead, after kopf has returned.
+    """
     if not own_handlers.kopf_command():
         await asyncio.to_thread(_HOOKS.close)
 
@@ -77,7 +81,10 @@ def _fail_command(error: DraError) -> NoReturn:
 
 
 def _unload_after_command() -> None:
-    """``-m`` holds for one command, although KopfRunner runs many with the same modules."""
+    """Unregister the operator when the ``kopf run -m`` that has loaded it ends.
+
+    KopfRunner runs many commands in one process, and ``-m`` must apply to only one.
+    """
     command = own_handlers.kopf_command()
     if command and __name__ in command.params["modules"]:
         registry = kopf.get_default_registry()

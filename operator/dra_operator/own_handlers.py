@@ -24,10 +24,13 @@ _PACKAGE: Final = Path(__file__).resolve().parent
 
 
 def handlers_in(registry: kopf.OperatorRegistry) -> list[Any]:
-    """Leaves out kopf's and ours. kopf has no public list: each kind has an attribute."""
+    """Returns the user's handlers in a registry, without those of kopf and the operator.
+
+    kopf has no public list. Each kind of handler is in its own attribute of the registry.
+    """
     kinds = (item for item in vars(registry).values() if hasattr(item, "get_all_handlers"))
-    found = (handler for kind in kinds for handler in kind.get_all_handlers())
-    return [handler for handler in found if _package_of(handler) not in ("kopf", _PACKAGE.name)]
+    handlers = (handler for kind in kinds for handler in kind.get_all_handlers())
+    return [handler for handler in handlers if _package_of(handler) not in ("kopf", _PACKAGE.name)]
 
 
 def remove_operator_from(registry: kopf.OperatorRegistry) -> None:

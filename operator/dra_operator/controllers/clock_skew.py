@@ -13,7 +13,7 @@ from dra_operator.manager import Manager, When
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds. As in ``dra doctor``, since a slow answer also looks like a wrong clock.
+#: The accepted difference in seconds, as in ``dra doctor``. A slow response also looks like one.
 _TOLERANCE: Final = 30.0
 #: Seconds between checks, and between warnings.
 _PERIOD: Final = 5.0

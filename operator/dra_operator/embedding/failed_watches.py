@@ -1,4 +1,4 @@
-"""Restarts the watch of a handler's resource, where kopf would stop, and the operator with it."""
+"""Restarts the failed watches of a user's handlers, at which kopf would stop the operator."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class _WatchLog:
 
     resource: kopf.Resource
     namespace: str | None
-    #: Empty while the watch works.
+    #: The last advice that was logged. It is empty while the watch works.
     advice: str = ""
     #: False also before the first answer, and for errors that kopf still retries by itself.
     is_watching: bool = False
@@ -57,13 +57,16 @@ class _WatchLog:
         return {"resource": str(self.resource), "namespace": self.namespace or "*"}
 
 
-#: kopf has a task for each watch.
+#: The log of the current watch. kopf runs each watch in its own task.
 _WATCH_LOG: Final[ContextVar[_WatchLog | None]] = ContextVar("watch_log", default=None)
 
 
 @contextlib.contextmanager
 def restarting(metric: WatchMetric) -> Iterator[None]:
-    """Enter this in the thread of the handlers' kopf."""
+    """Make kopf restart a failed watch, and report the failure in the log and a metric.
+
+    Enter this context in the thread that runs the handlers' kopf.
+    """
     watch = partial(_watch, metric)
     with wrapped(watching, "infinite_watch", watch), wrapped(errors, "check_response", _check):
         yield
@@ -72,6 +75,7 @@ def restarting(metric: WatchMetric) -> Iterator[None]:
 def _watch(
     metric: WatchMetric, watch: Callable[..., AsyncIterator[Any]], **arguments: Any
 ) -> AsyncIterator[Any]:
+    """Replaces kopf's ``infinite_watch``. Only the watches of handlers are restarted."""
     if arguments.get("operator_paused") is None:
         # kopf watches CRDs and namespaces for itself, and does without them if that is forbidden.
         return watch(**arguments)
@@ -85,7 +89,7 @@ async def _watch_forever(
     _WATCH_LOG.set(log)
 
     def is_failing() -> bool:
-        """kopf's peering pauses the watches on purpose."""
+        """Returns whether the watch is down, unless kopf's peering has paused it on purpose."""
         return not log.is_watching and not arguments["operator_paused"].is_on()
 
     name = resource_name(log.resource.plural, log.resource.group)
@@ -103,7 +107,10 @@ async def _watch_forever(
 
 
 async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.ClientResponse) -> None:
-    """Names a missing permission at once: kopf raises only after a minute of retries."""
+    """Replaces kopf's ``check_response``, to track whether the current watch works.
+
+    It reports a missing permission at once, whereas kopf raises only after a minute of retries.
+    """
     log = _WATCH_LOG.get()
     if log is None or response.method != "GET":
         await check(response)

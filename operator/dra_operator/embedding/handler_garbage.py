@@ -1,4 +1,4 @@
-"""Keeps the events of ``--handlers`` from piling up, in kopf's queues and then as garbage."""
+"""Limits the memory that watch events for ``--handlers`` use, in kopf's queues and as garbage."""
 
 from __future__ import annotations
 
@@ -44,11 +44,13 @@ class _Download:
         return getattr(self._content, name)
 
     def take_new_bytes(self) -> int:
+        """Returns the number of bytes received since the last call."""
         new = self._content.total_bytes - self._counted
         self._counted += new
         return new
 
     def note_change(self, uid: str | None) -> None:
+        """Note a changed object, and ask for a pause if a large one has changed repeatedly."""
         if self._event_size < _LARGE_EVENT:
             return
         if uid in self._changed or len(self._changed) >= _OBJECTS_MAX:
@@ -80,7 +82,10 @@ _DOWNLOAD: Final[ContextVar[_Download]] = ContextVar("download")
 
 @contextlib.contextmanager
 def collecting() -> Iterator[None]:
-    """Enter this in the thread of the handlers' kopf."""
+    """Collect garbage by the bytes that kopf receives, and pace bursts of large events.
+
+    Enter this context in the thread that runs the handlers' kopf.
+    """
     watch = partial(_watch, HandlerGarbage())
     with wrapped(watching, "infinite_watch", watch), wrapped(errors, "check_response", _check):
         yield
@@ -89,6 +94,7 @@ def collecting() -> Iterator[None]:
 async def _watch(
     garbage: HandlerGarbage, watch: Callable[..., AsyncIterator[Any]], **arguments: Any
 ) -> AsyncIterator[Any]:
+    """Replaces kopf's ``infinite_watch``, to account for each event."""
     async for event in watch(**arguments):
         if download := _DOWNLOAD.get(None):
             garbage.count_bytes(download.take_new_bytes())
@@ -98,6 +104,7 @@ async def _watch(
 
 
 async def _check(check: Callable[..., Awaitable[None]], response: aiohttp.ClientResponse) -> None:
+    """Replaces kopf's ``check_response``, to attach a :class:`_Download` to each response."""
     await check(response)
     download = _Download(response.content)
     _DOWNLOAD.set(download)

@@ -1,9 +1,11 @@
 """The kopf handlers that tie the operator to a user's kopf.
 
-The operator has a second kopf for itself, so the user's handlers see complete objects, with kopf's
-usual annotations and finalizers. All hangs on kopf's login. kopf logs in only after each startup
-handler has succeeded, so the operator starts then. And kopf watches nothing before it has logged
-in, so the login waits for the Lease.
+The operator runs a second kopf for itself, so the user's handlers see complete objects, with kopf's
+usual annotations and finalizers.
+
+A login handler connects the two. kopf logs in only after every startup handler has succeeded, so
+the operator starts then. kopf watches nothing before it has logged in, so the login waits for the
+Lease.
 """
 
 from __future__ import annotations
@@ -34,7 +36,10 @@ _LOGIN: Final = 2.0
 
 
 class Hooks:
-    """Serves one run of kopf at a time: :meth:`prepare` begins it, and :meth:`close` ends it."""
+    """Starts and stops the operator together with a user's kopf.
+
+    It serves one run of kopf at a time, from :meth:`prepare` to :meth:`close`.
+    """
 
     def __init__(self) -> None:
         self._supervisor: Supervisor
@@ -47,7 +52,7 @@ class Hooks:
     def prepare(
         self, settings: kopf.OperatorSettings, manager: Manager, control: program.Control
     ) -> None:
-        """Call this in an async startup handler. Raises DraError."""
+        """Get ready to start the operator. Call it in an async startup handler. Raises DraError."""
         for handler in logging.getLogger().handlers:
             handler.addFilter(_is_worth_logging)
         own_handlers.warn_of_finalizers_on_rules()
@@ -62,7 +67,7 @@ class Hooks:
             settings.process.ultimate_exiting_timeout = None  # kopf would send SIGKILL
 
     def close(self) -> None:
-        """Call this when kopf has returned. Raises DraError if the handlers had to stop."""
+        """Stop the operator after kopf has returned. Raises DraError if a fault stopped kopf."""
         self._cleanup.close()
 
     def _stop_operator(self) -> None:
@@ -71,7 +76,11 @@ class Hooks:
             raise DraError(self._supervisor.fault)
 
     async def _log_in_as_leader(self, **_: Any) -> kopf.AiohttpSession | None:
-        """kopf uses the result of no login handler before all have returned."""
+        """Start the operator, wait for its Lease, and return a session with its credentials.
+
+        Returns None if the user has a login handler. The wait still applies, because kopf uses no
+        login before all login handlers have returned.
+        """
         supervisor = self._supervisor
         if supervisor.term is None:
             supervisor.start()
@@ -85,6 +94,7 @@ class Hooks:
         return kopf.AiohttpSession(server=api.url, aiohttp_session=session)
 
     async def _report_health(self, **_: Any) -> dict[str, str]:
+        """Answers kopf's liveness probe with the operator's health checks."""
         checks = self._supervisor.manager.health()
         if failed := [f"{check.name}: {check.message}" for check in checks if not check.ok]:
             raise kopf.PermanentError("; ".join(failed))
@@ -92,7 +102,10 @@ class Hooks:
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:
-    """The operator shares the loggers of libraries, which log each request and each event."""
+    """Filters the operator's own requests and watch events out of the user's log.
+
+    The operator shares the loggers of libraries, which log each request and each event.
+    """
     if transport.IS_SENDING.get():
         return record.levelno >= logging.WARNING
     if record.threadName != "watches" or not record.name.startswith(("kopf", "asyncio")):
@@ -109,4 +122,5 @@ def _has_other_login() -> bool:
 async def _pass_on(
     request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
+    """An aiohttp middleware that changes nothing."""
     return await handler(request)

@@ -5,7 +5,8 @@ handlers in time is to end the process, as controller-runtime does. That happens
 Lease is lost, and if they still work ``GRACE`` seconds after kopf was told to stop. The Lease is
 released only by :meth:`Supervisor.close`, when kopf has returned.
 
-A kopf outside the main thread, as under KopfRunner, is a guest in its process. It is told to stop.
+If kopf runs outside the main thread, as under KopfRunner, the process is not ours to end. kopf is
+then only told to stop.
 """
 
 from __future__ import annotations
@@ -49,7 +50,10 @@ _STANDARD_ERROR: Final = 2
 
 
 class Supervisor:
-    """Create it in kopf's event loop. ``before_exit`` is called if it ends the process."""
+    """Runs the operator, and stops the user's handlers if it fails or loses the Lease.
+
+    Create it in kopf's event loop. ``before_exit`` is called before it ends the process.
+    """
 
     def __init__(
         self, manager: Manager, control: program.Control, before_exit: Callable[[], None]
@@ -82,12 +86,13 @@ class Supervisor:
         self._threads.append(threads.start("supervisor", self._supervise))
 
     async def wait_for_lease(self) -> None:
+        """Wait until this instance is the leader, and log each other holder of the Lease."""
         settings = self.manager.settings
-        named = settings.identity
+        logged_holder = settings.identity
         while (term := self.manager.term()) is None:
             holder = self.manager.lease_holder()
-            if holder not in ("", named, settings.identity):
-                named = holder
+            if holder not in ("", logged_holder, settings.identity):
+                logged_holder = holder
                 _log.info(
                     "handlers wait for the Lease",
                     lease=f"{self.manager.lease_namespace}/{settings.lease_name}",
@@ -123,6 +128,7 @@ class Supervisor:
             self._loop.call_soon_threadsafe(self._kopf.cancel)
 
     def _beat(self) -> None:
+        """Record that the event loop is running, and schedule the next heartbeat."""
         self._beaten_at = time.monotonic()
         if not self._closed.is_set():
             self._loop.call_later(_BEAT, self._beat)
@@ -135,7 +141,10 @@ class Supervisor:
         return CheckResult("HandlersRunning", seconds < STALLED, message)
 
     def _notice(self, number: signal.Signals) -> None:
-        """kopf learns of a signal through its event loop, which a handler may block."""
+        """Begin the grace period when this signal arrives, and pass the signal on to kopf.
+
+        kopf learns of a signal through its event loop, which a handler may block.
+        """
         kopfs_handler = signal.getsignal(number)
 
         def handle(number: int, frame: FrameType | None) -> None:
@@ -149,6 +158,7 @@ class Supervisor:
         self._grace_ends_at = min(self._grace_ends_at, time.monotonic() + GRACE)
 
     def _supervise(self) -> None:
+        """Watch for a fault, and move the exit timer with each renewal of the Lease."""
         while not self._closed.wait(_CHECK):
             fault = self._find_fault()
             if fault and not self._closed.is_set():
@@ -160,6 +170,7 @@ class Supervisor:
             faulthandler.cancel_dump_traceback_later()
 
     def _find_fault(self) -> str:
+        """Returns why the handlers must stop now, or ""."""
         if self.fault:
             return self.fault
         if self.term is not None and self.term != self.manager.term():
@@ -172,6 +183,7 @@ class Supervisor:
         return ""
 
     def _end(self, fault: str) -> None:
+        """Exit the process at once, or stop kopf and the operator if the process is not ours."""
         self.fault = fault
         if not self.owns_process:
             self._control.stop()
@@ -185,9 +197,10 @@ class Supervisor:
             os._exit(1)
 
     def _set_exit_timer(self) -> None:
-        """A handler that holds the interpreter's lock stops all threads, but not this timer.
+        """Set a timer that ends the process shortly before the Lease expires.
 
-        It prints the stack of each thread, and ends the process with status 1.
+        It fires even if a handler holds the GIL, which stops all threads. It prints the stack of
+        each thread, and exits with status 1.
         """
         expiry = self.manager.lease_expiry()
         if not self.owns_process or expiry is None or expiry == self._expiry:

@@ -37,7 +37,10 @@ _SILENT.setLevel(logging.CRITICAL)
 
 @contextlib.contextmanager
 def skipping(settings: kopf.OperatorSettings, metric: WatchMetric) -> Iterator[None]:
-    """Enter this in the thread of the handlers' kopf, before it has logged in."""
+    """Make kopf's discovery skip the APIs that are down, and retry them in the background.
+
+    Enter this context in the thread that runs the handlers' kopf, before it has logged in.
+    """
     discovery = _Discovery(settings, metric)
     with (
         wrapped(scanning, "_read_version", discovery.read_api),
@@ -48,6 +51,8 @@ def skipping(settings: kopf.OperatorSettings, metric: WatchMetric) -> Iterator[N
 
 
 class _Discovery:
+    """Wraps three of kopf's discovery functions. Each wrapper gets the original first."""
+
     def __init__(self, settings: kopf.OperatorSettings, metric: WatchMetric) -> None:
         self._metric = metric
         #: The resources that the metric reports because their API is down.
@@ -62,6 +67,7 @@ class _Discovery:
         self._task: asyncio.Task[None] | None = None
 
     async def read_api(self, read: Read, **arguments: Any) -> Resources:
+        """Returns the resources of one API version, or the last known ones if it is down."""
         group = arguments["group"]
         self._groups.add(group)
         if not group:  # kopf cannot start without the core API
@@ -85,7 +91,10 @@ class _Discovery:
         return self._resources.get(name, ())
 
     async def scan(self, scan: Read, **arguments: Any) -> Resources:
-        """kopf waits only for the indexes whose resources its first scan has found."""
+        """Returns all resources. The first scan waits for the APIs that an index may need.
+
+        kopf waits only for the indexes whose resources its first scan has found.
+        """
         resources = await scan(**arguments)
         is_first = self._task is None
         if is_first and (indexes := self._blocked_indexes(resources)):
@@ -112,7 +121,10 @@ class _Discovery:
         return blocked
 
     def revise(self, revise: Callable[..., None], **arguments: Any) -> None:
-        """The first call comes from the task that observes resources until kopf stops."""
+        """Let kopf apply the discovered resources, and at the first call start :meth:`_poll`.
+
+        That call comes from a task that runs until kopf stops, so the polling ends with it.
+        """
         revise(**arguments)
         self._report_undiscovered(arguments["insights"], arguments["registry"])
         observer = asyncio.current_task()
@@ -122,6 +134,7 @@ class _Discovery:
             self._task = task
 
     async def _poll(self, insights: Insights, registry: kopf.OperatorRegistry) -> None:
+        """Retry the APIs that are down, and repeat the discovery when one returns."""
         while True:
             await asyncio.sleep(_PERIOD)
             for name, read in list(self._unavailable.items()):
@@ -135,7 +148,10 @@ class _Discovery:
                 _log.info("API is no longer unavailable to handlers", api=name)
 
     async def _discover_again(self, insights: Insights, registry: kopf.OperatorRegistry) -> None:
-        """Reads all groups, since a name without a group is resolved among all of them."""
+        """Make kopf discover its resources again.
+
+        This reads all groups, since a name without a group is resolved among all of them.
+        """
         async with insights.revised:
             resources = await scanning.scan_resources(
                 groups=self._groups, settings=self._settings, logger=_SILENT
@@ -157,6 +173,7 @@ class _Discovery:
         self._report(undiscovered)
 
     def _report(self, selectors: Iterable[Selector]) -> None:
+        """Make the metric report exactly these resources as unwatched because of their API."""
         names = set(map(_name_of, selectors))
         for name in self._reported - names:
             self._metric.remove(name, _always_failing)

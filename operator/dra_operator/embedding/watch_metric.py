@@ -11,7 +11,7 @@ IsFailing = Callable[[], bool]
 
 
 class WatchMetric:
-    """Has one series for each resource, although kopf may watch it in several namespaces.
+    """Exports one series for each resource, which is 1 if its watch fails in any namespace.
 
     Use it only in the thread of the handlers' kopf.
     """

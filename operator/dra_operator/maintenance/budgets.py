@@ -1,4 +1,4 @@
-"""Checks PodDisruptionBudgets for pods that are evicted together. The Eviction API checks one."""
+"""Checks PodDisruptionBudgets for a group of pods. The Eviction API checks only one pod."""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ def exceeded_budget(client: MaintenanceClient, pods: Sequence[Pod]) -> str:
 
 
 def _label_selector(selector: JSON) -> str:
+    """Converts a LabelSelector to the text of a ``labelSelector`` query."""
     forms = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}
     terms = [f"{key}={value}" for key, value in (selector.get("matchLabels") or {}).items()]
     terms += [
@@ -51,7 +52,11 @@ class BudgetLocks:
 
     @contextmanager
     def attempt(self, pods: Sequence[Pod]) -> Iterator[bool]:
-        """Yields whether the pods may be evicted now. Waiting would cost a thread of all drains."""
+        """Lock the namespaces of a group's pods, and yield whether that succeeded.
+
+        It never waits, which would block a thread that all drains share. A single pod needs no
+        lock.
+        """
         namespaces = {pod.namespace for pod in pods} if len(pods) > 1 else set()
         with self._lock:
             is_free = self._busy_namespaces.isdisjoint(namespaces)

@@ -51,10 +51,13 @@ class MaintenanceClient:
         return list_objects(self._api, path, "PodDisruptionBudget")
 
     def is_running(self, pod: Pod) -> bool:
-        """Returns whether the pod exists and is not being deleted. The operator may only list."""
+        """Returns whether the pod exists and is not being deleted.
+
+        It uses a list request, because the operator has no permission to get pods.
+        """
         query = {"fieldSelector": f"metadata.name={pod.name}"}
-        found = list_objects(self._api, f"/api/v1/namespaces/{pod.namespace}/pods", "Pod", query)
-        return any(item["metadata"]["uid"] == pod.uid and not is_deleting(item) for item in found)
+        pods = list_objects(self._api, f"/api/v1/namespaces/{pod.namespace}/pods", "Pod", query)
+        return any(item["metadata"]["uid"] == pod.uid and not is_deleting(item) for item in pods)
 
     def labelled_pods(self, namespace: str, label_selector: str) -> Iterator[JSON]:
         query = {"labelSelector": label_selector}

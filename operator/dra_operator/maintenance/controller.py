@@ -22,12 +22,12 @@ from dra_operator.process.work_queue import WorkQueue
 from dra_service.process.retries import Again
 
 NAME: Final = "maintenance"
-#: For how many groups of pods all drains together may have requests running.
+#: The number of groups of pods that can have requests in flight, for all drains together.
 _REQUESTS: Final = 32
 #: Seconds after which an instance that may not write asks again.
 _STANDBY_PAUSE: Final = 1.0
 
-#: What a maintenance depends on: a kind of thing, and its name.
+#: Something that a maintenance depends on, such as ("node", "node-1") or ("pool", "fabric").
 _Topic = tuple[str, str]
 _ANY_POOL: Final = ("pool", "")
 #: A slice without a node can have devices of any node.
@@ -35,21 +35,24 @@ _UNKNOWN_NODE: Final = ("node", "")
 
 
 class MaintenanceController:
-    """Keys are UIDs. Several threads may call :meth:`run_due`."""
+    """Runs a :class:`Drain` for each DeviceMaintenance.
+
+    The work queue's keys are the UIDs of maintenances. Several threads may call :meth:`run_due`.
+    """
 
     def __init__(self, dependencies: Dependencies, queue: WorkQueue) -> None:
         self._dependencies = dependencies
         self._store = dependencies.store
         self._queue = queue
         self._running = RunningRequests(dependencies.clock.monotonic, _REQUESTS)
-        #: The lock of the store guards these two.
+        #: The UIDs of the maintenances for each topic. The store's lock guards it, and _drains.
         self._by_topic: dict[_Topic, set[str]] = {}
         self._drains: dict[str, Drain] = {}
         self._store.subscribe(NAME, self._maintenance_changed, MAINTENANCES)
         self._store.subscribe(NAME, self._changed, PODS, CLAIMS, SLICES, RULES, POLICIES)
 
     def run_due(self) -> Again:
-        """The keys stay queued on an instance that does not lead."""
+        """Reconcile the maintenances that are due. On a standby, they stay in the queue."""
         if not self._dependencies.may_write():
             return Again.after(_STANDBY_PAUSE)
         return self._queue.run_due(NAME, self._reconcile)
@@ -71,6 +74,7 @@ class MaintenanceController:
         return Again.after(drain.step(stored.data))
 
     def _maintenance_changed(self, change: Change) -> None:
+        """Update the index of topics, and queue the maintenance or forget a deleted one."""
         if isinstance(change.before, CustomObject):
             for topic in _interests(change.before):
                 discard(self._by_topic, topic, change.uid)
@@ -78,11 +82,12 @@ class MaintenanceController:
             for topic in _interests(change.item):
                 self._by_topic.setdefault(topic, set()).add(change.uid)
             self._queue.add(NAME, [change.uid])
-        else:  # Kubernetes deletes its rules
+        else:  # the maintenance is deleted, and Kubernetes deletes its rules
             self._drains.pop(change.uid, None)
             self._queue.discard(NAME, change.uid)
 
     def _changed(self, change: Change) -> None:
+        """Queue the maintenances that share a topic with a changed object."""
         if not self._by_topic or change.is_only_status:
             return
         cache = self._store.cluster
@@ -91,6 +96,7 @@ class MaintenanceController:
 
 
 def _interests(maintenance: CustomObject) -> Iterator[_Topic]:
+    """Yields the topics whose changes can affect a maintenance."""
     yield "taint", maintenance.name
     yield "policy", label_of(maintenance.data, POLICY_LABEL)
     for selector in map(Selector.read, maintenance.data["spec"]["devices"]):
@@ -102,6 +108,7 @@ def _interests(maintenance: CustomObject) -> Iterator[_Topic]:
 
 
 def _topics(item: Stored | None, cache: ClusterCache) -> Iterator[_Topic]:
+    """Yields the topics that a change of this object affects."""
     match item:
         case CustomObject():
             yield "policy", item.name

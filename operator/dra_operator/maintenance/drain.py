@@ -80,7 +80,7 @@ class _Request(NamedTuple):
 class Drain:
     """Drains the devices of one DeviceMaintenance. ``wake`` asks for a step, from any thread."""
 
-    #: As it was last read from the API server, or written.
+    #: The maintenance as it was last read from the API server, or written.
     _maintenance: Maintenance
 
     def __init__(
@@ -101,16 +101,17 @@ class Drain:
         #: By key of a group: the dry runs after which the present step may evict.
         self._passed: dict[str, Answer] = {}
         self._evicted_at = dependencies.clock.monotonic()
-        #: By key of a group, if the maintenance is a dry run.
+        #: By key of a group: the answer for the preview, if the maintenance is a dry run.
         self._previewed: dict[str, Answer] = {}
         #: Of the present step: the seconds until the next, and the failures that did not end it.
         self._pause = _IDLE
         self._errors: list[ApiError] = []
 
     def step(self, stored: JSON) -> float:
-        """Reconcile once. Returns the seconds until the next step. Raises ApiError.
+        """Reconcile once, and return the seconds until the next step. Raises ApiError.
 
-        The store tells whether there is anything to do. Writes rest on what the server has now.
+        The cache tells whether there is anything to do. If so, the maintenance is read again from
+        the API server before anything is written.
         """
         seen = self._observe(Maintenance.read(stored))
         self._pause = _until_deadline(seen)
@@ -132,6 +133,7 @@ class Drain:
         return self._pause
 
     def _act(self) -> None:
+        """Write the rules, evict the pods and update the status of the freshly read maintenance."""
         if self._maintenance.generation != self._maintenance.status.get("observedGeneration"):
             self._forget_refusals()
         seen = self._observe(self._maintenance)
@@ -147,10 +149,14 @@ class Drain:
             self._write(report, seen)
 
     def _step_again(self, seconds: float) -> None:
+        """Ask for the next step to run within this many seconds."""
         self._pause = min(self._pause, seconds)
 
     def _confirm(self, done: Report, seen: Observed) -> Report | None:
-        """Returns what the status may say, or None if it is to stay for a moment."""
+        """Returns ``done`` if the API server confirms it, or else a report of what is in doubt.
+
+        Returns None if the doubt is brief, so that the status stays unchanged.
+        """
         drained = Drained(seen.devices, taints_of(seen.rules.values()))
         doubt = self._dependencies.confirmations.doubt(drained)
         if doubt is None:
@@ -169,6 +175,7 @@ class Drain:
         self._evicted_at = self._dependencies.clock.monotonic()
 
     def _observe(self, maintenance: Maintenance) -> Observed:
+        """Reads the drain's state from the cache, and adds any reason why it cannot proceed."""
         dependencies = self._dependencies
         refusal = maintenance.mistake or describe_unwatched(dependencies.unwatched())
         if not refusal and self._selectors.items != maintenance.selectors:
@@ -195,7 +202,10 @@ class Drain:
         return _status(seen.maintenance, report, seen) == seen.maintenance.status
 
     def _may_evict(self) -> bool:
-        """A policy that cannot be read now is paused, whatever the store has."""
+        """Returns whether the drain's repair policy, if it has one, allows evictions.
+
+        The policy is read from the API server. If that fails, nothing is evicted.
+        """
         name = self._maintenance.policy
         if not name:
             return True
@@ -210,7 +220,7 @@ class Drain:
         if self._maintenance.dry_run:
             return self._preview(seen)
         self._delete_orphans(seen)
-        overdue_errors = self._taint(seen, overdue=True)  # they do not stop the evictions
+        overdue_errors = self._taint(seen, overdue=True)  # these errors do not stop the evictions
         errors = self._taint(seen, overdue=False)
         if not seen.devices:
             return replace(_at_rest(seen), details=[*overdue_errors, *errors])
@@ -227,7 +237,11 @@ class Drain:
         return replace(report, details=[*overdue_errors, *report.details])
 
     def _delete_orphans(self, seen: Observed) -> None:
-        """Nothing else would: they have no owner. Each goes once an own rule has replaced it."""
+        """Delete ownerless DeviceTaintRules that are replaced or no longer needed.
+
+        They are left from an earlier maintenance with this name, and nothing else would delete
+        them.
+        """
         replaced = (
             name
             for name, device in seen.orphans.items()
@@ -237,6 +251,7 @@ class Drain:
             self._dependencies.client.delete_rule(name)
 
     def _preview(self, seen: Observed) -> Report:
+        """Returns the report of a dry run. Pods without a controller are listed first."""
         shown = sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
         if seen.evicts:
             self._check_all([group for group in shown if not self._obstacle(group, seen)])
@@ -250,12 +265,16 @@ class Drain:
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
 
     def _fate(self, group: Group, seen: Observed) -> str:
+        """Describes what a real drain would do to the group."""
         answer = self._previewed.get(_key(group), Answer(reason=_UNANSWERED))
         fate = self._obstacle(group, seen) or self._describe(answer) or "would be evicted"
         return fate + _describe_lost(group)
 
     def _check_all(self, groups: list[Group]) -> None:
-        """Any change in its pools repeats a dry run, which need not ask the server each time."""
+        """Try the eviction of each group with a dry run, for the preview.
+
+        Results are kept for a minute, because every change in the pools repeats the preview.
+        """
         now = self._dependencies.clock.monotonic()
         self._previewed = {key: it for key, it in self._previewed.items() if now < it.at + _IDLE}
         started = []
@@ -281,7 +300,7 @@ class Drain:
             for taints in (seen.rules.keys() - seen.taints, seen.taints - seen.rules.keys())
         )
         if outdated or missing:
-            self._step_again(_RECHECK)  # sooner, when the watch brings the rules
+            self._step_again(_RECHECK)  # the watch wakes the drain sooner if it sees the rules
         try:
             for taint in islice(outdated, _RULES_MAX):
                 client.delete_rule(seen.rules[taint].metadata.name)
@@ -293,6 +312,7 @@ class Drain:
         return []
 
     def _drain(self, seen: Observed) -> Report:
+        """Continue the evictions that have begun, start new ones, and return the progress."""
         keys = set(map(_key, seen.groups))
         self._answers = {key: answer for key, answer in self._answers.items() if key in keys}
         self._passed.clear()
@@ -318,7 +338,11 @@ class Drain:
         return self._progress(seen, evicting)
 
     def _check_and_evict(self, group: Group, evicting: set[str], seen: Observed) -> None:
-        """A dry run keeps a group whole, and the status still while a budget refuses a pod."""
+        """Evict a group, after a dry run if it has several pods or a budget has refused it.
+
+        The dry run avoids evicting only a part of a group, and rewriting the status at each
+        refusal.
+        """
         key = _key(group)
         needs_check = len(group.running) > 1 or self._last_answer(group).is_by_budget
         if needs_check and key not in self._passed:
@@ -332,22 +356,27 @@ class Drain:
         self._follow(_Request(group, answer, is_dry_run=False), evicting)
 
     def _follow(self, request: _Request, evicting: set[str]) -> None:
-        """Waiting for a quick answer keeps the evictions in their order."""
+        """Wait briefly for a request's answer, which keeps quick evictions in their order."""
         self._await([request], 0.0 if self._running.is_slow(request.group.namespace) else SLOW)
         self._read_answers(evicting)
 
     def _await(self, requests: list[_Request], seconds: float) -> None:
+        """Wait up to ``seconds`` for the answers. One that arrives later wakes the drain."""
         self._unread |= {_key(request.group): request for request in requests}
         for late in wait([request.answer for request in requests], seconds).not_done:
             late.add_done_callback(lambda _: self._wake())
 
     def _answered(self) -> Iterator[_Request]:
+        """Yields each request whose answer has arrived, once."""
         for key, request in list(self._unread.items()):
             if request.answer.done():
                 yield self._unread.pop(key)
 
     def _read_answers(self, evicting: set[str]) -> None:
-        """A group leaves ``evicting`` only if it is certain that none of its pods was evicted."""
+        """Record the answers that have arrived, and update ``evicting``.
+
+        A group leaves ``evicting`` only if it is certain that none of its pods was evicted.
+        """
         for group, future, is_dry_run in self._answered():
             answer = future.result()
             if is_dry_run and (answer.postponed or not answer.reason):
@@ -379,9 +408,10 @@ class Drain:
         return self._running.is_slow(group.namespace), self._due_at(group)
 
     def _would_crowd_out(self, namespace: str, seen: Observed, evicting: set[str]) -> bool:
-        """An unanswered eviction counts for ``maxTerminating``.
+        """Returns whether another eviction in a slow namespace would delay the quick ones.
 
-        So a slow namespace gets one at a time, while pods of a quick one are still to go.
+        An unanswered eviction counts for ``maxTerminating``. So a slow namespace gets one at a
+        time, while a quick one still has pods to evict.
         """
         if not self._running.is_slow(namespace):
             return False
@@ -395,6 +425,7 @@ class Drain:
         return has_begun and any(not self._obstacle(group, seen) for group in waiting)
 
     def _may_ask(self, group: Group) -> bool:
+        """Returns whether a request for the group is due, and can start now."""
         if _key(group) in self._unread or not self._running.has_room(group.namespace):
             return False
         return self._dependencies.clock.monotonic() >= self._due_at(group)
@@ -419,6 +450,7 @@ class Drain:
         return answer.reason + (_BUDGET_ADVICE if is_budget_of_repair else "")
 
     def _why_left(self, group: Group, seen: Observed) -> str:
+        """Returns why the group's pods are still there, or "" if nothing is in their way."""
         reason = self._obstacle(group, seen) or self._describe(self._last_answer(group))
         return reason or (_UNANSWERED if _key(group) in self._unread else "")
 
@@ -438,6 +470,7 @@ class Drain:
         return Report(Phase.DRAINING, text, details, evicting)
 
     def _write(self, report: Report, seen: Observed) -> None:
+        """Write the status if it has changed, and log a new phase."""
         old = self._maintenance
         new = _status(old, report, seen)
         if new == old.status:
@@ -449,6 +482,7 @@ class Drain:
 
 
 def _refusal(seen: Observed) -> Report | None:
+    """Returns the report for a drain that cannot be carried out, or else None."""
     if seen.refusal:
         return Report(Phase.REFUSED, seen.refusal)
     if len(seen.devices) > MAX_SELECTED:
@@ -458,7 +492,7 @@ def _refusal(seen: Observed) -> Report | None:
 
 
 def _at_rest(seen: Observed) -> Report:
-    """For a drain that has its rules, and evicts nobody."""
+    """Returns the report for a drain that has its rules, and has no pod to evict."""
     devices = counted(len(seen.devices), "device")
     if not seen.devices:
         return Report(Phase.PENDING, "no device matches spec.devices")
@@ -476,6 +510,7 @@ def _at_rest(seen: Observed) -> Report:
 
 
 def _status(maintenance: Maintenance, report: Report, seen: Observed) -> JSON:
+    """Returns the new status, with any warnings ahead of the report's details."""
     rights = seen.missing_rights and f"{_NOT_ENFORCED}: {seen.missing_rights}"
     notes = filter(None, [seen.selection_error, seen.warning, rights])
     report = replace(report, details=[*notes, *report.details])
@@ -483,6 +518,7 @@ def _status(maintenance: Maintenance, report: Report, seen: Observed) -> JSON:
 
 
 def _until_deadline(seen: Observed) -> float:
+    """Returns the seconds until an idle drain's next step or, if sooner, its deadline."""
     deadline = seen.maintenance.deadline
     if deadline is None or deadline <= seen.now:
         return _IDLE
@@ -510,17 +546,19 @@ def _detail(group: Group, text: str) -> str:
 
 
 def _describe_lost(group: Group) -> str:
+    """Returns a remark on the group's pods that no controller would recreate, or ""."""
     lost = [pod.name for pod in group.running if not pod.controller]
     which = "it" if len(group.pods) == 1 else ", ".join(lost)
     return f"; no controller recreates {which}" if lost else ""
 
 
 def _key(group: Group) -> str:
-    """Stays the same while the pods of the group terminate."""
+    """Returns a key for the group that stays the same while its pods terminate."""
     return group.claims[0].uid
 
 
 def _why_spared(group: Group) -> str:
+    """Explains why the deadline is not enforced for a group whose claim new pods would join."""
     if advice := held_by_group(group.claims):
         return f"{group}: {_NOT_ENFORCED}, since {advice}"
     return f"{group}: {_REFILLED}"

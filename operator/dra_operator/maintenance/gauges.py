@@ -34,7 +34,7 @@ class MaintenanceGauges:
     def __init__(self, store: Store, metrics: Metrics) -> None:
         self._store = store
         self._metrics = metrics
-        #: By UID. The lock of the store guards it.
+        #: The state of each maintenance, by its UID. The store's lock guards it.
         self._states: dict[str, _State] = {}
         self._exported: set[str] = set()
         store.subscribe(NAME, self._changed, MAINTENANCES)

@@ -31,6 +31,11 @@ Reasons = Mapping[DeviceId, set[str]]
 
 @dataclass(frozen=True, slots=True)
 class Observed:
+    """A maintenance with its devices, pods and DeviceTaintRules, as the cache has them now.
+
+    ``groups`` are the pods on the devices, grouped by the claims that they share.
+    """
+
     maintenance: Maintenance
     now: datetime
     devices: frozenset[DeviceId]
@@ -53,30 +58,38 @@ class Observed:
 
     @property
     def taints(self) -> frozenset[Taint]:
-        """Those that the devices must have."""
+        """Returns the taints that the devices must have.
+
+        That excludes the deadline's NoExecute taints while no pod may be deleted.
+        """
         if self.missing_rights or self.is_paused:
             return self.maintenance.taints(self.devices, (), self.now)
         return self.maintenance.taints(self.devices, self.groups, self.now)
 
     @property
     def evicts(self) -> bool:
-        """Whether there are pods that may not finish."""
+        """Returns whether there are pods to evict, rather than to wait for."""
         if self.is_paused or not self.groups:
             return False
         return self.maintenance.evict or self.maintenance.is_overdue(self.now)
 
 
 def allows_evictions(stored: CustomObject | None) -> bool:
-    """A policy pauses its drains if it is missing, has a mistake, or is a dry run."""
+    """Returns whether a repair policy lets its drains evict: it must exist and be active.
+
+    An invalid policy or a dry run is not active.
+    """
     return bool(stored and stored.policy and stored.policy.is_active)
 
 
 def observe(
     maintenance: Maintenance, selectors: Selectors, earlier: Reasons, store: Store, now: datetime
 ) -> Observed:
-    """A device that is already tainted stays selected, even if its ResourceSlice is deleted.
+    """Reads a maintenance's devices, pods and rules from the cache.
 
-    A rule has the reasons from its creation, and ``earlier`` those that were observed since.
+    A tainted device stays selected, even if its ResourceSlice is deleted, as long as the item of
+    ``spec.devices`` that selected it remains. Its rule records the items that selected it at first,
+    and ``earlier`` has those from previous steps.
     """
     with store.locked() as cache:
         pools = selectors.pools(cache)
@@ -124,19 +137,21 @@ def observe(
 def _own_and_orphaned(
     rules: Iterable[DeviceTaintRule], maintenance: Maintenance
 ) -> tuple[dict[Taint, DeviceTaintRule], dict[str, DeviceId]]:
-    own = {}
+    """Splits the rules into this maintenance's own, and those of an earlier one with its name."""
+    own_rules = {}
     orphans = {}
     for rule in rules:
         name = rule.metadata.name
         device = single_device(rule.spec)
         if device and name.startswith(maintenance.rule_prefix):
-            own[device, rule.spec.taint.known_effect] = rule
+            own_rules[device, rule.spec.taint.known_effect] = rule
         elif device and name.startswith(RULE_PREFIX):
             orphans[name] = device
-    return own, orphans
+    return own_rules, orphans
 
 
 def _describe_unjudged(devices: set[DeviceId], cache: ClusterCache) -> str:
+    """Returns a message if one of these unpublished devices is in use, and so may need a drain."""
     used = {result.device_id for claim, _ in cache.uses(devices) for result in claim.results}
     if not (used := used & devices):
         return ""

@@ -32,7 +32,7 @@ _BUDGET: Final = "disruption budget"
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What has come of the requests for one group. ``at`` is in monotonic seconds."""
+    """The result of evicting a group of pods, or of a dry run. ``at`` is a monotonic time."""
 
     at: float = -math.inf
     #: Why a pod is not evicted; "" if none was refused.
@@ -48,13 +48,18 @@ class Answer:
 
 
 class GroupRequests:
+    """Starts evictions and dry runs for groups of pods. Each returns a future of its Answer."""
+
     def __init__(self, dependencies: Dependencies, running: RunningRequests) -> None:
         self._dependencies = dependencies
         self._running = running
         self._drained: frozenset[str] = frozenset()
 
     def limit_to(self, pods: Sequence[Pod]) -> None:
-        """A group whose device has returned while a request hung loses no further pod."""
+        """Allow evictions only for these pods, also in the threads that are already running.
+
+        A device can return to service while a request hangs, and its other pods must then stay.
+        """
         self._drained = frozenset(pod.uid for pod in pods)
 
     def check(self, group: Group) -> Future[Answer]:
@@ -84,6 +89,7 @@ class GroupRequests:
         return future
 
     def _check(self, pods: Sequence[Pod]) -> Answer:
+        """Checks the group's budgets, and then each pod's eviction with a dry run."""
         answer = self._check_budgets(pods)
         if answer.reason:
             return answer
@@ -106,12 +112,16 @@ class GroupRequests:
     def _evict_new(
         self, group: Group, maintenance: Maintenance, postponed: Sequence[Pod]
     ) -> Answer:
+        """Check the budgets again, and evict the group, beginning with the ``postponed`` pods.
+
+        If a webhook still refuses all of those, the other pods are not evicted either.
+        """
         pods = tuple(group.running)
         why = _why(group, maintenance)
         with self._dependencies.budget_locks.attempt(pods) as is_locked:
             if not is_locked:
                 return Answer(self._dependencies.clock.monotonic(), spared=pods)
-            answer = self._check_budgets(pods)  # another group may have used them since
+            answer = self._check_budgets(pods)  # another group may have used up a budget
             if answer.reason:
                 return replace(answer, spared=pods)
             if not postponed:
@@ -124,6 +134,7 @@ class GroupRequests:
             return others if others.reason else answer
 
     def _evict(self, pods: Sequence[Pod], why: str) -> Answer:
+        """Evict each pod, and record an Event for it. The result has the last refusal, if any."""
         dependencies = self._dependencies
         refusal = Answer()
         spared = []
@@ -147,7 +158,11 @@ class GroupRequests:
         return replace(refusal, at=now, has_evicted=has_evicted, spared=tuple(spared))
 
     def _has_spared(self, pod: Pod, error: ApiError) -> bool:
-        """A request without an answer may still succeed. After most answers, only the pod tells."""
+        """Returns whether the pod is certain to have survived a failed eviction.
+
+        A request without a response may still succeed. After errors other than a refusal, only
+        reading the pod tells.
+        """
         if isinstance(error, EvictionRefused):
             return True
         if not error.status:
@@ -168,9 +183,11 @@ class GroupRequests:
 
 
 def _is_postponed(error: ApiError) -> bool:
+    """Returns whether a 429 comes from something other than a budget, such as a webhook."""
     return error.status == HTTPStatus.TOO_MANY_REQUESTS and _BUDGET not in error.detail
 
 
 def _why(group: Group, maintenance: Maintenance) -> str:
+    """Returns the reason of an eviction, for its Event and the log."""
     text = f"DeviceMaintenance {maintenance.name} drains a device of claim {group.claims[0]}"
     return f"{text} ({maintenance.reason})" if maintenance.reason else text

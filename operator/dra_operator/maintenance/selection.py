@@ -22,7 +22,7 @@ class Selection:
 
     selectors: Sequence[Selector]
     pools: Mapping[PoolId, StoredPool]
-    #: Each with the digests of the selectors that match it.
+    #: The matching devices, each with the digests of the selectors that match it.
     devices: Mapping[DeviceId, set[str]]
     #: Selectors for devices that are allocated, but not published any more.
     by_name: frozenset[Selector] = frozenset()
@@ -63,12 +63,13 @@ class Selection:
         return ""
 
     def allocated_by_name(self, cache: ClusterCache) -> Iterator[DeviceId]:
+        """Yields the allocated devices that match by name, whether or not they are published."""
         for selector in self.by_name:
             allocated = cache.allocated_devices(selector.driver, selector.pool)
             yield from filter(selector.has_names_of, allocated)
 
     def allocated_candidates(self, cache: ClusterCache) -> Iterator[DeviceId]:
-        """Yields the allocated devices of which only their slice can tell whether they match."""
+        """Yields the allocated devices that may match, depending on what their slice says."""
         for selector in self.selectors:
             if selector.node:
                 yield from filter(selector.has_names_of, cache.devices_used_on(selector.node))
@@ -84,7 +85,7 @@ class Selection:
 
 
 class Selectors:
-    """``spec.devices`` of a DeviceMaintenance. Raises InvalidValue for invalid CEL."""
+    """Matches ``spec.devices`` of a DeviceMaintenance. Raises InvalidValue for invalid CEL."""
 
     def __init__(self, selectors: Sequence[Selector]) -> None:
         for number, selector in enumerate(selectors):
@@ -98,7 +99,8 @@ class Selectors:
         self._of_cards = [item for item in selectors if item.is_card]
         self._plain = [item for item in selectors if not (item.is_card or item.expression)]
         self._matcher = Matcher([item for item in selectors if not item.is_card])
-        #: A node stands for the pools that are named after it, and for those that it has published.
+        #: Selectors that work without a slice. A node is replaced by the pool with its name, and
+        #: later also by the pools that it has published.
         self._by_name = {
             Selector(item.driver, item.node or item.pool, item.device)
             for item in self._plain
@@ -106,7 +108,7 @@ class Selectors:
         }
 
     def pools(self, cache: ClusterCache) -> dict[PoolId, StoredPool]:
-        """Returns those in which a device can match."""
+        """Returns the pools in which a device can match."""
         return {
             pool.id: pool
             for item in self.items
@@ -115,24 +117,25 @@ class Selectors:
         }
 
     def select(self, pools: Mapping[PoolId, StoredPool]) -> Selection:
-        """This can take long, so the store must not be locked."""
-        found: list[tuple[Selector, Collection[DeviceId]]] = []
+        """Returns the matching devices of these pools. It can be slow, so do not lock the store."""
+        matches: list[tuple[Selector, Collection[DeviceId]]] = []
         errors = set()
         for pool in pools.values():
-            found += ((selector, selector.among(pool.cards)) for selector in self._of_cards)
+            matches += ((selector, selector.among(pool.cards)) for selector in self._of_cards)
             for stored in pool.slices:
                 match = self._matcher.match(stored)
-                found += match.by_selector.items()
+                matches += match.by_selector.items()
                 errors.add(match.error)
                 self._remember_pool(stored, match.devices)
         devices: defaultdict[DeviceId, set[str]] = defaultdict(set)
-        for selector, matched in found:
+        for selector, matched in matches:
             for device in matched:
                 devices[device].add(self._digests[selector])
         error = min(errors - {""}, default="")
         return Selection(self.items, pools, dict(devices), frozenset(self._by_name), error)
 
     def _remember_pool(self, stored: StoredSlice, matched: Collection[DeviceId]) -> None:
+        """Note that a selected node has this pool, to recognize its devices if the slice goes."""
         summary = stored.summary
         for item in self._plain:
             if item.node and item.node == summary.node and any(map(item.has_names_of, matched)):

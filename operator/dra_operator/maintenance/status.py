@@ -30,6 +30,7 @@ class Report:
 def status(
     maintenance: Maintenance, report: Report, devices: int, pods: Sequence[Pod], now: datetime
 ) -> JSON:
+    """Returns the complete new status, from a report and the previous status."""
     message = truncate(report.message)
     before = maintenance.status
     is_drained = report.phase is Phase.DONE
@@ -56,7 +57,7 @@ def status(
 
 
 def _has_evicted(before: Mapping[str, Any], pods: Sequence[Pod], evicting: Collection[str]) -> bool:
-    """An eviction that is refused leaves no trace."""
+    """Returns whether the drain has ever evicted a pod. A refused eviction does not count."""
     running = {pod.uid for pod in pods if not pod.deleting}
     begun = {*before.get("evicting", ()), *evicting}
     return bool(before.get("evicted") or begun - running)
@@ -65,13 +66,16 @@ def _has_evicted(before: Mapping[str, Any], pods: Sequence[Pod], evicting: Colle
 def _evicted_pods(
     before: Sequence[JSON], pods: Sequence[Pod], evicting: Collection[str]
 ) -> list[JSON]:
-    """Pods that Kubernetes evicts for a NoExecute taint count too; refused evictions do not."""
-    found = {item["uid"]: item for item in before}
+    """Returns ``status.evictedPods``, for the history of a repair.
+
+    Pods that Kubernetes evicts for a NoExecute taint count too; refused evictions do not.
+    """
+    by_uid = {item["uid"]: item for item in before}
     for pod in pods:
         if pod.uid in evicting or pod.evicted:
-            found[pod.uid] = {"namespace": pod.namespace, "name": pod.name, "uid": pod.uid}
+            by_uid[pod.uid] = {"namespace": pod.namespace, "name": pod.name, "uid": pod.uid}
             if pod.controller:
-                found[pod.uid]["owner"] = f"{pod.controller}/{pod.controller_name}"
+                by_uid[pod.uid]["owner"] = f"{pod.controller}/{pod.controller_name}"
         elif not pod.deleting:
-            found.pop(pod.uid, None)
-    return list(found.values())[:EVICTED_MAX]
+            by_uid.pop(pod.uid, None)
+    return list(by_uid.values())[:EVICTED_MAX]

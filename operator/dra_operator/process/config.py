@@ -314,6 +314,7 @@ def _namespaces(context: click.Context, _: click.Parameter, names: Sequence[str]
 
 
 def _settings(**values: Any) -> Settings:
+    """Validates the parsed flags, and converts them to Settings. Raises InvalidValue."""
     for name in (*values["namespaces"], values["lease_namespace"]):
         names.check_dns_label("namespace", name)
     names.check_dns_subdomain("--lease-name", values["lease_name"])
@@ -341,25 +342,27 @@ def _settings(**values: Any) -> Settings:
 
 
 def _daemon_sets(texts: Sequence[str]) -> dict[str, tuple[str, str]]:
-    found: dict[str, tuple[str, str]] = {}
+    """Parses ``--driver-daemonset`` into the namespace and name of each driver's DaemonSet."""
+    by_driver: dict[str, tuple[str, str]] = {}
     for text in texts:
-        driver, place = _daemon_set("--driver-daemonset", text)
-        if found.setdefault(driver, place) != place:
+        driver, daemon_set = _daemon_set("--driver-daemonset", text)
+        if by_driver.setdefault(driver, daemon_set) != daemon_set:
             raise InvalidValue(f"--driver-daemonset has two DaemonSets for {driver}; remove one")
-    return found
+    return by_driver
 
 
 def _clients(texts: Sequence[str], drivers: Container[str]) -> dict[str, list[tuple[str, str]]]:
-    found: dict[str, list[tuple[str, str]]] = {}
+    """Parses ``--client-daemonset`` into the namespaces and names for each driver."""
+    by_driver: dict[str, list[tuple[str, str]]] = {}
     for text in dict.fromkeys(texts):
-        driver, place = _daemon_set("--client-daemonset", text)
+        driver, daemon_set = _daemon_set("--client-daemonset", text)
         if driver not in drivers:
             raise InvalidValue(
                 f"--client-daemonset {text!r} is for a driver without a DaemonSet; add "
                 f"--driver-daemonset={driver}=NAMESPACE/NAME"
             )
-        found.setdefault(driver, []).append(place)
-    return found
+        by_driver.setdefault(driver, []).append(daemon_set)
+    return by_driver
 
 
 def _daemon_set(option: str, text: str) -> tuple[str, tuple[str, str]]:
@@ -372,7 +375,7 @@ def _daemon_set(option: str, text: str) -> tuple[str, tuple[str, str]]:
 
 
 def _check_url(url: str) -> None:
-    """The message does not show the value, which may contain a password."""
+    """Raises InvalidValue for an invalid URL, without showing it: it may contain a password."""
     if not re.fullmatch(r"https?://[^/@?#\s]+[^@?#\s]*", url):
         raise InvalidValue(
             "--prometheus-url must have the form http[s]://HOST[:PORT][/PATH], without a user or "

@@ -61,6 +61,7 @@ class KubeEventRecorder:
             log("failed to record event", object=str(subject), reason=reason, error=str(error))
 
     def _is_due(self, event: tuple[str, str, str]) -> bool:
+        """Returns whether the Event was not recorded recently, and if so, notes it as recorded."""
         with self._lock:
             now = self._clock()
             while self._recorded and next(iter(self._recorded.values())) <= now - REPEAT_INTERVAL:

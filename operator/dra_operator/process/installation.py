@@ -42,11 +42,11 @@ def owners(api: ApiClient) -> list[JSON]:
     """
     version = "apiextensions.k8s.io/v1"
     try:
-        found = api.request("GET", f"/apis/{version}/customresourcedefinitions/{_CRD}")
+        crd = api.request("GET", f"/apis/{version}/customresourcedefinitions/{_CRD}")
     except (ApiNotFound, ApiForbidden) as error:
         _log.warning("rule has no owner and would outlast an uninstall", error=str(error))
         return []
-    uid = found["metadata"]["uid"]
+    uid = crd["metadata"]["uid"]
     return [{"apiVersion": version, "kind": "CustomResourceDefinition", "name": _CRD, "uid": uid}]
 
 

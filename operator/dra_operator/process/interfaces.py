@@ -122,6 +122,8 @@ def run_now(work: Callable[[], None]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Dependencies:
+    """What the eviction controller needs from the rest of the operator."""
+
     pods: PodApi
     taints: TaintApi
     events: EventRecorder

@@ -15,6 +15,7 @@ _PAGES: Final = Path("/proc/self/statm")
 
 
 def limit() -> int | None:
+    """Returns the container's memory limit, or None if it has none."""
     for file in LIMIT_FILES:
         try:
             return int(file.read_text())
@@ -24,5 +25,5 @@ def limit() -> int | None:
 
 
 def resident() -> int:
-    """Needs Linux."""
+    """Returns the resident memory of this process. Works only on Linux."""
     return int(_PAGES.read_bytes().split()[1]) * mmap.PAGESIZE

@@ -19,7 +19,10 @@ _GUARANTEED: Final = 2
 
 
 class RunningRequests:
-    """Counts requests by namespace. All namespaces together may have ``shared``. Thread-safe."""
+    """Counts the requests in flight by namespace. Thread-safe.
+
+    All namespaces share a limit of ``shared`` requests, but each may always have two.
+    """
 
     def __init__(self, monotonic: Callable[[], float], shared: int) -> None:
         self._monotonic = monotonic
@@ -38,6 +41,7 @@ class RunningRequests:
         return self._total < self._shared or self.count(namespace) < _GUARANTEED
 
     def is_slow(self, namespace: str) -> bool:
+        """Returns whether the namespace has a slow request now, or its last recent one was slow."""
         now = self._monotonic()
         with self._lock:
             running = self._begun_at.get(namespace)

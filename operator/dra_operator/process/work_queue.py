@@ -24,7 +24,7 @@ _INTERVAL: Final = 1.0
 #: Seconds after which a run counts as slow.
 _SLOW: Final = 0.5
 
-#: Gets a key. Plain seconds count as ``Again.after``, and no result as ``Again.on_change``.
+#: Reconciles a key. It can return seconds for ``Again.after``, or None for ``Again.on_change``.
 Reconciler = Callable[[str], Again | float | None]
 
 
@@ -38,14 +38,17 @@ class _Entry:
     not_before: float = -math.inf
 
     def is_spent(self, now: float) -> bool:
-        """Whether a new entry would do the same, as for an object that is gone."""
+        """Returns whether the entry can be dropped, because a new one would behave the same."""
         if self.is_running or self.due_at < math.inf:
             return False
         return now >= self.begun_at + _INTERVAL
 
 
 class WorkQueue:
-    """Keys belong to a controller, whose own threads run them. No key runs twice at a time."""
+    """Schedules the keys of each controller, whose own threads reconcile them.
+
+    No key is reconciled by two threads at once.
+    """
 
     def __init__(
         self, clock: Clock, metrics: Metrics, wake: Callable[[str], None] = lambda _: None
@@ -57,7 +60,7 @@ class WorkQueue:
         self._entries: defaultdict[str, dict[str, _Entry]] = defaultdict(dict)
 
     def add(self, controller: str, keys: Iterable[str]) -> None:
-        """Something has changed. A key that is running runs again."""
+        """Queue the keys of changed objects. A key that is running will run again."""
         now = self._clock.monotonic()
         with self._lock:
             for key in keys:
@@ -68,7 +71,7 @@ class WorkQueue:
                     self._wake(controller)
 
     def discard(self, controller: str, key: str) -> None:
-        """Its object is gone. If it is running, its next run finds that out."""
+        """Drop the key of a deleted object. A running key stays, and its next run notices."""
         with self._lock:
             entries = self._entries[controller]
             if key in entries and not entries[key].is_running:
@@ -101,6 +104,7 @@ class WorkQueue:
         return len(running) if is_due and are_slow else 0
 
     def _take(self, entries: dict[str, _Entry], key: str) -> bool:
+        """Mark a due key as running, and return whether this thread may run it."""
         now = self._clock.monotonic()
         with self._lock:
             entry = entries.get(key)
@@ -110,6 +114,7 @@ class WorkQueue:
             return True
 
     def _run(self, controller: str, key: str, entry: _Entry, reconcile: Reconciler) -> Again:
+        """Reconcile a key, and return when to run it again. An error leads to a backoff."""
         failure = None
         with ErrorBoundary(self._metrics, controller, key=key):
             try:
