@@ -70,18 +70,18 @@ class Supervisor:
         self.term: int | None = None
         #: The expiry of the Lease for which the exit timer is set.
         self._expiry: float | None = None
-        self._beaten_at = time.monotonic()
+        self._heartbeat_at = time.monotonic()
         self._grace_ends_at = math.inf
         #: Why the handlers had to stop, if nobody has asked for that.
         self.fault = ""
 
     def start(self) -> None:
-        self._beat()
+        self._heartbeat()
         self.manager.health_checks.append(self._check_event_loop)
         if self.owns_process:
             self._kopf.add_done_callback(lambda _: self._begin_grace())
-            self._notice(signal.SIGTERM)
-            self._notice(signal.SIGINT)
+            self._intercept_signal(signal.SIGTERM)
+            self._intercept_signal(signal.SIGINT)
         self._threads.append(threads.start("operator", self._run_operator))
         self._threads.append(threads.start("supervisor", self._supervise))
 
@@ -127,20 +127,20 @@ class Supervisor:
         with contextlib.suppress(RuntimeError):  # its loop is closed already
             self._loop.call_soon_threadsafe(self._kopf.cancel)
 
-    def _beat(self) -> None:
+    def _heartbeat(self) -> None:
         """Record that the event loop is running, and schedule the next heartbeat."""
-        self._beaten_at = time.monotonic()
+        self._heartbeat_at = time.monotonic()
         if not self._closed.is_set():
-            self._loop.call_later(_BEAT, self._beat)
+            self._loop.call_later(_BEAT, self._heartbeat)
 
     def _check_event_loop(self) -> CheckResult:
-        seconds = time.monotonic() - self._beaten_at
+        seconds = time.monotonic() - self._heartbeat_at
         message = f"their event loop last ran {seconds:.1f} s ago"
         if seconds >= STALLED:
             message += "; an async def handler must not block, so make it a plain def"
         return CheckResult("HandlersRunning", seconds < STALLED, message)
 
-    def _notice(self, number: signal.Signals) -> None:
+    def _intercept_signal(self, number: signal.Signals) -> None:
         """Begin the grace period when this signal arrives, and pass the signal on to kopf.
 
         kopf learns of a signal through its event loop, which a handler may block.
@@ -162,7 +162,7 @@ class Supervisor:
         while not self._closed.wait(_CHECK):
             fault = self._find_fault()
             if fault and not self._closed.is_set():
-                self._end(fault)
+                self._stop_handlers(fault)
                 break
             if self.term is not None:
                 self._set_exit_timer()
@@ -182,7 +182,7 @@ class Supervisor:
             )
         return ""
 
-    def _end(self, fault: str) -> None:
+    def _stop_handlers(self, fault: str) -> None:
         """Exit the process at once, or stop kopf and the operator if the process is not ours."""
         self.fault = fault
         if not self.owns_process:

@@ -97,7 +97,9 @@ class _Discovery:
         """
         resources = await scan(**arguments)
         is_first = self._task is None
-        if is_first and (indexes := self._blocked_indexes(resources)):
+        if not is_first:
+            return resources
+        if indexes := self._blocked_indexes(resources):
             _log.warning(
                 "handlers wait for the API of an index", indexes=[name for name, _ in indexes]
             )

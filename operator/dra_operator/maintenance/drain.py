@@ -25,6 +25,7 @@ from dra_core.control.maintenance import (
     Group,
     Maintenance,
     Phase,
+    Taint,
     obstacle,
 )
 from dra_core.errors import ApiError, ApiNotFound, InvalidValue, counted
@@ -44,12 +45,16 @@ from dra_service.process.retries import retry_after
 
 _log = structlog.get_logger(__name__)
 
-#: How many rules one step writes, and for how many groups it asks whether they may be evicted.
-_RULES_MAX, _CHECKS_MAX = 100, 20
+#: How many rules one step writes.
+_RULES_MAX: Final = 100
+#: How many groups one step tries to evict.
+_CHECKS_MAX: Final = 20
 #: Seconds until a refused eviction is tried again, at least and at most.
-_RETRY, _RETRY_MAX = 2.0, 30.0
-#: Seconds until the next step: if this one has left work, and if only a change can bring any.
+_RETRY: Final = 2.0
+_RETRY_MAX: Final = 30.0
+#: Seconds until the next step, if this one has left work.
 _BUSY: Final = 1.0
+#: Seconds until the next step, if only a change in the cluster can bring work.
 _IDLE: Final = 60.0
 #: Seconds between checks of a missing right, and of a rule that the watch has not brought.
 _RECHECK: Final = 10.0
@@ -103,8 +108,9 @@ class Drain:
         self._evicted_at = dependencies.clock.monotonic()
         #: By key of a group: the answer for the preview, if the maintenance is a dry run.
         self._previewed: dict[str, Answer] = {}
-        #: Of the present step: the seconds until the next, and the failures that did not end it.
+        #: Seconds from the current step to the next.
         self._pause = _IDLE
+        #: The errors after which the current step has continued.
         self._errors: list[ApiError] = []
 
     def step(self, stored: JSON) -> float:
@@ -198,7 +204,7 @@ class Drain:
             has_rules = seen.rules.keys() == seen.taints and not seen.orphans
             if seen.maintenance.dry_run or seen.evicts or not has_rules:
                 return False
-            report = _at_rest(seen)
+            report = _idle_report(seen)
         return _status(seen.maintenance, report, seen) == seen.maintenance.status
 
     def _may_evict(self) -> bool:
@@ -223,7 +229,7 @@ class Drain:
         overdue_errors = self._taint(seen, overdue=True)  # these errors do not stop the evictions
         errors = self._taint(seen, overdue=False)
         if not seen.devices:
-            return replace(_at_rest(seen), details=[*overdue_errors, *errors])
+            return replace(_idle_report(seen), details=[*overdue_errors, *errors])
         if errors or any((device, Effect.NO_SCHEDULE) not in seen.rules for device in seen.devices):
             self._tainted_since = None
             return Report(Phase.PENDING, f"tainting {counted(len(seen.devices), 'device')}", errors)
@@ -233,7 +239,7 @@ class Drain:
         if now < self._tainted_since + SCHEDULER_DELAY:
             self._step_again(self._tainted_since + SCHEDULER_DELAY - now)
             return None
-        report = self._drain(seen) if seen.evicts else _at_rest(seen)
+        report = self._drain(seen) if seen.evicts else _idle_report(seen)
         return replace(report, details=[*overdue_errors, *report.details])
 
     def _delete_orphans(self, seen: Observed) -> None:
@@ -252,23 +258,24 @@ class Drain:
 
     def _preview(self, seen: Observed) -> Report:
         """Returns the report of a dry run. Pods without a controller are listed first."""
-        shown = sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
+        shown = sorted(seen.groups, key=lambda g: not _describe_unmanaged(g))[:MAX_DETAILS]
         if seen.evicts:
             self._check_all([group for group in shown if not self._obstacle(group, seen)])
-        details = [
-            f"{group}: {self._fate(group, seen) if seen.evicts else 'could finish'}"
-            for group in shown
-        ]
-        devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
-        if lost := sum(not pod.controller for pod in seen.pods):
-            pods += f", {lost} without a controller"
+        details = []
+        for group in shown:
+            outcome = self._preview_outcome(group, seen) if seen.evicts else "could finish"
+            details.append(f"{group}: {outcome}")
+        devices = counted(len(seen.devices), "device")
+        pods = counted(len(seen.pods), "pod")
+        if unmanaged := sum(not pod.controller for pod in seen.pods):
+            pods += f", {unmanaged} without a controller"
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
 
-    def _fate(self, group: Group, seen: Observed) -> str:
+    def _preview_outcome(self, group: Group, seen: Observed) -> str:
         """Describes what a real drain would do to the group."""
         answer = self._previewed.get(_key(group), Answer(reason=_UNANSWERED))
-        fate = self._obstacle(group, seen) or self._describe(answer) or "would be evicted"
-        return fate + _describe_lost(group)
+        outcome = self._obstacle(group, seen) or self._describe(answer) or "would be evicted"
+        return outcome + _describe_unmanaged(group)
 
     def _check_all(self, groups: list[Group]) -> None:
         """Try the eviction of each group with a dry run, for the preview.
@@ -295,10 +302,13 @@ class Drain:
         ``overdue`` selects the rules of the deadline, or all others.
         """
         client = self._dependencies.client
-        outdated, missing = (
-            [taint for taint in taints if (taint[1] is Effect.NO_EXECUTE) == overdue]
-            for taints in (seen.rules.keys() - seen.taints, seen.taints - seen.rules.keys())
-        )
+
+        def is_selected(taint: Taint) -> bool:
+            _, effect = taint
+            return (effect is Effect.NO_EXECUTE) == overdue
+
+        outdated = list(filter(is_selected, seen.rules.keys() - seen.taints))
+        missing = list(filter(is_selected, seen.taints - seen.rules.keys()))
         if outdated or missing:
             self._step_again(_RECHECK)  # the watch wakes the drain sooner if it sees the rules
         try:
@@ -321,9 +331,9 @@ class Drain:
         self._read_answers(evicting)
         for group in seen.groups:
             pods = [pod for pod in group.running if pod.uid in evicting]
-            if pods and self._may_ask(group):
+            if pods and self._may_request(group):
                 answer = self._requests.evict(group, self._maintenance, pods)
-                self._follow(_Request(group, answer, is_dry_run=False), evicting)
+                self._await_briefly(_Request(group, answer, is_dry_run=False), evicting)
         for group in islice(self._evictable(seen, evicting), _CHECKS_MAX):
             self._check_and_evict(group, evicting, seen)
         if any(self._evictable(seen, evicting)):
@@ -333,7 +343,7 @@ class Drain:
             if _key(group) in self._unread:
                 continue  # its answer wakes the drain
             has_begun = any(pod.uid in evicting for pod in group.running)
-            if has_begun or not self._may_ask(group):
+            if has_begun or not self._may_request(group):
                 self._step_again(max(_BUSY, self._due_at(group) - now))
         return self._progress(seen, evicting)
 
@@ -346,18 +356,21 @@ class Drain:
         key = _key(group)
         needs_check = len(group.running) > 1 or self._last_answer(group).is_by_budget
         if needs_check and key not in self._passed:
-            self._follow(_Request(group, self._requests.check(group), is_dry_run=True), evicting)
+            self._await_briefly(
+                _Request(group, self._requests.check(group), is_dry_run=True), evicting
+            )
             if key not in self._passed:
                 return
         postponed = self._passed.pop(key, Answer()).postponed
         evicting.update(pod.uid for pod in group.running)
         self._write(self._progress(seen, evicting), seen)
         answer = self._requests.evict_new(group, self._maintenance, postponed)
-        self._follow(_Request(group, answer, is_dry_run=False), evicting)
+        self._await_briefly(_Request(group, answer, is_dry_run=False), evicting)
 
-    def _follow(self, request: _Request, evicting: set[str]) -> None:
+    def _await_briefly(self, request: _Request, evicting: set[str]) -> None:
         """Wait briefly for a request's answer, which keeps quick evictions in their order."""
-        self._await([request], 0.0 if self._running.is_slow(request.group.namespace) else SLOW)
+        is_slow = self._running.is_slow(request.group.namespace)
+        self._await([request], seconds=0.0 if is_slow else SLOW)
         self._read_answers(evicting)
 
     def _await(self, requests: list[_Request], seconds: float) -> None:
@@ -399,7 +412,9 @@ class Drain:
         for group in sorted(seen.groups, key=self._order):
             new = {pod.uid for pod in group.running} - evicting
             fits = len(evicting | deleting | new) <= self._maintenance.max_terminating
-            if not (new and fits and self._may_ask(group)) or self._obstacle(group, seen):
+            if not new or not fits:
+                continue
+            if not self._may_request(group) or self._obstacle(group, seen):
                 continue
             if not self._would_crowd_out(group.namespace, seen, evicting):
                 yield group
@@ -424,7 +439,7 @@ class Drain:
                 waiting.append(group)
         return has_begun and any(not self._obstacle(group, seen) for group in waiting)
 
-    def _may_ask(self, group: Group) -> bool:
+    def _may_request(self, group: Group) -> bool:
         """Returns whether a request for the group is due, and can start now."""
         if _key(group) in self._unread or not self._running.has_room(group.namespace):
             return False
@@ -436,7 +451,8 @@ class Drain:
         The interval between retries grows with the time since the last successful eviction.
         """
         answer = self._last_answer(group)
-        pause = min(_RETRY + max(0.0, answer.at - self._evicted_at) // 10, _RETRY_MAX)
+        seconds_stalled = max(0.0, answer.at - self._evicted_at)
+        pause = min(_RETRY + seconds_stalled // 10, _RETRY_MAX)
         return answer.at + max(pause, answer.retry_after)
 
     def _last_answer(self, group: Group) -> Answer:
@@ -446,24 +462,28 @@ class Drain:
         return obstacle(group, self._maintenance, seen.devices, seen.rules)
 
     def _describe(self, answer: Answer) -> str:
-        is_budget_of_repair = self._maintenance.policy and answer.is_by_budget
-        return answer.reason + (_BUDGET_ADVICE if is_budget_of_repair else "")
+        if self._maintenance.policy and answer.is_by_budget:
+            return answer.reason + _BUDGET_ADVICE
+        return answer.reason
 
-    def _why_left(self, group: Group, seen: Observed) -> str:
+    def _why_not_evicted(self, group: Group, seen: Observed) -> str:
         """Returns why the group's pods are still there, or "" if nothing is in their way."""
         reason = self._obstacle(group, seen) or self._describe(self._last_answer(group))
-        return reason or (_UNANSWERED if _key(group) in self._unread else "")
+        if not reason and _key(group) in self._unread:
+            return _UNANSWERED
+        return reason
 
     def _progress(self, seen: Observed, evicting: set[str]) -> Report:
         devices = counted(len(seen.devices), "device")
         details = [
             _detail(group, reason)
             for group in seen.groups
-            if (reason := self._why_left(group, seen))
+            if (reason := self._why_not_evicted(group, seen))
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
         if self._maintenance.deadline:
-            details[:0] = [_why_spared(group) for group in seen.groups if group.is_refilled]
+            exemptions = [_why_spared(group) for group in seen.groups if group.is_refilled]
+            details = exemptions + details
         text = f"{counted(len(seen.pods), 'pod')} left on {devices}"
         if overdue:
             text += ", deadline exceeded"
@@ -491,7 +511,7 @@ def _refusal(seen: Observed) -> Report | None:
     return None
 
 
-def _at_rest(seen: Observed) -> Report:
+def _idle_report(seen: Observed) -> Report:
     """Returns the report for a drain that has its rules, and has no pod to evict."""
     devices = counted(len(seen.devices), "device")
     if not seen.devices:
@@ -511,8 +531,9 @@ def _at_rest(seen: Observed) -> Report:
 
 def _status(maintenance: Maintenance, report: Report, seen: Observed) -> JSON:
     """Returns the new status, with any warnings ahead of the report's details."""
-    rights = seen.missing_rights and f"{_NOT_ENFORCED}: {seen.missing_rights}"
-    notes = filter(None, [seen.selection_error, seen.warning, rights])
+    notes = [note for note in (seen.selection_error, seen.warning) if note]
+    if seen.missing_rights:
+        notes.append(f"{_NOT_ENFORCED}: {seen.missing_rights}")
     report = replace(report, details=[*notes, *report.details])
     return status(maintenance, report, len(seen.devices), seen.pods, seen.now)
 
@@ -545,11 +566,11 @@ def _detail(group: Group, text: str) -> str:
     return f"{group}: {text}"
 
 
-def _describe_lost(group: Group) -> str:
+def _describe_unmanaged(group: Group) -> str:
     """Returns a remark on the group's pods that no controller would recreate, or ""."""
-    lost = [pod.name for pod in group.running if not pod.controller]
-    which = "it" if len(group.pods) == 1 else ", ".join(lost)
-    return f"; no controller recreates {which}" if lost else ""
+    unmanaged = [pod.name for pod in group.running if not pod.controller]
+    which = "it" if len(group.pods) == 1 else ", ".join(unmanaged)
+    return f"; no controller recreates {which}" if unmanaged else ""
 
 
 def _key(group: Group) -> str:

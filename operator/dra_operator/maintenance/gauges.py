@@ -47,7 +47,8 @@ class MaintenanceGauges:
     def report(self, now: datetime) -> None:
         with self._store.lock:
             states = list(self._states.values())
-        due = sorted((s.due_at, s.name) for s in states if s.due_at and s.due_at <= now)
+        unfinished = [state for state in states if state.due_at and state.due_at <= now]
+        due = sorted((state.due_at, state.name) for state in unfinished)
         names = {name for _, name in due[:SERIES_MAX]}
         for name in self._exported - names:
             self._metrics.drain_unfinished.remove(name)

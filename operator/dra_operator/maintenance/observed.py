@@ -96,29 +96,39 @@ def observe(
         policy = store.policies.get(maintenance.policy)
         named_rules = cache.rules_of_maintenance(maintenance.name)
         rules, orphans = _own_and_orphaned(named_rules, maintenance)
-        for pool_id in {device.pool_id for device, _ in rules} - pools.keys():  # of a removed item
+        # The rules of a removed item can be in pools that no selector names any more.
+        for pool_id in {device.pool_id for device, _ in rules} - pools.keys():
             pools |= {pool.id: pool for pool in cache.pools(*pool_id)}
     selection = selectors.select(pools)
-    tainted = [t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t)]
+
+    # Find the devices that are already tainted, and the items that have selected each device.
+    tainted = []
+    for (device, effect), rule in rules.items():
+        if rule.metadata.name == maintenance.rule_name(device, effect):
+            tainted.append(device)
     tainted += filter(selection.may_have, orphans.values())
-    reasons = {d: selection.reasons(d) for d in {*selection.devices, *tainted}}
+    reasons = {device: selection.reasons(device) for device in {*selection.devices, *tainted}}
     for device in tainted:
         reasons[device].update(earlier.get(device, ()))
     for (device, _), rule in rules.items():
         reasons.setdefault(device, set()).update(selected_by(rule))
+
+    # Keep the tainted devices that no longer match, but whose item is still in the spec.
     held = frozenset(selection.devices).union(
         device
         for device in set(tainted).difference(selection.devices)
         if stays_out(device, selection.card_of(device), reasons[device], maintenance.selectors)
     )
+
+    # Add the allocated devices that match by name, and report those that cannot be checked.
     with store.locked() as cache:
         devices = held.union(selection.allocated_by_name(cache))
         uses = cache.uses(devices)
         candidates = set(selection.allocated_candidates(cache))
     reasons |= {device: selection.reasons(device) for device in devices - held}
-    unjudged = selection.unpublished(candidates - devices)
+    unpublished = selection.unpublished(candidates - devices)
     with store.locked() as cache:
-        error = selection.error or _describe_unjudged(unjudged, cache)
+        error = selection.error or _describe_unpublished(unpublished, cache)
     depends_on_policy = bool(maintenance.policy and (maintenance.evict or maintenance.deadline))
     return Observed(
         maintenance=maintenance,
@@ -150,10 +160,11 @@ def _own_and_orphaned(
     return own_rules, orphans
 
 
-def _describe_unjudged(devices: set[DeviceId], cache: ClusterCache) -> str:
+def _describe_unpublished(devices: set[DeviceId], cache: ClusterCache) -> str:
     """Returns a message if one of these unpublished devices is in use, and so may need a drain."""
     used = {result.device_id for claim, _ in cache.uses(devices) for result in claim.results}
-    if not (used := used & devices):
+    used &= devices
+    if not used:
         return ""
     return (
         f"{counted(len(used), 'device')} in use, such as {min(used)}, may match but cannot be "

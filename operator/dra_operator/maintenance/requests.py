@@ -39,10 +39,11 @@ class Answer:
     reason: str = ""
     retry_after: float = 0.0
     is_by_budget: bool = False
-    #: Of an eviction: whether a pod was evicted, and the pods that certainly were not.
+    #: Whether any pod was evicted.
     has_evicted: bool = False
+    #: The pods that were certainly not evicted.
     spared: tuple[Pod, ...] = ()
-    #: Of a dry run that only a webhook has refused, with 429: those pods. Such a webhook may move
+    #: The pods whose dry run only a webhook has refused, with 429. Such a webhook may move
     #: the workload first, as that of KubeVirt does, and a dry run would never make it begin.
     postponed: tuple[Pod, ...] = ()
 
@@ -53,14 +54,14 @@ class GroupRequests:
     def __init__(self, dependencies: Dependencies, running: RunningRequests) -> None:
         self._dependencies = dependencies
         self._running = running
-        self._drained: frozenset[str] = frozenset()
+        self._evictable_uids: frozenset[str] = frozenset()
 
     def limit_to(self, pods: Sequence[Pod]) -> None:
         """Allow evictions only for these pods, also in the threads that are already running.
 
         A device can return to service while a request hangs, and its other pods must then stay.
         """
-        self._drained = frozenset(pod.uid for pod in pods)
+        self._evictable_uids = frozenset(pod.uid for pod in pods)
 
     def check(self, group: Group) -> Future[Answer]:
         """Start a dry run of the eviction of the group."""
@@ -74,7 +75,7 @@ class GroupRequests:
 
     def evict(self, group: Group, maintenance: Maintenance, pods: Sequence[Pod]) -> Future[Answer]:
         """Start to evict these pods of a group whose eviction has begun. Safe to repeat."""
-        return self._start(group, lambda: self._evict(pods, _why(group, maintenance)))
+        return self._start(group, lambda: self._evict(pods, _eviction_reason(group, maintenance)))
 
     def _start(self, group: Group, ask: Callable[[], Answer]) -> Future[Answer]:
         future: Future[Answer] = Future()
@@ -117,7 +118,7 @@ class GroupRequests:
         If a webhook still refuses all of those, the other pods are not evicted either.
         """
         pods = tuple(group.running)
-        why = _why(group, maintenance)
+        why = _eviction_reason(group, maintenance)
         with self._dependencies.budget_locks.attempt(pods) as is_locked:
             if not is_locked:
                 return Answer(self._dependencies.clock.monotonic(), spared=pods)
@@ -142,13 +143,13 @@ class GroupRequests:
         for pod in pods:
             if not dependencies.may_write():
                 break
-            if pod.uid not in self._drained:
+            if pod.uid not in self._evictable_uids:
                 continue
             try:
                 dependencies.pods.evict(pod)
             except ApiError as error:
                 refusal = self._refusal(error)
-                if self._has_spared(pod, error):
+                if self._has_survived(pod, error):
                     spared.append(pod)
                 continue
             has_evicted = True
@@ -157,7 +158,7 @@ class GroupRequests:
         now = dependencies.clock.monotonic()
         return replace(refusal, at=now, has_evicted=has_evicted, spared=tuple(spared))
 
-    def _has_spared(self, pod: Pod, error: ApiError) -> bool:
+    def _has_survived(self, pod: Pod, error: ApiError) -> bool:
         """Returns whether the pod is certain to have survived a failed eviction.
 
         A request without a response may still succeed. After errors other than a refusal, only
@@ -187,7 +188,7 @@ def _is_postponed(error: ApiError) -> bool:
     return error.status == HTTPStatus.TOO_MANY_REQUESTS and _BUDGET not in error.detail
 
 
-def _why(group: Group, maintenance: Maintenance) -> str:
+def _eviction_reason(group: Group, maintenance: Maintenance) -> str:
     """Returns the reason of an eviction, for its Event and the log."""
     text = f"DeviceMaintenance {maintenance.name} drains a device of claim {group.claims[0]}"
     return f"{text} ({maintenance.reason})" if maintenance.reason else text

@@ -366,7 +366,8 @@ def _clients(texts: Sequence[str], drivers: Container[str]) -> dict[str, list[tu
 
 
 def _daemon_set(option: str, text: str) -> tuple[str, tuple[str, str]]:
-    if not (parts := re.fullmatch("(.+)=(.+)/(.+)", text)):
+    parts = re.fullmatch("(.+)=(.+)/(.+)", text)
+    if not parts:
         raise InvalidValue(f"{option} {text!r} must be DRIVER=NAMESPACE/NAME")
     driver = names.check_driver_name(parts[1])
     namespace = names.check_dns_label(f"the namespace of {option}", parts[2])

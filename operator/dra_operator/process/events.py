@@ -64,8 +64,11 @@ class KubeEventRecorder:
         """Returns whether the Event was not recorded recently, and if so, notes it as recorded."""
         with self._lock:
             now = self._clock()
-            while self._recorded and next(iter(self._recorded.values())) <= now - REPEAT_INTERVAL:
-                del self._recorded[next(iter(self._recorded))]
+            while self._recorded:
+                oldest = next(iter(self._recorded))
+                if self._recorded[oldest] > now - REPEAT_INTERVAL:
+                    break
+                del self._recorded[oldest]
             if event in self._recorded:
                 return False
             self._recorded[event] = now

@@ -30,7 +30,8 @@ def is_allowed(api: ApiClient, **attributes: str) -> bool:
         "kind": "SelfSubjectAccessReview",
         "spec": {"resourceAttributes": attributes},
     }
-    return bool((api.request("POST", _REVIEWS, None, review).get("status") or {}).get("allowed"))
+    status = api.request("POST", _REVIEWS, None, review).get("status") or {}
+    return bool(status.get("allowed"))
 
 
 def owners(api: ApiClient) -> list[JSON]:

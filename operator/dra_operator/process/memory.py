@@ -26,4 +26,5 @@ def limit() -> int | None:
 
 def resident() -> int:
     """Returns the resident memory of this process. Works only on Linux."""
-    return int(_PAGES.read_bytes().split()[1]) * mmap.PAGESIZE
+    _total_pages, resident_pages, *_ = _PAGES.read_bytes().split()
+    return int(resident_pages) * mmap.PAGESIZE

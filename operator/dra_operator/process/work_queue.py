@@ -87,7 +87,8 @@ class WorkQueue:
             due = [key for key, entry in entries.items() if entry.due_at <= now]
         for key in due:
             if self._take(entries, key):
-                self._finish(entries, key, self._run(controller, key, entries[key], reconcile))
+                again = self._run(controller, key, entries[key], reconcile)
+                self._finish(entries, key, again)
         with self._lock:
             waiting = (entry.due_at for entry in entries.values() if not entry.is_running)
             pause = min(waiting, default=math.inf) - self._clock.monotonic()
