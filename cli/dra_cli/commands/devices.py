@@ -9,7 +9,7 @@ from typing import IO, Final, NoReturn
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import changes, cluster, completions, options
+from dra_cli.inputs import cluster, completions, device_watch, options
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.device_filters import Filters, selectors_of
 from dra_cli.inputs.suggestions import nearest
@@ -172,7 +172,7 @@ def devices(
         selectors = selectors_of(class_name, snapshot)
         return Filters(driver, pool, node, space, selectors, states, free, names)
 
-    snapshot = changes.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
+    snapshot = device_watch.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
     try:
         if files:
             _read_files(files, snapshot, notice)
@@ -182,8 +182,10 @@ def devices(
             snapshots.read_noted_pods(client, snapshot, notice, node)
             snapshots.read_few_nodes(client, snapshot)
             snapshots.read_repairs(client, snapshot, notice)
-            if isinstance(snapshot, changes.WatchedSnapshot):
-                changed = changes.follow(client, snapshot, namespace or default, terminal.notice)
+            if isinstance(snapshot, device_watch.WatchedSnapshot):
+                changed = device_watch.follow(
+                    client, snapshot, namespace or default, terminal.notice
+                )
                 printed = DeviceChanges(attributes, output, headers=not no_headers)
                 _watch(snapshot, changed, printed, filters())
         wanted = filters()

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from dra_cli import terminal
-from dra_cli.outputs import new_folder, own_source
+from dra_cli.outputs import new_folder, source_files
 from dra_core import __version__
 from dra_service import help_pages
 
@@ -31,7 +31,7 @@ def manifests(directory: Path) -> None:
       # Copy the files to another directory
       dra manifests vendor/dragoman
     """
-    new_folder.write(directory, own_source.files(), option="DIRECTORY")
+    new_folder.write(directory, source_files.files(), option="DIRECTORY")
     terminal.lines(
         [
             f"Wrote the manifests and the source of dragoman {__version__} to {directory}. Next:",

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from dra_cli import terminal
-from dra_cli.outputs import new_folder, own_origin, own_source
+from dra_cli.outputs import install_origin, new_folder, source_files
 from dra_core import __version__, names
 from dra_core.errors import InvalidValue
 from dra_service import help_pages
@@ -70,11 +70,11 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
         "CLASS": f"{name.title().replace('-', '')}Driver",
         "VARIABLE": name.upper().replace("-", "_"),
         "VERSION": __version__,
-        "ORIGIN": own_origin.origin(),
+        "ORIGIN": install_origin.origin(),
     }
     files = _project(words)
-    if own_source.is_available():  # otherwise the project's Makefile fetches it
-        files |= {f"dragoman/{path}": content for path, content in own_source.files().items()}
+    if source_files.is_available():  # otherwise the project's Makefile fetches it
+        files |= {f"dragoman/{path}": content for path, content in source_files.files().items()}
     new_folder.write(folder, files, option="--directory")
     terminal.lines(
         [

@@ -22,7 +22,7 @@ from dra_cli.commands.drain_setup import (
 from dra_cli.commands.undrain_progress import wait_untainted
 from dra_cli.commands.undrain_writes import delete, remove_items
 from dra_cli.inputs import completions
-from dra_cli.inputs.holdings import Holdings
+from dra_cli.inputs.maintenance_holdings import Holdings
 from dra_core.control.maintenance import Maintenance, Selector
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.devices import DeviceId

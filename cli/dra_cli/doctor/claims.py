@@ -7,7 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_cli.doctor import programs, reboots
+from dra_cli.doctor import components, reboots
 from dra_cli.doctor.findings import HOW_TO_MOVE_PODS, Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core.cluster import driver_pods, failed_recoveries, health, repair_phases, terminating
@@ -116,7 +116,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
         entries = (claim.get("status") or {}).get("devices") or ()
         found.update((item["driver"], item["pool"]) for item in entries if item.get("networkData"))
     runs: dict[tuple[str, str], bool] = defaultdict(bool)
-    for installation in programs.installations(view):
+    for installation in components.installations(view):
         for pod, driver in itertools.product(installation.pods, installation.drivers):
             runs[driver, pod["spec"]["nodeName"]] |= driver_pods.is_running(pod)
     return {pool for pool in found if runs.get(pool, True)}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dra_cli.doctor import programs, registration
+from dra_cli.doctor import components, registration
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.cluster import driver_pods, rejections
@@ -15,7 +15,7 @@ from dra_core.wire.pods import condition_of, is_deleting, node_of
 
 
 def still_offering(view: View) -> Iterator[Finding]:
-    for installation in programs.installations(view):
+    for installation in components.installations(view):
         unready = [pod for pod in installation.pods if _stays_unready(pod, view)]
         if not unready:
             continue

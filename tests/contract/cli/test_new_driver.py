@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from dra_cli.app import main as dra
-from dra_cli.outputs import own_origin
+from dra_cli.outputs import install_origin
 from dra_core import __version__
 from dra_docs import ROOT
 from dra_testing import pods
@@ -122,14 +122,14 @@ def installed_from(monkeypatch, record):
 )
 def test_the_origin_has_no_credential(url, origin, tmp_path, monkeypatch):
     (tmp_path / ".git").mkdir()
-    monkeypatch.setattr(own_origin, "_git", Mock(side_effect=[url, "abc"]))
+    monkeypatch.setattr(install_origin, "_git", Mock(side_effect=[url, "abc"]))
     installed_from(monkeypatch, {"url": tmp_path.as_uri(), "dir_info": {}})
-    assert own_origin.origin() == f"git+{origin}@abc"
+    assert install_origin.origin() == f"git+{origin}@abc"
     if "://" in url:
         installed_from(monkeypatch, {"url": url, "vcs_info": {"vcs": "git", "commit_id": "abc"}})
-        assert own_origin.origin() == f"git+{origin}@abc"
+        assert install_origin.origin() == f"git+{origin}@abc"
         installed_from(monkeypatch, {"url": url, "archive_info": {}})
-        assert own_origin.origin() == origin
+        assert install_origin.origin() == origin
 
 
 @pytest.mark.parametrize(
@@ -137,14 +137,14 @@ def test_the_origin_has_no_credential(url, origin, tmp_path, monkeypatch):
 )
 def test_a_remote_with_a_credential_elsewhere_is_no_origin(url, tmp_path, monkeypatch):
     (tmp_path / ".git").mkdir()
-    monkeypatch.setattr(own_origin, "_git", Mock(side_effect=[url, "abc"]))
+    monkeypatch.setattr(install_origin, "_git", Mock(side_effect=[url, "abc"]))
     installed_from(monkeypatch, {"url": tmp_path.as_uri(), "dir_info": {}})
-    assert own_origin.origin() == ""
+    assert install_origin.origin() == ""
 
 
 def test_a_package_from_an_index_has_no_origin(monkeypatch):
     installed_from(monkeypatch, None)
-    assert own_origin.origin() == ""
+    assert install_origin.origin() == ""
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_a_package_from_an_index_has_no_origin(monkeypatch):
 )
 def test_it_says_what_a_colleague_will_be_told(record, advice, tmp_path, monkeypatch, capsys):
     installed_from(monkeypatch, record)
-    monkeypatch.setattr("dra_cli.outputs.own_source.is_available", lambda: False)
+    monkeypatch.setattr("dra_cli.outputs.source_files.is_available", lambda: False)
     assert not dra(["new-driver", "acme", f"--directory={tmp_path}"])
     assert advice in capsys.readouterr().out
 
@@ -176,7 +176,7 @@ def test_make_tells_of_another_version_and_a_clone_what_to_install(project, tmp_
 
     file = project / "pyproject.toml"
     recorded = tomllib.loads(file.read_text())["tool"]["dragoman"]
-    assert recorded == {"version": __version__, "origin": own_origin.origin()}
+    assert recorded == {"version": __version__, "origin": install_origin.origin()}
     assert make(__version__) == make(None) == ""
     assert f"has version {__version__}, but 9.0.0 is installed" in make("9.0.0")
     file.write_text(file.read_text().replace(f'"{__version__}"', '"0.0.1"'), newline="\r\n")

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from dra_cli.app import main as dra
-from dra_cli.outputs import own_source
+from dra_cli.outputs import source_files
 from dra_docs import ROOT
 from dra_testing import rules
 from testcluster import build
@@ -49,7 +49,7 @@ def test_its_other_tests_and_the_conformance_checks_pass(name):
 
 @each_example
 def test_its_boilerplate_is_that_of_a_new_project(name, tmp_path, monkeypatch):
-    monkeypatch.setattr(own_source, "is_available", lambda: False)  # no folder dragoman
+    monkeypatch.setattr(source_files, "is_available", lambda: False)  # no folder dragoman
     assert not dra(["new-driver", name, f"--directory={tmp_path}"])
     files = [path for path in tmp_path.rglob("*") if path.is_file() and path.name not in REWRITTEN]
     assert tmp_path / "Makefile" in files
