@@ -125,6 +125,7 @@ def cel(
 
 
 def _devices(files: Sequence[str], errors: list[InvalidValue]) -> list[InputDevice]:
+    """Returns the devices of the slices in the files, and adds invalid input to ``errors``."""
     devices = list(from_slices(files, errors.append))
     if files and not devices:
         where = ", ".join("standard input" if name == "-" else name for name in files)
@@ -160,6 +161,7 @@ def _report(
     devices: Sequence[InputDevice],
     timeout: float,
 ) -> tuple[JSON, Iterable[JSON]]:
+    """Compiles the expression, and returns facts about it and a lazy result for each device."""
     report: JSON = {"kind": kind.value, "expression": expression}
     try:
         program = compile_expression(kind, expression, environment)
@@ -175,6 +177,7 @@ def _identity(device: InputDevice) -> JSON:
 
 
 def _print_data(report: JSON, results: Iterable[JSON], output: str) -> int:
+    """Prints the results as JSON or YAML, and returns the exit status."""
     found = list(results)
     errors = sum("evalError" in result for result in found)
     if found:
@@ -186,6 +189,7 @@ def _print_data(report: JSON, results: Iterable[JSON], output: str) -> int:
 def _print(
     report: JSON, results: Iterable[JSON], kind: ExpressionKind, devices: Sequence[InputDevice]
 ) -> int:
+    """Prints the results as a table, and returns the exit status."""
     if "compileError" in report:
         terminal.text(f"does not compile\n{report['compileError']}")
         return 1
@@ -227,6 +231,7 @@ def _value(result: Mapping[str, Any]) -> str:
 def _errors(
     expression: str, failed: Mapping[tuple[str, int | None], Sequence[str]]
 ) -> Iterator[str]:
+    """Yields each distinct evaluation error, and marks its position in the expression."""
     for (text, offset), names in list(failed.items())[:SHOWN_ERRORS]:
         more = f" and {len(names) - 1} more" if len(names) > 1 else ""
         yield f"{names[0]}{more}: {text}"

@@ -26,6 +26,7 @@ _KINDS: Final = {kind.value: kind for kind in ExpressionKind}
 
 
 def run(name: str, environment: Environment, timeout: float) -> int:
+    """Answers each request in the file ``name``, and returns the exit status."""
     status = 0
     for number, line in json_lines.read(name, MAX_LINE):
         result = _result(line, environment, timeout)

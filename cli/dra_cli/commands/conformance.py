@@ -230,6 +230,7 @@ def _print(result: Result, *, durations: bool) -> None:
 
 
 def _sum_up(driver: str, results: Sequence[Result], output: str) -> int:
+    """Prints the totals, or all results as JSON or YAML. Returns the exit status."""
     counts = Counter(result.outcome for result in results)
     if output == "text":
         totals = ", ".join(f"{counts[key]} {key}" for key in _COLORS if key in counts)  # type: ignore[index]
@@ -243,7 +244,7 @@ def _sum_up(driver: str, results: Sequence[Result], output: str) -> int:
 
 @contextlib.contextmanager
 def _notices() -> Iterator[None]:
-    """The sandbox warns of mounts that a driver has left."""
+    """Prints warnings as notices, such as the sandbox's about mounts that a driver has left."""
     with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as left:
         yield
     for warning in left:
@@ -251,6 +252,7 @@ def _notices() -> Iterator[None]:
 
 
 def _hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] | None:
+    """Returns a function that runs a flag's script in the driver's mount namespace."""
     from dra_sandbox import driver_commands  # noqa: PLC0415
 
     if script is None:

@@ -215,6 +215,7 @@ def _check(states: Sequence[str], *, watch: bool, by: bool, files: bool, page: b
 
 
 def _read_files(files: Sequence[str], snapshot: ClusterSnapshot, notice: snapshots.Notice) -> None:
+    """Reads the files into the snapshot, and warns about kinds that they lack."""
     cluster.read_files(files, snapshot, notice)
     if not snapshot.knows("ResourceSlice"):
         raise InvalidValue(
@@ -284,6 +285,7 @@ def _watch(
     printed: DeviceChanges,
     listed: Filters,
 ) -> NoReturn:
+    """Prints the devices, and then each change, until the command is interrupted."""
     every = _listed(snapshot)
     _remark(list(filter(listed, every)), every, listed, ())
     while True:

@@ -165,7 +165,7 @@ def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> l
 def _files(
     snapshot: ClusterSnapshot, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts | None, list[Finding]]:
-    """The output of ``dra snapshot`` is judged as at the time when it was taken."""
+    """Checks objects from files. A snapshot is judged as of the time when it was taken."""
     kinds = ("ResourceSlice", "ResourceClaim", "DeviceClass", "DeviceTaintRule")
     if not any(map(snapshot.knows, (*kinds, "DeviceMaintenance", "DeviceRepairPolicy"))):
         raise InvalidValue(
@@ -190,6 +190,7 @@ def _examined(
     *,
     has_autoscaler_status: bool = False,
 ) -> list[Finding]:
+    """Returns the findings of the cluster checks, and adds the skipped ones to ``notices``."""
     gates = server.gates if server else None
     before = times.add_seconds(snapshot.now, -min_age)
     view = View(snapshot, before, gates or {}, has_autoscaler_status)
@@ -201,6 +202,7 @@ def _examined(
 def _server(
     connection: dict[str, object], namespace: str | None, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts, list[Finding]]:
+    """Checks a live cluster. After a warning or error, keeps what a second reading confirms."""
     client, default = connect(connection)
     server = api_facts.read(client, notices.append)
     found = list(checks.examine_api(server))

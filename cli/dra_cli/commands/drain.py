@@ -1,4 +1,7 @@
-"""``dra drain`` and ``cordon`` create a DeviceMaintenance, and follow it."""
+"""``dra drain`` and ``cordon`` create a DeviceMaintenance, and follow it.
+
+The *parts* of a drain are its DeviceMaintenances. There is usually one; see ``drain_names``.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +55,7 @@ _DURATION: Final = f"{GROUP}/deadline-seconds"
 
 
 def _reason(_context: click.Context, _option: click.Parameter, text: str | None) -> JSON:
+    """Converts ``--reason`` to a field of the maintenance's spec."""
     if text and len(text) > REASON_MAX:
         raise click.BadParameter(f"it has {len(text)} characters; shorten it to {REASON_MAX}")
     return {"reason": text} if text else {}
@@ -236,6 +240,7 @@ def _print_forecast(
 
 
 def _draining(existing: Sequence[Maintenance]) -> set[str]:
+    """Returns the names of the maintenances that evict pods."""
     return {item.name for item in existing if item.evict and not item.dry_run}
 
 
@@ -282,7 +287,7 @@ def _spec(selectors: Sequence[Selector]) -> JSON:
 
 
 def _tell_of_cards(client: ApiClient, selectors: Sequence[Selector]) -> int:
-    """A drain by name leaves the other partitions of a card in use. Returns exit status 0."""
+    """Names the cards that are still in use through partitions that the drain did not name."""
     if named := [item for item in selectors if item.device]:
         snapshot = read_devices(client)
         known, used = NamedDevices(snapshot, "", ""), set(snapshot.devices.allocated())
@@ -355,6 +360,7 @@ def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
 def _preview(
     client: ApiClient, selectors: Sequence[Selector], spec: JSON, timeout: int | None
 ) -> int:
+    """Follows a temporary maintenance with ``dryRun``, and returns the exit status."""
     spec = _spec(selectors) | spec | {"dryRun": True}
     body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec}
     name = client.request("POST", PATH, None, body)["metadata"]["name"]

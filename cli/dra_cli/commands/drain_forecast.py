@@ -27,7 +27,10 @@ _TAINT: Final = DeviceTaint(TAINT_KEY, "NoSchedule")
 
 
 def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -> list[str]:
-    """Returns the lines to print. If the cluster cannot be read, ``notice`` is told instead."""
+    """Returns lines that say whether evicted pods would find devices, and which Jobs would fail.
+
+    If the cluster cannot be read, that is reported to ``notice`` instead.
+    """
     snapshot = ClusterSnapshot(whole=True)
     try:
         cluster.from_server(client, snapshot, "", notice)
@@ -63,6 +66,7 @@ def _job_warnings(
 
 
 def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[str]:
+    """Simulates the drain in ``snapshot``, and describes what becomes of the evicted pods."""
     simulation = Simulation(snapshot)
     evicted = simulation.evict(simulation.pods_using(devices, _TAINT))
     for device in devices:

@@ -16,9 +16,13 @@ Parts = Mapping[str, Sequence[Selector]]
 def assign(
     selectors: Sequence[Selector], given: str | None, existing: Sequence[Maintenance]
 ) -> Parts:
-    """Returns one maintenance, unless that has lost items since: these need another.
+    """Assigns the selectors of a drain to DeviceMaintenances.
 
-    ``given`` is the value of ``--name``. Raises ApiConflict if that has other devices.
+    Usually one maintenance has them all. If ``dra undrain`` has removed some from it, those go into
+    another one.
+
+    ``requested_name`` is the value of ``--name``. Raises ApiConflict if the maintenance has other
+    devices.
     """
     by_name = {item.name: item for item in existing}
     name = given or _name_for(selectors, by_name)
@@ -50,7 +54,10 @@ def is_part_of(maintenance: Maintenance, name: str) -> bool:
 
 
 def _name_for(selectors: Sequence[Selector], existing: Mapping[str, Maintenance]) -> str:
-    """What is left of a larger drain keeps the name of that."""
+    """Returns the name for a drain without ``--name``.
+
+    If the selectors are what is left of a larger drain, that drain's name is reused.
+    """
     name = _default_name(selectors)
     if name in existing:
         return name
@@ -62,6 +69,7 @@ def _name_for(selectors: Sequence[Selector], existing: Mapping[str, Maintenance]
 
 
 def _may_have_shrunk(maintenance: Maintenance) -> bool:
+    """Returns whether the spec was ever changed, which may have removed items."""
     return maintenance.generation > 1
 
 

@@ -74,7 +74,7 @@ def _is_untouched(client: ApiClient, parts: Parts) -> bool:
 def _print_progress(
     client: ApiClient, parts: Parts, timeout: int | None, going_on: Collection[Phase]
 ) -> set[Phase]:
-    """Returns the last phases, or none after a timeout."""
+    """Polls and prints the status. Returns the final phases, or an empty set after a timeout."""
     started = waiting = answered = time.monotonic()
     printed: list[str] = []
     warned = False
@@ -104,7 +104,7 @@ def _print_progress(
 
 
 def _describe(statuses: Sequence[JSON]) -> list[str]:
-    """Says ``Done`` only if all are."""
+    """Returns the lines for the statuses. ``Done`` appears only once all parts are done."""
     lines = [f"{s['phase']}: {s['message']}" for s in statuses if s["phase"] != Phase.DONE.value]
     if not lines:
         devices = counted(sum(status["devices"] for status in statuses), "device")
@@ -125,7 +125,7 @@ def _warn_of_silence(parts: Parts, found: Sequence[Maintenance]) -> None:
 
 
 def _read_parts(client: ApiClient, parts: Parts) -> list[Maintenance]:
-    """Returns none while the API server is down."""
+    """Reads the drain's maintenances. Returns an empty list while the API server is down."""
     found = []
     for name, items in parts.items():
         try:
@@ -154,7 +154,7 @@ def _named(items: Iterable[Selector]) -> str:
 
 
 class Liveness:
-    """Notices that the operator has stopped, by the maintenance of a repair."""
+    """Detects a stopped operator during a repair, by asking through the repair's maintenance."""
 
     def __init__(self, client: ApiClient, name: str) -> None:
         self._client = client
@@ -163,7 +163,10 @@ class Liveness:
         self._has_warned = False
 
     def is_lost(self, *, has_status: bool) -> bool:
-        """Without a maintenance that can be read, a status of the repair has to do."""
+        """Returns whether the operator has stopped responding.
+
+        If the maintenance cannot be read, any status of the repair counts as a response.
+        """
         silence = time.monotonic() - self._answered_at
         if silence >= _ASK and has_status and self._has_answered():
             self._answered_at = time.monotonic()
@@ -178,6 +181,7 @@ class Liveness:
         return silence >= _NO_OPERATOR
 
     def _has_answered(self) -> bool:
+        """Returns whether no question is known to be open. After an answer, asks the next one."""
         try:
             found = _read(self._client, self._name)
         except (ApiForbidden, ApiNotFound):

@@ -1,4 +1,4 @@
-"""What the commands that take devices out of service share."""
+"""The flags and API requests that ``dra drain``, ``undrain`` and ``repair`` share."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ _Completion = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def device_options(complete: _Completion) -> _Decorator:
+    """Adds DEVICE, ``--node``, ``--driver``, ``--name`` and the connection flags."""
     devices = click.argument("devices", nargs=-1, metavar="[DEVICE]...", shell_complete=complete)
     node = click.option(
         "--node",
@@ -68,7 +69,7 @@ def dry_run_option(text: str) -> _Decorator:
 
 
 def _after_dry_run(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """click asks the flag about the next word, too, which is a device."""
+    """Completes the value of ``--dry-run`` or the device after it, since click asks for both."""
     if not context.params.get("dry_run"):
         return [value for value in _DRY_RUNS if value.startswith(incomplete)]
     devices = next(item for item in context.command.params if item.name == "devices")
@@ -85,6 +86,7 @@ def parse_duration(
 
 
 def refuse_empty_flags() -> None:
+    """Raises UsageError for a flag such as ``--node=""``, which would widen the selection."""
     context = click.get_current_context()
     for flag in context.command.params:
         name = str(flag.name)
@@ -94,6 +96,7 @@ def refuse_empty_flags() -> None:
 
 
 def connect_and_tell(options: Mapping[str, object]) -> ApiClient:
+    """Connects to the cluster, and prints which context is used."""
     client, _ = connect(options)
     terminal.line(f"Using context {client.credentials.target.context or '(none)'} ({client.url})")
     return client
@@ -101,6 +104,7 @@ def connect_and_tell(options: Mapping[str, object]) -> ApiClient:
 
 @contextlib.contextmanager
 def api_errors() -> Iterator[None]:
+    """Prints an ApiError with advice, and exits with status 1."""
     try:
         yield
     except ApiError as error:
@@ -109,7 +113,10 @@ def api_errors() -> Iterator[None]:
 
 
 def require_rules(client: ApiClient) -> str:
-    """Returns their API version. Without them the operator would refuse, and the object stay."""
+    """Returns the API version of DeviceTaintRules. Raises ApiNotFound if none is served.
+
+    Without this check, the operator would refuse the request and leave its object behind.
+    """
     for version in VERSIONS["DeviceTaintRule"]:
         with contextlib.suppress(ApiNotFound):
             served = client.request("GET", f"/apis/resource.k8s.io/{version}")
@@ -130,14 +137,14 @@ def read_devices(client: ApiClient) -> ClusterSnapshot:
 
 
 def read_taints(client: ApiClient) -> list[tuple[DeviceId, str]]:
-    """Returns each device that is tainted for a DeviceMaintenance, with the name of that."""
+    """Returns each device that is tainted for maintenance, with its DeviceMaintenance's name."""
     rules = ClusterSnapshot(whole=True)
     rules.add(snapshots.taint_rules(client, terminal.notice))
     return tainted(rules)
 
 
 def is_interactive() -> bool:
-    """Scripts have no terminal, and are not asked."""
+    """Returns whether the user can be asked for confirmation. Scripts have no terminal."""
     return sys.stdin is not None and sys.stdin.isatty()
 
 

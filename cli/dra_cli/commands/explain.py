@@ -193,7 +193,10 @@ def _look_up(
 
 
 def _nodes_if_running(items: Sequence[JSON]) -> list[str]:
-    """Pods on other nodes do not concern a running pod. Returns none if anything else is named."""
+    """Returns the nodes of the objects if all are running pods, and otherwise an empty list.
+
+    Pods on other nodes do not concern a running pod, so they need not be read.
+    """
     for item in items:
         if item["kind"] != "Pod" or phase_of(item) != "Running" or is_deleting(item):
             return []
@@ -227,6 +230,7 @@ def _pods(found: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnap
 
 
 def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
+    """Explains one named pod, claim or workload."""
     if item["kind"] in _WORKLOADS:
         if snapshot.whole and not snapshot.knows("Pod"):
             raise InvalidValue(f"not allowed to list the pods of {workloads.title(item)}")

@@ -241,6 +241,7 @@ def _device_class(name: str, domain: str, resource: str) -> dict[str, Any]:
 
 
 def _print_problems(problems: Mapping[str, str]) -> int:
+    """Prints each problem, and returns the exit status."""
     for subject, text in problems.items():
         terminal.notice(f"{subject}: {text}")
     return 1 if problems else 0

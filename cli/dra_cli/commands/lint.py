@@ -155,7 +155,7 @@ def lint(
 
 
 def _enabled(settings: Sequence[str]) -> set[str]:
-    """Reads the ``--runtime-config`` of an API server. Other API groups are ignored."""
+    """Returns the versions of resource.k8s.io that ``--runtime-config`` enables."""
     known, enabled = {version for found in VERSIONS.values() for version in found}, set[str]()
     for setting in settings:
         name, _, value = setting.partition("=")
@@ -169,6 +169,7 @@ def _enabled(settings: Sequence[str]) -> set[str]:
 
 
 def _parameters(given: str) -> tuple[str, Shape]:
+    """Returns the driver name and the shape of the opaque parameters for one ``--profile``."""
     from dra_driver.process.config import Profiles, config_of  # noqa: PLC0415 - slow, rarely needed
 
     name, _, driver = given.partition("=")

@@ -96,7 +96,10 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
 
 
 def _about_origin(origin: str) -> list[str]:
-    """Only the user can tell a token in a URL's path from a folder, so the URL is shown."""
+    """Returns lines that say from where others will install dragoman.
+
+    Only the user can tell a token in a URL's path from a folder, so the URL is shown.
+    """
     if not urlsplit(origin).netloc:
         return [
             "dragoman was not installed from a URL that others can reach. Before you share",
@@ -109,7 +112,7 @@ def _about_origin(origin: str) -> list[str]:
 
 
 def _project(words: dict[str, str]) -> dict[str, bytes]:
-    """Returns the content of each file by its path."""
+    """Fills in the templates, and returns the content of each file by its path."""
     files = {}
     for template in sorted(_TEMPLATES.rglob("*.in")):
         path = template.relative_to(_TEMPLATES).as_posix().removesuffix(".in")

@@ -156,6 +156,7 @@ def start(
 
 
 def _check(target: Target, *, test_only: bool, ignore_dry_run: bool) -> None:
+    """Raises InvalidValue if the policy does not allow a repair with these flags."""
     policy = f"DeviceRepairPolicy {target.policy.name}"
     if test_only and not target.spec.test:
         raise InvalidValue(f"{policy} has no spec.test; add one, or use dra uncordon")
@@ -187,6 +188,7 @@ def _effects(client: ApiClient, target: Target, *, test_only: bool) -> Iterator[
 
 
 def _create(client: ApiClient, target: Target, reason: str, flags: dict[str, bool]) -> str:
+    """Creates the DeviceRepair, and returns its name."""
     card = target.card
     spec: JSON = {
         "policy": target.policy.name,
@@ -204,6 +206,7 @@ def _create(client: ApiClient, target: Target, reason: str, flags: dict[str, boo
 
 
 def _follow(client: ApiClient, name: str, timeout: int | None) -> int:
+    """Prints the repair's progress, and returns the exit status."""
     phase = PENDING
     try:
         for phase in _print_progress(client, name, timeout):
@@ -217,6 +220,7 @@ def _follow(client: ApiClient, name: str, timeout: int | None) -> int:
 
 
 def _what_stays(name: str, phase: str) -> str:
+    """Says what becomes of the repair once the command stops waiting."""
     if phase == PENDING:
         return f"the repair starts when it can, unless you run: kubectl delete devicerepair {name}"
     return f"the repair goes on; see kubectl describe devicerepair {name}"
@@ -242,7 +246,10 @@ def _print_progress(client: ApiClient, name: str, timeout: int | None) -> Iterat
 
 
 def _pod_results(record: DeviceRepair) -> Iterator[str]:
-    """A quick test can begin and end between two reads, so its phase may not have been printed."""
+    """Yields the result of each repair pod and test pod.
+
+    A quick test can begin and end between two reads, so its phase may not have been printed.
+    """
     for attempt in record.status.get("attempts", ()):
         for pod in attempt["pods"]:
             if pod["role"] in (Role.REPAIR, Role.TEST):
@@ -250,6 +257,7 @@ def _pod_results(record: DeviceRepair) -> Iterator[str]:
 
 
 def _read(client: ApiClient, name: str) -> DeviceRepair | None:
+    """Returns the DeviceRepair, or None while the API server is down."""
     try:
         return DeviceRepair(client.request("GET", f"{PATH}/{name}"))
     except ApiNotFound as error:

@@ -194,6 +194,7 @@ def status(name: str) -> int:
 
 
 def _print_settings(found: Sandbox) -> None:
+    """Prints the shell commands that point programs at the sandbox and its first node."""
     node = found.nodes[0]
     folders = found.node(node)
     terminal.line(
@@ -209,7 +210,10 @@ def _print_export(name: str, value: object) -> None:
 
 
 def print_settings_after_failure(words: Sequence[str]) -> None:
-    """``eval`` ignores the exit status of ``up``, and would leave the shell on its own cluster."""
+    """Points the shell away from the user's real cluster after ``dra sandbox up`` has failed.
+
+    ``eval`` ignores the exit status of ``up``, and would leave the shell on its own cluster.
+    """
     if sys.stdout.closed:
         return
     context = up.make_context(

@@ -157,6 +157,7 @@ def _run(
     count: int | None,
     notice: Notice,
 ) -> list[Outcome]:
+    """Removes the nodes and devices of ``--without``, applies new rules, and places the pods."""
     wanted = given.wanted
     if not wanted and not without and not given.rules:
         raise InvalidValue(
@@ -185,6 +186,7 @@ def _run(
 
 
 def _scaled(item: Wanted, count: int) -> Wanted:
+    """Applies ``--replicas`` to a workload, unless it has several parts or cannot be placed."""
     if item.parts:
         terminal.notice(f"--replicas does not apply to {workloads.title(item.workload)}; edit it")
     if item.parts or item.obstacles:
@@ -230,7 +232,10 @@ def _read(
 
 
 def _unknown(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
-    """What a snapshot lacks for new pods is said in each answer."""
+    """Yields a notice for each thing that the files leave unknown.
+
+    What the output of ``dra snapshot`` lacks for new pods is said in each answer instead.
+    """
     yield from snapshot.devices.uncertain()
     yield from cluster.unknown_kinds(snapshot)
     kinds = [f"{kind}s" for kind in ("LimitRange", "ResourceQuota") if not snapshot.knows(kind)]
@@ -239,6 +244,7 @@ def _unknown(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
 
 
 def _remove(name: str, simulation: Simulation) -> list[JSON]:
+    """Removes the node or device that ``--without`` names, and returns the displaced pods."""
     snapshot = simulation.cluster
     kind, slash, rest = name.partition("/")
     kind, name = (

@@ -26,7 +26,10 @@ MAX_LINE: Final = 64 * 2**20
 
 
 def run(name: str, server: Server) -> int:
-    """Returns 2 if a line was invalid. A failure of the allocator is an answer."""
+    """Answers each request in the file ``name``, and returns the exit status.
+
+    The status is 2 if a line was invalid. A failure of the allocator counts as an answer.
+    """
     status, unknown = 0, set[str]()
     for number, line in json_lines.read(name, MAX_LINE):
         result: JSON = {"id": None, "claims": []}
@@ -54,6 +57,7 @@ def run(name: str, server: Server) -> int:
 
 
 def _list(request: JSON, field: str, kind: type, what: str) -> list[Any]:
+    """Returns a field that must be a list of ``kind``. Only ``claims`` is required."""
     found = request.get(field, "" if field == "claims" else None)
     if found is None:
         return []
@@ -106,7 +110,10 @@ def allocations(request: JSON, server: Server) -> list[JSON]:
 
 
 def _claims(names: Sequence[str], objects: Sequence[JSON]) -> Iterator[JSON]:
-    """A name without a namespace means ``default``, or the only namespace that has such a claim."""
+    """Yields the ResourceClaim for each name.
+
+    A name without a namespace means ``default``, or the only namespace that has such a claim.
+    """
     claims = [item for item in objects if item["kind"] == "ResourceClaim"]
     for number, text in enumerate(names):
         namespace, _, name = text.rpartition("/")

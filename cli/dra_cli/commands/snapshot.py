@@ -126,6 +126,7 @@ def _serialized(items: Iterator[JSON], output: str) -> tuple[str, int]:
 
 
 def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
+    """Reads the cluster, and yields the snapshot's header and then its reduced objects."""
     notices: list[str] = []
 
     def notice(text: str) -> None:
@@ -186,6 +187,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
 
 
 def _driver_mark(pod: JSON, drivers: set[str]) -> JSON:
+    """Returns the field that identifies a driver's pod in a snapshot, or {} for other pods."""
     if not driver_pods.is_driver(pod):
         return {}
     return {driver_pods.MARK: sorted(driver_pods.named_drivers(pod, drivers))}
@@ -204,6 +206,7 @@ def _workloads(client: ApiClient, found: ClusterSnapshot) -> Iterator[JSON]:
 
 
 def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
+    """Returns what a snapshot keeps of a workload, with summaries in place of omitted fields."""
     reduced = workloads.reduced_workload(item)
     if item["kind"] in revisions.UPDATED:
         reduced[revisions.CURRENT] = revisions.stated_revision(item, found)
@@ -215,6 +218,7 @@ def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
 
 
 def _reduced(item: JSON) -> JSON:
+    """Returns the fields of an object that a snapshot keeps."""
     kind = item["kind"]
     found = only(item, ("apiVersion", "kind")) | {"metadata": reduced_metadata(item)}
     if annotations := only(item["metadata"].get("annotations"), _ANNOTATIONS.get(kind, ())):

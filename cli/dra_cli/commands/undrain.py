@@ -1,4 +1,8 @@
-"""``dra undrain`` and ``uncordon`` put the named devices back into service, and no others."""
+"""``dra undrain`` and ``uncordon`` put the named devices back into service, and no others.
+
+A DeviceMaintenance *holds* the devices that it keeps out of service. Its *items* are the entries of
+``spec.devices``, and its *owner* is the tool that manages them, such as Helm.
+"""
 
 from __future__ import annotations
 
@@ -114,7 +118,7 @@ def _read(client: ApiClient) -> Holdings:
 
 
 def _with_name(name: str, holdings: Holdings) -> set[str]:
-    """A repair can have further maintenances, which end with it."""
+    """Returns the maintenance of this name and, for a repair, the others that end with it."""
     return {
         item.name
         for item in holdings.maintenances.values()
@@ -123,6 +127,7 @@ def _with_name(name: str, holdings: Holdings) -> set[str]:
 
 
 def _end_by_name(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> int:
+    """Deletes the maintenances that ``--name`` means, and returns the exit status."""
     ended = _with_name(name, holdings)
     # These are only listed: a separate cordon of a device can use the same maintenance.
     parts = {item.name for item in holdings.maintenances.values() if is_part_of(item, name)}
@@ -137,6 +142,7 @@ def _end_by_name(client: ApiClient, name: str, holdings: Holdings, *, dry_run: b
 
 
 def _end(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> None:
+    """Deletes a maintenance, and warns if its owner will create it again."""
     delete(client, holdings.maintenances[name], dry_run=dry_run)
     if owner := holdings.owners[name]:
         terminal.notice(f"{owner} will create DeviceMaintenance {name} again; remove it there too")
@@ -145,6 +151,7 @@ def _end(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> 
 def _return(
     client: ApiClient, selectors: set[Selector], holdings: Holdings, *, dry_run: bool
 ) -> int:
+    """Removes the selectors from their maintenances, and returns the exit status."""
     wanted = holdings.selected(selectors)
     holders = _holders(wanted, selectors, holdings)
     # What another command has returned keeps its rules for a moment.
@@ -209,7 +216,10 @@ def _report_other_taints(devices: set[DeviceId], holdings: Holdings) -> None:
 
 
 def _holders(devices: set[DeviceId], selectors: set[Selector], holdings: Holdings) -> set[str]:
-    """A card that is not published is held too, which only its selector tells."""
+    """Returns the names of the maintenances that hold any of the devices.
+
+    An unpublished card can be held too, which only its selector shows.
+    """
     found = {name for name, held in holdings.held.items() if not held.isdisjoint(devices)}
     for item in holdings.maintenances.values():
         if item.dry_run or selectors.isdisjoint(item.selectors):
@@ -246,7 +256,10 @@ def _advice_for_items(
 
 
 def _still_holds(holder: Maintenance, devices: str) -> str:
-    """Includes the reason, because the advice that follows could return a broken device."""
+    """Says that a maintenance still holds the devices, and why.
+
+    The reason matters because the advice that follows could return a broken device.
+    """
     text = f"DeviceMaintenance {holder.name} still holds {devices}"
     return f"{text} (reason: {holder.reason})" if holder.reason else text
 
@@ -269,7 +282,7 @@ def _command_for(item: Selector) -> str:
 def _advice(
     holder: Maintenance, wanted: set[DeviceId], ending: set[str], holdings: Holdings
 ) -> str:
-    """Names the further devices that return once the maintenances ``ending`` are gone."""
+    """Says how to end a maintenance, and which other devices return once ``ending`` are gone."""
     own = _with_name(holder.name, holdings)
     held = holdings.held_by(own)
     further = held - wanted - holdings.held_by(holdings.held.keys() - ending - own)
@@ -288,6 +301,6 @@ def _advice(
 
 
 def _listed(devices: Collection[DeviceId]) -> str:
-    """Leaves out the driver if all have the same."""
+    """Formats devices for a message, without the driver if all have the same one."""
     first = 1 if len({device.driver for device in devices}) == 1 else 0
     return listed(("/".join(device[first:]) for device in sorted(devices)), _NAMED)

@@ -30,7 +30,10 @@ _NO_OPERATOR: Final = 30.0
 
 
 def wait_untainted(client: ApiClient, leaving: Mapping[str, Collection[DeviceId]]) -> bool:
-    """``leaving`` has devices by the name of their maintenance. Returns False on timeout."""
+    """Waits until the devices have lost their maintenance taints. Returns False on timeout.
+
+    ``leaving`` has the devices by the name of their maintenance.
+    """
     for stored in _read(client, leaving).values():
         if stored and (text := _describe_finalizers(stored)):
             terminal.notice(text)
@@ -52,11 +55,13 @@ def wait_untainted(client: ApiClient, leaving: Mapping[str, Collection[DeviceId]
 
 
 def _read(client: ApiClient, names: Collection[str]) -> dict[str, JSON | None]:
+    """Returns each named maintenance, or None for one that no longer exists."""
     existing = {item["metadata"]["name"]: item for item in list_maintenances(client)}
     return {name: existing.get(name) for name in names}
 
 
 def _why_tainted(stored: JSON | None) -> str:
+    """Explains why a maintenance's rules still exist. ``stored`` is None if it is gone."""
     if stored and not is_deleting(stored):
         maintenance = Maintenance.read(stored)
         return (
@@ -84,6 +89,7 @@ def _operator_advice(maintenance: Maintenance) -> str:
 
 
 def _describe_finalizers(stored: JSON) -> str:
+    """Returns a message if finalizers delay the maintenance's deletion, and otherwise ""."""
     metadata = stored["metadata"]
     if not (is_deleting(stored) and metadata.get("finalizers")):
         return ""

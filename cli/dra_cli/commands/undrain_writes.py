@@ -19,7 +19,7 @@ _ATTEMPTS: Final = 2 * DEVICES_MAX
 
 
 def delete(client: ApiClient, maintenance: Maintenance, *, dry_run: bool) -> None:
-    """Spares a newer one of the same name."""
+    """Deletes the maintenance, but not a newer one of the same name."""
     if not dry_run:
         options = {"preconditions": {"uid": maintenance.uid}}
         with contextlib.suppress(ApiNotFound, ApiConflict):
@@ -58,6 +58,7 @@ def _try_to_remove(
 
 
 def _write_items(client: ApiClient, metadata: JSON, items: list[JSON]) -> None:
+    """Replaces ``spec.devices``. Raises ApiConflict if the object has changed since it was read."""
     name = metadata["name"]
     guard = {"resourceVersion": metadata["resourceVersion"]}
     body = {"metadata": guard, "spec": {"devices": items}}

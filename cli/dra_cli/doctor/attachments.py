@@ -62,6 +62,7 @@ def _allocated_claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim]:
 def _lasting_problems(
     claims: Sequence[Claim], attempts: Sequence[Attempts], view: View
 ) -> Iterator[str]:
+    """Describes each device whose binding conditions have been unmet for long enough to report."""
     for claim in claims:
         allocated_at = claim.allocation.allocation_timestamp if claim.allocation else None
         if allocated_at and not view.lasts([attempts_until(allocated_at, attempts).first]):

@@ -31,7 +31,10 @@ def beside_host_profile(view: View) -> Iterator[Finding]:
 
 
 def _nodes_with_host_slices(cluster: ClusterSnapshot) -> set[str]:
-    """Returns also the nodes whose slices are empty, which the autoscaler measures as unused."""
+    """Returns the nodes on which the host profile has ResourceSlices.
+
+    Empty slices count too, because the autoscaler measures their nodes as unused.
+    """
     pools = cluster.devices.pools()
     drivers = {cards.HOST_DRIVER}
     for pool in pools:

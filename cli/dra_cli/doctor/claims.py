@@ -98,6 +98,7 @@ def gone(view: View) -> Iterator[Finding]:
 
 
 def twice(view: View) -> Iterator[Finding]:
+    """Reports devices that cannot be shared, but are allocated to several claims."""
     devices = view.cluster.devices
     for device in devices.allocated_twice():
         text = (
@@ -108,7 +109,10 @@ def twice(view: View) -> Iterator[Finding]:
 
 
 def _hidden_pools(view: View) -> set[tuple[str, str]]:
-    """Returns the pools of NICs that are in pods, unless their driver is known not to run."""
+    """Returns the pools that may be unpublished only because pods have all their NICs.
+
+    A pool is left out if its driver is known not to run on the node of the same name.
+    """
     found = {
         result.device_id[:2] for result, _ in _allocated(view) if _NETWORK.search(result.driver)
     }
@@ -123,6 +127,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
 
 
 def removed(view: View) -> Iterator[Finding]:
+    """Reports devices in use that an attribute marks as removed, where no taint can do so."""
     marked = {d.id for d in view.devices() if d.device.attributes.get(REMOVED_ATTRIBUTE) is True}
     marked -= pod_interfaces(view.cluster)
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
@@ -208,6 +213,7 @@ def _source_and_advice(taint: DeviceTaint, rule: str) -> tuple[str, str]:
 
 
 def unhealthy(view: View) -> Iterator[Finding]:
+    """Reports devices that the kubelet lists as unhealthy in the status of a pod."""
     pods: dict[tuple[str, str], list[str]] = defaultdict(list)
     for report in health.reports(view.cluster):
         pods[report.subject, report.state].append(report.pod)
@@ -282,6 +288,7 @@ def overdue(view: View) -> Iterator[Finding]:
 
 
 def former_plugins(view: View) -> Iterator[Finding]:
+    """Reports pods that cannot start because the kubelet remembers a removed device plugin."""
     for key, pod in view.cluster.objects.get("Pod", {}).items():
         if blocked := blocked_by_former_plugin(pod, view.cluster):
             yield Finding(Code.FORMER_PLUGIN, f"Pod {'/'.join(key)}", blocked)
@@ -297,5 +304,6 @@ def _waits(pod: JSON) -> bool:
 
 
 def _scheduled(pod: JSON) -> str | None:
+    """Returns when the pod was scheduled or, if that is not recorded, when it was created."""
     found: str | None = condition_of(pod, "PodScheduled").get("lastTransitionTime")
     return found or pod["metadata"].get("creationTimestamp")

@@ -36,6 +36,8 @@ _CLOCK_TOLERANCE: Final = 30
 
 @dataclass(frozen=True, slots=True)
 class Check:
+    """A cluster check, and the input that it needs."""
+
     find: Callable[[View], Iterator[Finding]]
     #: What is not known without the check.
     about: str
@@ -91,6 +93,7 @@ CHECKS: Final = (
 
 
 def examine(view: View) -> Iterator[Finding]:
+    """Runs each check whose objects are available, and yields the findings."""
     for check in CHECKS:
         if all(map(view.cluster.knows, check.needs)):
             yield from check.find(view)
@@ -108,6 +111,7 @@ def left_out(view: View) -> Iterator[str]:
 
 
 def examine_api(server: ApiFacts) -> Iterator[Finding]:
+    """Reports a missing v1 API, disabled feature gates that default to on, and clock skew."""
     if "v1" not in server.versions:
         known = ", ".join(server.versions) or "no version"
         text = f"serves {known} of resource.k8s.io, not v1"

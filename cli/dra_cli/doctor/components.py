@@ -1,4 +1,4 @@
-"""The checks of ``dra doctor`` for programs that do not do their work: drivers and the operator."""
+"""The checks of ``dra doctor`` for drivers that publish nothing, and for an inactive operator."""
 
 from __future__ import annotations
 
@@ -25,7 +25,11 @@ _AT_REST: Final = ("Done", "DryRun", "Refused")
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """The pods of one DaemonSet. ``drivers`` are those that it may be."""
+    """The pods of one driver's DaemonSet.
+
+    ``drivers`` has the driver names that the pods mention. If they mention none, it has all drivers
+    that no other installation mentions.
+    """
 
     subject: str
     pods: list[JSON]
@@ -33,6 +37,7 @@ class Installation:
 
 
 def installations(view: View) -> list[Installation]:
+    """Groups the scheduled pods of drivers by their DaemonSet."""
     groups: dict[str, list[JSON]] = defaultdict(list)
     for pod in view.cluster.objects.get("Pod", {}).values():
         if driver_pods.is_driver(pod) and node_of(pod):
@@ -52,7 +57,10 @@ def _in_use(view: View) -> set[tuple[str, str]]:
 
 
 def empty_drivers(view: View) -> Iterator[Finding]:
-    """Reports drivers whose slices are all empty. On some nodes, that is normal."""
+    """Reports drivers whose devices are rejected, or whose slices are all empty.
+
+    Empty slices on only some nodes are normal.
+    """
     pools = defaultdict(list)
     for pool in view.cluster.devices.pools():
         pools[pool.id[0]].append(pool)
@@ -134,6 +142,7 @@ def _stopped_at(view: View) -> str:
 
 
 def policies(view: View) -> Iterator[Finding]:
+    """Reports DeviceRepairPolicies that are not ready."""
     for (_, name), item in view.cluster.objects.get("DeviceRepairPolicy", {}).items():
         if (ready := condition_of(item, "Ready")).get("status") == "False":
             text = f"is not ready: {ready.get('message')}"

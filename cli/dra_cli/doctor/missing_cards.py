@@ -17,7 +17,7 @@ _INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
 
 
 def fewer_than_equals(view: View) -> Iterator[Finding]:
-    """Compares each node with the usual number among those of the same model and instance type."""
+    """Reports nodes with fewer cards than is usual for their driver, model and instance type."""
     counts: defaultdict[tuple[str, str, str], Counter[str]] = defaultdict(Counter)
     offering = offering_nodes(view.cluster)
     for driver, model, node in _cards(view):

@@ -20,7 +20,11 @@ from dra_core.workloads.pod_claims import PodClaims, pod_claims
 
 
 def awaited(view: View) -> Iterator[Finding]:
-    """Reports the nodes that ``dra explain`` blames, except new and paused ones."""
+    """Reports nodes that seem meant for waiting pods, but lack their kind of device.
+
+    These are the nodes that ``dra explain`` blames, except new ones and those that a repair has
+    paused.
+    """
     waiting: dict[tuple[str, str], list[str]] = defaultdict(list)
     for alike in _waiting_pods(view):
         names = ["/".join(key_of(item.pod)) for item in alike]
@@ -37,7 +41,7 @@ def awaited(view: View) -> Iterator[Finding]:
 
 
 def _waiting_pods(view: View) -> list[list[PodClaims]]:
-    """Groups those that look for the same kinds of devices on the same nodes."""
+    """Groups the waiting pods that look for the same kinds of devices on the same nodes."""
     groups: dict[str, list[PodClaims]] = defaultdict(list)
     for pod in view.cluster.objects.get("Pod", {}).values():
         is_waiting = is_pending(pod) and not node_of(pod) and workloads.uses_devices(pod)
@@ -49,6 +53,7 @@ def _waiting_pods(view: View) -> list[list[PodClaims]]:
 
 
 def _wishes(claims: PodClaims) -> str:
+    """Returns a key made of a pod's device classes, selectors, placement and resource names."""
     kinds = [
         (option.device_class_name, option.selectors)
         for claim in claims.waiting

@@ -22,6 +22,7 @@ _FURTHER_ERRORS: Final = re.compile(r", spec\.devices\[.*", re.DOTALL)
 
 
 def of_drivers(view: View) -> Iterator[Finding]:
+    """Reports each driver's dropped fields, unless their feature gate has been enabled since."""
     notes = defaultdict(set)
     for event in view.cluster.objects.get("Event", {}).values():
         if event.get("reason") not in rejections.DROPPED_FIELDS:

@@ -47,6 +47,7 @@ class NodeFolders:
 
 
 def examine(node: NodeFolders) -> Iterator[Finding]:
+    """Yields the findings about a node's folders, sockets, CDI files and checkpoints."""
     if node.registry.error:
         yield Finding(Code.KUBELET_FOLDER, str(node.registry.path), node.registry.error)
     for folder in node.cdi:
@@ -70,6 +71,7 @@ class Containerd:
 
 
 def examine_containerd(found: Containerd) -> Iterator[Finding]:
+    """Reports settings that make containerd ignore CDI files."""
     if not found.cdi_enabled:
         text = "CDI is disabled, so containers start without their devices"
         yield Finding(Code.CDI_IGNORED, str(found.path), text)

@@ -25,6 +25,7 @@ from dra_core.wire.pods import extended_claim_status
 
 
 def pools(view: View) -> Iterator[Finding]:
+    """Reports pools that are invalid, incomplete, or written by several nodes."""
     for pool in view.cluster.devices.pools():
         driver, name = pool.id
         subject = f"pool {name} of driver {driver}"
@@ -72,6 +73,7 @@ def hardware(view: View) -> Iterator[Finding]:
 
 
 def nodes(view: View) -> Iterator[Finding]:
+    """Reports nodes that have ResourceSlices, but do not exist or are not ready."""
     drivers: dict[str, set[str]] = defaultdict(set)
     for pool in view.cluster.devices.pools():
         for item in pool.slices:
@@ -91,6 +93,7 @@ def nodes(view: View) -> Iterator[Finding]:
 
 
 def device_plugins(view: View) -> Iterator[Finding]:
+    """Reports nodes on which a device plugin and a DRA driver may offer the same devices."""
     backed = {
         item.spec.extended_resource_name: item
         for item in view.cluster.classes.values()
@@ -117,11 +120,13 @@ def device_plugins(view: View) -> Iterator[Finding]:
 
 
 def _drivers_on(node: JSON, view: View) -> list[str]:
+    """Returns the drivers that publish node-local devices for the node."""
     pools = view.cluster.devices.pools_for(node)
     return sorted({p.id[0] for p in pools if any(d.node_selection[0] for d in p.devices)})
 
 
 def _beside_driver(node: str, driver: str, resource: str, view: View) -> Finding:
+    """Returns the finding for a device plugin that only its resource name links to a driver."""
     users = [
         f"{namespace_of(pod)}/{pod['metadata']['name']}"
         for pod in view.cluster.fleet().pods
@@ -137,6 +142,7 @@ def _beside_driver(node: str, driver: str, resource: str, view: View) -> Finding
 
 
 def old_kubelets(view: View) -> Iterator[Finding]:
+    """Reports nodes with devices whose kubelet is too old for DRA."""
     for node in view.cluster.nodes():
         if (version := node_problems.old_kubelet(node)) and (drivers := _drivers_on(node, view)):
             text = f"its kubelet is {version}, so pods may not get the devices of {listed(drivers)}"
@@ -159,6 +165,7 @@ def _is_selected(device_class: DeviceClass, device: PublishedDevice) -> bool:
 
 
 def classes(view: View) -> Iterator[Finding]:
+    """Reports DeviceClasses whose selectors fail on a device, or select none."""
     devices = list(view.devices())
     for name, device_class in view.cluster.classes.items():
         subject, selected = f"DeviceClass {name}", 0
@@ -178,7 +185,10 @@ def classes(view: View) -> Iterator[Finding]:
 
 
 def _guard(device_class: DeviceClass, device: PublishedDevice) -> str:
-    """Returns advice if the selector lacks a field of its own driver; naming that does not help."""
+    """Suggests ``has()`` if a selector reads a field that a device of its driver lacks.
+
+    The usual advice, to check the driver first, would not help then.
+    """
     with contextlib.suppress(CelError):
         for selector in device_class.spec.selectors:
             expression = selector.expression or ""
@@ -191,6 +201,7 @@ def _guard(device_class: DeviceClass, device: PublishedDevice) -> str:
 
 
 def taint_rules(view: View) -> Iterator[Finding]:
+    """Reports DeviceTaintRules that select no device, or that taint all devices."""
     devices = [device.id for device in view.devices()]
     rules = view.cluster.devices.rules
     selected = Counter(name for device in devices for name in rules.selecting(device))

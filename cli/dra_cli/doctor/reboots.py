@@ -17,6 +17,7 @@ LOST_TAINT: Final = "gpu.nvidia.com/gpu-lost"
 
 
 def needed(view: View) -> Iterator[Finding]:
+    """Reports nodes that have the reboot condition, or a GPU that is tainted as lost."""
     lost = defaultdict(list)
     for published in view.devices():
         if any(taint.key == LOST_TAINT for taint in published.device.taints):

@@ -22,6 +22,7 @@ _CONDITIONS: Final = {"CardMoved": Code.CARD_MOVED, "ResetHangs": Code.RESET_HAN
 
 
 def stopped(view: View) -> Iterator[Finding]:
+    """Reports blocked policies, and repairs that have failed or lost their policy or card."""
     yield from _policies(view)
     unpublished = {repair.name for repair in repair_phases.unpublished(view.cluster)}
     paused = repair_phases.paused_nodes(view.cluster)
@@ -43,6 +44,7 @@ def stopped(view: View) -> Iterator[Finding]:
 
 
 def pauses(view: View) -> Iterator[Finding]:
+    """Reports nodes on which a repair has stopped the driver and the monitors."""
     holders = repair_phases.holders(view.cluster)
     for node, name in repair_phases.paused_nodes(view.cluster).items():
         text = f"the driver and the monitors are paused for DeviceRepair {name}"
@@ -67,6 +69,7 @@ def _without_policy(repair: Repair, policy: str) -> Finding:
 
 
 def _policies(view: View) -> Iterator[Finding]:
+    """Reports policies that hold back repairs, or that name a moved card or a hanging reset."""
     for (_, name), policy in view.cluster.objects.get("DeviceRepairPolicy", {}).items():
         subject = f"DeviceRepairPolicy {name}"
         status = status_of(policy)

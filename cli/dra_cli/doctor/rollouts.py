@@ -15,6 +15,7 @@ from dra_core.workloads import quotas, workloads
 
 
 def hanging(view: View) -> Iterator[Finding]:
+    """Reports stalled rollouts, and workloads whose controller cannot create pods."""
     pods = [
         pod
         for pod in view.cluster.objects.get("Pod", {}).values()
@@ -30,7 +31,10 @@ def hanging(view: View) -> Iterator[Finding]:
 
 
 def _lacking_pods(workload: JSON, view: View) -> Iterator[Finding]:
-    """For a quota that is not known or has scopes, there is only the controller's message."""
+    """Reports why a workload's new pods are not created.
+
+    If a quota is unknown or has scopes, only the controller's message can be shown.
+    """
     failure = condition_of(workload, "ReplicaFailure")
     if not view.lasts([failure.get("lastTransitionTime")]):
         return

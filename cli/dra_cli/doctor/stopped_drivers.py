@@ -75,7 +75,10 @@ def missing_pods(view: View) -> Iterator[Finding]:
 
 
 def _has_all_pods(daemon_set: JSON) -> bool:
-    """Files may have the pods of only some namespaces."""
+    """Returns whether the DaemonSet's status says that all its pods are scheduled.
+
+    Counting pods is not enough, because files may have the pods of only some namespaces.
+    """
     status = status_of(daemon_set)
     return bool(
         0 < status.get("desiredNumberScheduled", 0) <= status.get("currentNumberScheduled", 0)
