@@ -1,4 +1,8 @@
-"""A DeviceRepair: the request for one repair, its record, and afterwards its history (ADR 26)."""
+"""Reads and builds DeviceRepair objects (ADR 26).
+
+A DeviceRepair can be a user's request for a repair. It then records the repair's progress, and
+remains as its history. The operator's code calls it a *record*.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +30,13 @@ KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceRepair"}
 PATH: Final = f"/apis/{GROUP}/{VERSION}/devicerepairs"
 NODE_LABEL: Final = f"{GROUP}/node"
 CARD_LABEL: Final = f"{GROUP}/card"
-#: These repeat the status, which a restored backup lacks.
+#: These three labels repeat the status, which a restored backup lacks.
 STATE_LABEL: Final = f"{GROUP}/state"
 OUTCOME_LABEL: Final = f"{GROUP}/outcome"
 REASON_LABEL: Final = f"{GROUP}/reason"
 #: "true" while a Failed repair waits for its retry.
 RETRY_LABEL: Final = f"{GROUP}/retry"
-#: While a repair needs a reboot: the boot of its node that is to end.
+#: The node's boot ID, while the repair waits for a reboot.
 BOOT_LABEL: Final = f"{GROUP}/boot-id"
 #: The phase of a request that has not begun.
 PENDING: Final = "Pending"
@@ -42,12 +46,12 @@ CARD_FIELDS: Final = tuple(REPAIR["card"].fields)
 
 
 class State(enum.StrEnum):
-    """A request that the operator has not seen has none."""
+    """The values of the state label. A request that the operator has not seen has no label."""
 
-    #: The repair waits or goes on, or it is Failed and holds its card.
+    #: The repair is pending or running, or it is Failed and keeps its card out of service.
     OPEN = "Open"
     CLOSED = "Closed"
-    #: Closed, and the card has left its place without a repair.
+    #: Closed without a repair, because the card was replaced or its node was deleted.
     CARD_GONE = "CardGone"
 
 
@@ -65,7 +69,7 @@ NOT_CLOSED: Final = f"{STATE_LABEL} notin ({State.CLOSED},{State.CARD_GONE})"
 
 @dataclass(frozen=True, slots=True)
 class DeviceRepair:
-    """Reads an object that the API server has validated."""
+    """A read-only view of a DeviceRepair that the API server has validated."""
 
     data: JSON
 
@@ -126,11 +130,12 @@ class DeviceRepair:
 
     @property
     def is_of_node(self) -> bool:
+        """Whether the fault is attributed to the node, and not to this card."""
         return bool(self.spec.get("fault", {}).get("ofNode"))
 
     @property
     def boot_id(self) -> str:
-        """Only if the fault has needed a reboot."""
+        """The node's boot ID at the time of the fault, or "" if no reboot was needed."""
         return str(self.spec.get("fault", {}).get("bootID", ""))
 
     @property
@@ -146,12 +151,13 @@ class DeviceRepair:
 
     @property
     def closed_at(self) -> datetime:
-        """When a closed repair let go of its card. A Failed one was complete before that."""
+        """When a closed repair released its card. For a Failed one, that follows its completion."""
         text = condition_of(self.data, "OutOfService").get("lastTransitionTime")
         return times.parse(text) if text else self.completed_at or self.time
 
     @property
     def is_condemned(self) -> bool:
+        """Whether the repair's reason says that the card must be replaced."""
         return any(reason.value == self.reason for reason in PERMANENT)
 
     @property
@@ -174,19 +180,24 @@ class DeviceRepair:
 
     @property
     def is_request(self) -> bool:
-        """Whether a person waits for it to begin. A restored one has a state, and no status."""
+        """Whether this is a manual request that has not started.
+
+        An object that was restored from a backup does not count: it has a state label, but no
+        status.
+        """
         is_new = not self.state and not self.phase
         return self.trigger is Trigger.MANUAL and (is_new or self.phase == PENDING)
 
     @property
     def is_fault(self) -> bool:
-        """Whether it counts against its card. A fault that went by itself does not."""
+        """Whether it counts for ``repeatedFaults``. A fault that cleared by itself does not."""
         if self.is_of_node:
             return False
         return self.trigger is Trigger.FAULT and self.reason not in ("CalledOff", "LeftAlone")
 
     @property
     def mistake(self) -> str:
+        """The first error in the object's fields, or ""."""
         for check in (custom_fields.mistakes, custom_fields.applied_nulls):
             for error in check(self.data, REPAIR):
                 return str(error)
@@ -194,7 +205,7 @@ class DeviceRepair:
 
     @property
     def progress(self) -> Repair | None:
-        """None if the status has none, or somebody has damaged it."""
+        """The copy of the repair in the status, or None if it is missing or damaged."""
         try:
             repair = Repair.read(self.status["progress"])
         except (AttributeError, LookupError, TypeError, ValueError):
@@ -203,10 +214,12 @@ class DeviceRepair:
 
 
 def new(name: str, spec: JSON) -> JSON:
+    """Returns the manifest of a DeviceRepair."""
     return {**KIND, "metadata": {"name": name, "labels": labels_of(spec)}, "spec": spec}
 
 
 def spec_of(policy: str, repair: Repair) -> JSON:
+    """Returns the spec of the DeviceRepair that records a repair."""
     began = repair.fault.began_at or repair.started_at or repair.since
     fault: JSON = {"message": printable(repair.fault.text), "time": times.text(began)}
     if repair.fault.from_pods:
@@ -227,21 +240,23 @@ def spec_of(policy: str, repair: Repair) -> JSON:
 
 
 def card_of(device: DeviceId, node: str, uuid: str, address: str) -> JSON:
+    """Returns the value of ``spec.card``, without empty fields."""
     card = {**device._asdict(), "node": node, "uuid": uuid, "pciAddress": address}
     return {key: value for key, value in card.items() if value}
 
 
 def labels_of(spec: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the labels by which DeviceRepairs are listed: policy, card and node."""
     card = spec["card"]
-    place = f"{card.get('node') or card['pool']}.{card.get('pciAddress') or card['device']}"
-    labels = {POLICY_LABEL: spec["policy"], CARD_LABEL: label_value(card.get("uuid") or place)}
+    slot = f"{card.get('node') or card['pool']}.{card.get('pciAddress') or card['device']}"
+    labels = {POLICY_LABEL: spec["policy"], CARD_LABEL: label_value(card.get("uuid") or slot)}
     if card.get("node"):
         labels[NODE_LABEL] = label_value(card["node"])
     return labels
 
 
 def label_value(text: str) -> str:
-    """A text that no label can hold is shortened, and gets a digest."""
+    """Turns any text into a valid label value, adding a digest if it is too long or empty."""
     value = re.sub("[^-_.A-Za-z0-9]", "-", text).strip("-_.")
     if 0 < len(value) <= 63:
         return value

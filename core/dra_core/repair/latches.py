@@ -1,8 +1,10 @@
-"""Keeps a fault on record after its source has forgotten it, and new pods off its card.
+"""Remembers a fault after its source stops reporting it, and keeps new pods off its card.
 
-A *latch* is a fault in the status of its policy. A *cordon* is a DeviceMaintenance that evicts
-nothing, and that no repair waits for. One kind holds a latched card until its repair begins. The
-other kind holds a card whose taints a restart of its driver wipes, and has a copy of them.
+A *latch* is a fault that is stored in the status of its policy. The manual calls it a sticky fault.
+
+A *cordon* is a DeviceMaintenance that evicts nothing, and that no repair waits for. A LATCHED
+cordon covers a latched card until its repair begins. A WIPED cordon covers a card whose taints a
+driver restart erases, and keeps a copy of those taints.
 """
 
 from __future__ import annotations
@@ -23,26 +25,26 @@ from dra_core.repair.repair_states import Remedy
 from dra_core.wire import JSON
 from dra_core.wire.metadata import annotation_of, created_at, label_of
 
-#: On cordons. The value says why: LATCHED or WIPED.
+#: The label that marks a DeviceMaintenance as a cordon. Its value is LATCHED or WIPED.
 CORDON_LABEL: Final = f"{GROUP}/cordon"
 LATCHED, WIPED = "latched", "wiped"
 #: The annotation of a policy by which a person dismisses latches: their names, or a time.
 DISMISSED: Final = "dragoman/dismissed"
-#: The size of the status is limited.
+#: The most latches per policy, because the size of its status is limited.
 LATCHES_MAX: Final = 500
 _TAINTS: Final = f"{GROUP}/wiped-taints"
-#: The cordon of a latch has a copy of it, for a policy that has lost its status.
+#: The annotation in which a cordon keeps a copy of its latch, in case the policy loses its status.
 _LATCH: Final = f"{GROUP}/latch"
 _WAITS: Final = "waits for repair: "
 
 
 @dataclass(frozen=True, slots=True)
 class Latch:
-    """An item of ``status.latched``."""
+    """A remembered fault of one card, as stored in ``status.latched``."""
 
     device: DeviceId
     node: str
-    #: What is drained with it, first its own card.
+    #: Selects the devices that are drained together. The faulty card comes first.
     holds: tuple[Selector, ...]
     fault: str
     #: When the operator first saw the fault.
@@ -50,14 +52,14 @@ class Latch:
     #: When the card's newest fault began, according to its source.
     latest: datetime
     from_pods: bool
-    #: Also the name of its cordon.
+    #: The name of the latch, and of its cordon.
     name: str = ""
-    #: Once the cordon is known to exist. If it is then missing, the latch is dismissed.
+    #: Set once the cordon exists. If the cordon is missing later, the latch counts as dismissed.
     maintenance_uid: str = ""
     node_deleted: datetime | None = None
     #: A card has one latch for each remedy.
     needs: Remedy = Remedy.RESET
-    #: Of the node when the newest fault was latched. Only set if a reboot matters to the policy.
+    #: The node's boot ID when the newest fault was latched, if reboots matter to the policy.
     boot_id: str = ""
 
     @property
@@ -65,19 +67,24 @@ class Latch:
         return self.holds[0]
 
     def is_dismissed(self, annotation: str, now: datetime) -> bool:
+        """Returns whether the annotation names this latch, or a past time at which it existed."""
         try:
             return self.since <= times.parse(annotation) <= now
         except ValueError:
             return self.name in _names(annotation)
 
     def cordon(self, policy: str) -> JSON:
+        """Returns the manifest of the DeviceMaintenance that cordons the card."""
         body = _cordon(self.name, policy, LATCHED, self.holds, f"{_WAITS}{self.fault}")
         body["metadata"]["annotations"] = {_LATCH: json.dumps(self.to_json())}
         return body
 
     @classmethod
     def of_cordon(cls, data: Mapping[str, Any]) -> Self:
-        """Without a copy of the latch, as from earlier releases, the cordon's spec is used."""
+        """Rebuilds a latch from the copy in its cordon's annotation.
+
+        If there is no valid copy, as in cordons of earlier releases, the cordon's spec is used.
+        """
         try:
             latch = cls.read(json.loads(annotation_of(data, _LATCH)))
         except (LookupError, TypeError, ValueError, RecursionError):
@@ -151,24 +158,25 @@ def cordon_kind(data: Mapping[str, Any]) -> str:
 def cordon_for_restart(
     name: str, policy: str, card: Sequence[Selector], taints: Sequence[DeviceTaint]
 ) -> JSON:
+    """Returns the manifest of a cordon that preserves a card's taints across a driver restart."""
     why = f"a restart of the driver wipes the taint {', '.join(map(str, taints))}"
     body = _cordon(name, policy, WIPED, card, why)
-    kept = [[t.key, t.effect, t.value, times.text(t.time_added or times.FIRST)] for t in taints]
-    body["metadata"]["annotations"] = {_TAINTS: json.dumps(kept)}
+    rows = [[t.key, t.effect, t.value, times.text(t.time_added or times.FIRST)] for t in taints]
+    body["metadata"]["annotations"] = {_TAINTS: json.dumps(rows)}
     return body
 
 
 def wiped_taints(data: Mapping[str, Any]) -> list[DeviceTaint]:
     """Returns the taints that a cordon has kept; none if somebody has damaged the record."""
     try:
-        kept = json.loads(data["metadata"]["annotations"][_TAINTS])
-        return [DeviceTaint(str(k), str(e), str(v), times.parse(t)) for k, e, v, t in kept]
+        rows = json.loads(data["metadata"]["annotations"][_TAINTS])
+        return [DeviceTaint(str(k), str(e), str(v), times.parse(t)) for k, e, v, t in rows]
     except (KeyError, TypeError, ValueError, RecursionError):
         return []
 
 
 def _cordon(name: str, policy: str, kind: str, holds: Iterable[Selector], why: str) -> JSON:
-    """It has no owner, for the same reason as the maintenance of a repair."""
+    """Returns the manifest of a cordon. It has no owner, so that it outlives its policy."""
     spec = {
         "devices": [item.to_json() for item in holds][: maintenance.DEVICES_MAX],
         "evict": False,

@@ -1,14 +1,16 @@
-"""Makes the pods that keep a card's clients off its node during a reset. See ADR 27.
+"""Builds the pods that keep a card's clients off its node during a reset (ADR 27).
 
-Two sleeping pods do it by their anti-affinity, and end by themselves:
+A *client* is a DaemonSet that keeps the card open, such as the DRA driver or a monitoring agent.
+During a *pause*, two sleeping pods keep others away with anti-affinity. Both exit by themselves.
 
-* the *gate* keeps new pods off the node, except those of DaemonSets. So none takes the holder's
-  slot, or the room of the clients. It comes first, and goes last;
-* the *holder* keeps new pods of DaemonSets in the clients' namespaces off. It is critical, since
-  critical clients would preempt it otherwise.
+The *gate* keeps all new pods off the node, except those of DaemonSets, so that none takes the
+holder's pod slot or the clients' resources. It starts first, and is deleted last.
 
-The reset has the holder's anti-affinity, too. None of the three goes through the scheduler, which
-could preempt a neighbour for them, or start a reset after its pause.
+The *holder* keeps off new DaemonSet pods of the clients' namespaces. It has a critical priority,
+because critical clients would otherwise preempt it.
+
+The reset pod has the holder's anti-affinity, too. All three bypass the scheduler, which could
+preempt another pod for them, or start a reset after its pause.
 """
 
 from __future__ import annotations
@@ -40,15 +42,17 @@ _CRITICAL: Final = 2_000_000_000
 
 
 def stop_seconds(spec: Spec) -> int:
+    """Returns how long the clients may take to stop."""
     return min(spec.wait_timeout, _STOP_SECONDS)
 
 
 def hold_seconds(spec: Spec, job: Job) -> int:
+    """Returns the lifetime of the holder pod, which covers the clients' stop and the reset."""
     return stop_seconds(spec) + job.timeout + _MARGIN
 
 
 def gate(template: JSON, policy: str, repair: Repair, seconds: int, priority_class: str) -> JSON:
-    """``seconds`` are those of the holder."""
+    """Returns the manifest of the gate pod. ``seconds`` is the lifetime of the holder pod."""
     pod = _sleeper(template, policy, repair, Role.GATE, seconds + RETURN_SECONDS)
     if priority_class:
         pod["spec"]["priorityClassName"] = priority_class
@@ -59,6 +63,7 @@ def gate(template: JSON, policy: str, repair: Repair, seconds: int, priority_cla
 def holder(
     template: JSON, policy: str, repair: Repair, seconds: int, clients: Iterable[str]
 ) -> JSON:
+    """Returns the manifest of the holder pod."""
     pod = _sleeper(template, policy, repair, Role.HOLDER, seconds)
     pod["spec"]["priorityClassName"] = "system-node-critical"
     _keep_off(pod, _clients_term(clients))
@@ -66,7 +71,10 @@ def holder(
 
 
 def adapt_reset(pod: JSON, node: str, clients: Iterable[str], priority_class: str) -> None:
-    """Raises InvalidValue."""
+    """Bind a reset pod to the node, and give it the holder's anti-affinity.
+
+    Raises InvalidValue if the pod has claims.
+    """
     spec = pod["spec"]
     if spec.get("resourceClaims"):
         raise InvalidValue("no claim can be prepared during a pause; remove resourceClaims")
@@ -77,6 +85,7 @@ def adapt_reset(pod: JSON, node: str, clients: Iterable[str], priority_class: st
 
 
 def keeps_clients_off(pod: Mapping[str, Any]) -> bool:
+    """Returns whether a pod has the holder's anti-affinity, and has not ended."""
     rules = pod["spec"].get("affinity", {}).get("podAntiAffinity", {})
     terms = rules.get("requiredDuringSchedulingIgnoredDuringExecution", ())
     selectors = [term.get("labelSelector") for term in terms]
@@ -104,6 +113,7 @@ def check_harmless(admitted: Mapping[str, Any]) -> None:
 
 
 def _sleeper(template: JSON, policy: str, repair: Repair, role: Role, seconds: int) -> JSON:
+    """Returns the part of the manifest that the gate and the holder have in common."""
     spec = repair_pods.sleeping(template, seconds)["spec"]
     spec["nodeName"] = repair.node
     spec["tolerations"] = [{"operator": "Exists"}]
@@ -113,12 +123,16 @@ def _sleeper(template: JSON, policy: str, repair: Repair, role: Role, seconds: i
 
 
 def _clients_term(clients: Iterable[str]) -> JSON:
-    """The clients' own labels can change with an upgrade of their chart."""
+    """Returns an anti-affinity term for all DaemonSet pods in the clients' namespaces.
+
+    It does not use the clients' own labels, which can change with an upgrade of their chart.
+    """
     namespaces = {client.partition("/")[0] for client in clients}
     return _term("Exists") | {"namespaces": sorted(namespaces)}
 
 
 def _term(operator: str) -> JSON:
+    """Returns a term for the pods of DaemonSets (Exists), or for all others (DoesNotExist)."""
     selector = {"matchExpressions": [{"key": _DAEMON_LABEL, "operator": operator}]}
     return {"topologyKey": TOPOLOGY_KEY, "labelSelector": selector}
 
@@ -129,12 +143,12 @@ def _keep_off(pod: JSON, term: JSON) -> None:
 
 
 def pods_of(daemon_set: str, pods: Iterable[JSON]) -> list[JSON]:
-    """Returns those that have not ended. ``daemon_set`` is ``namespace/name``."""
+    """Returns the pods of a DaemonSet, given as ``namespace/name``, that have not ended."""
     return [pod for pod in pods if daemon_set_of(pod) == daemon_set and not has_ended(pod)]
 
 
 def daemon_set_of(pod: JSON) -> str:
-    """Returns ``namespace/name``, or ""."""
+    """Returns the DaemonSet that controls a pod as ``namespace/name``, or ""."""
     for owner in pod["metadata"].get("ownerReferences") or ():
         is_daemon_set = owner["apiVersion"] == "apps/v1" and owner["kind"] == "DaemonSet"
         if is_daemon_set and owner.get("controller"):

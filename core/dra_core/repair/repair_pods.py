@@ -38,7 +38,7 @@ _DO_NOT_DISRUPT: Final = "karpenter.sh/do-not-disrupt"
 class Role(enum.StrEnum):
     REPAIR = "repair"
     TEST = "test"
-    #: Has the card until the kubelet reports its health.
+    #: The health-check pod, which claims the card until the kubelet reports its health.
     PROBE = "probe"
     #: The pods of a pause: see :mod:`dra_core.repair.pauses`.
     GATE = "gate"
@@ -60,10 +60,10 @@ def pod(
     if repair.pod.is_probe:
         template = sleeping(template, job.timeout)
     spec = deepcopy(template["spec"])
-    given = template.get("metadata") or {}
-    published = cards.traits(repair.device.driver, Device(repair.device.device, attributes), "")
-    address = published.address or repair.selectors[0].address
-    if published.is_virtual:
+    template_metadata = template.get("metadata") or {}
+    traits = cards.traits(repair.device.driver, Device(repair.device.device, attributes), "")
+    address = traits.address or repair.selectors[0].address
+    if traits.is_virtual:
         address = repair.selectors[0].address or address
     variables = {
         "DRIVER": repair.device.driver,
@@ -86,15 +86,15 @@ def pod(
         if job.device_class:
             container.setdefault("resources", {}).setdefault("claims", []).append({"name": _CLAIM})
     if job.device_class:
-        used = {"name": _CLAIM, "resourceClaimName": repair.pod_name}
-        spec.setdefault("resourceClaims", []).append(used)
+        pod_claim = {"name": _CLAIM, "resourceClaimName": repair.pod_name}
+        spec.setdefault("resourceClaims", []).append(pod_claim)
     if not repair.pod.is_probe:
         spec |= {"restartPolicy": "Never", "activeDeadlineSeconds": job.timeout}
     if repair.node:
         _bind(spec, repair.node)
     metadata = _metadata(policy, repair)
-    metadata["labels"] = (given.get("labels") or {}) | metadata["labels"]
-    metadata["annotations"] = (given.get("annotations") or {}) | metadata["annotations"]
+    metadata["labels"] = (template_metadata.get("labels") or {}) | metadata["labels"]
+    metadata["annotations"] = (template_metadata.get("annotations") or {}) | metadata["annotations"]
     metadata["annotations"] |= protection
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
@@ -112,9 +112,11 @@ def karpenter_annotation(template: Mapping[str, Any]) -> dict[str, str]:
 
 def sleeping(template: Mapping[str, Any], seconds: int) -> JSON:
     """Returns a template that only sleeps, in the image of another one, and requests nothing."""
-    given = template["spec"]
-    first = given["containers"][0]
-    container = {key: first[key] for key in ("image", "imagePullPolicy") if key in first}
+    template_spec = template["spec"]
+    first_container = template_spec["containers"][0]
+    container = {
+        key: first_container[key] for key in ("image", "imagePullPolicy") if key in first_container
+    }
     container["name"] = "sleep"
     container["command"] = ["sleep", str(seconds)]
     container["securityContext"] = {
@@ -124,8 +126,8 @@ def sleeping(template: Mapping[str, Any], seconds: int) -> JSON:
         "runAsUser": _NOBODY,
         "seccompProfile": {"type": "RuntimeDefault"},
     }
-    kept = ("imagePullSecrets", "serviceAccountName", "tolerations")
-    spec = {key: given[key] for key in kept if key in given}
+    copied_keys = ("imagePullSecrets", "serviceAccountName", "tolerations")
+    spec = {key: template_spec[key] for key in copied_keys if key in template_spec}
     spec["containers"] = [container]
     spec["automountServiceAccountToken"] = False
     spec["terminationGracePeriodSeconds"] = 1
@@ -136,7 +138,7 @@ def sleeping(template: Mapping[str, Any], seconds: int) -> JSON:
 
 
 def role_of(pod: Mapping[str, Any]) -> str:
-    """Pods of earlier releases have no such label."""
+    """Returns the Role of a repair's pod. For pods of earlier releases, the name decides."""
     if role := label_of(pod, ROLE_LABEL):
         return role
     is_reset = re.search(r"-fix(-[0-9]+){1,2}$", pod["metadata"]["name"])
@@ -154,6 +156,7 @@ def target_node(pod: Mapping[str, Any]) -> str:
 
 
 def variable(pod: Mapping[str, Any], name: str) -> str:
+    """Returns an environment variable of the template's containers, or ""."""
     for container in own_containers(pod):
         for item in container["env"]:
             if item["name"] == name:
@@ -171,7 +174,10 @@ def own_containers(pod: Mapping[str, Any]) -> list[JSON]:
 
 
 def _bind(spec: JSON, node: str) -> None:
-    """As for the pod of a DaemonSet: with ``nodeName``, nobody would allocate its claims."""
+    """Pin a pod to a node with node affinity, as a DaemonSet does, and tolerate all taints.
+
+    With ``nodeName``, the pod would bypass the scheduler, and its claims would not be allocated.
+    """
     spec.pop("nodeName", None)
     affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     required = affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", {})
@@ -182,6 +188,7 @@ def _bind(spec: JSON, node: str) -> None:
 
 
 def metadata_of(policy: str, repair: Repair, name: str, role: Role) -> JSON:
+    """Returns the metadata for a pod or claim that belongs to a repair."""
     return {
         "name": name,
         "labels": {LABEL: policy, REPAIR_LABEL: repair.name, ROLE_LABEL: role.value},
@@ -191,6 +198,7 @@ def metadata_of(policy: str, repair: Repair, name: str, role: Role) -> JSON:
 
 
 def _metadata(policy: str, repair: Repair) -> JSON:
+    """Returns the metadata for the pod or claim of the repair's current phase."""
     role = Role.REPAIR
     if repair.phase is Phase.TESTING:
         role = Role.PROBE if repair.pod.is_probe else Role.TEST
@@ -198,6 +206,7 @@ def _metadata(policy: str, repair: Repair) -> JSON:
 
 
 def _plain(value: AttributeValue) -> object:
+    """Converts an attribute value to one that JSON can represent."""
     if isinstance(value, tuple):
         return [_plain(item) for item in value]
     if isinstance(value, RawAttribute):
@@ -206,28 +215,32 @@ def _plain(value: AttributeValue) -> object:
 
 
 class Tested(NamedTuple):
+    """The devices that a test pod claims, and the DeviceClass through which it does."""
+
     device_class: str
-    #: The first stands for all of them.
+    #: The first device decides by which identifying attribute the claim selects them.
     devices: Sequence[PublishedDevice]
 
 
 def tested_devices(
     classes: Iterable[DeviceClass], card: Sequence[PublishedDevice], repair: Repair
 ) -> Tested | None:
-    """Returns the most of a card that one claim of one of the classes can get.
+    """Returns the largest part of a card that one claim can get through one of the classes.
 
-    That is the whole card if it is published, all partitions of a fixed layout, or else the
-    largest partition.
+    That is the whole card if it is published, all partitions of a fixed layout, or else the largest
+    partition.
     """
-    found = []
+    candidates = []
     for item in sorted(classes, key=lambda item: item.metadata.name):
         devices = [device for device in card if _is_selected(item, device)]
         devices = [device for device in devices if not device.traits.is_virtual] or devices
         devices.sort(key=lambda device: (-device.size, device.id != repair.device, device.id))
         if devices:
             is_fixed = not any(device.counters for device in devices)
-            found.append(Tested(item.metadata.name, devices[: _DEVICES_MAX if is_fixed else 1]))
-    return max(found, key=lambda item: (item.devices[0].size, len(item.devices)), default=None)
+            candidates.append(
+                Tested(item.metadata.name, devices[: _DEVICES_MAX if is_fixed else 1])
+            )
+    return max(candidates, key=lambda item: (item.devices[0].size, len(item.devices)), default=None)
 
 
 def _is_selected(device_class: DeviceClass, device: PublishedDevice) -> bool:
@@ -241,9 +254,10 @@ def _is_selected(device_class: DeviceClass, device: PublishedDevice) -> bool:
 def claim(
     policy: str, repair: Repair, tested: Tested, neighbours: Sequence[PublishedDevice]
 ) -> JSON:
-    """Returns a claim that only the repaired card fits. Raises InvalidValue if it has a twin.
+    """Returns a ResourceClaim that only the repaired card can satisfy.
 
-    ``neighbours`` are the devices of its driver that its node can use, itself among them.
+    ``neighbours`` are all devices of the driver that the node can use, including the card's. Raises
+    InvalidValue if no attribute distinguishes the card from one of the others.
     """
     driver = repair.device.driver
     terms = [f"device.driver == {json.dumps(driver)}", *_terms(tested.devices, neighbours, repair)]
@@ -262,9 +276,10 @@ def claim(
 def _terms(
     wanted: Sequence[PublishedDevice], neighbours: Sequence[PublishedDevice], repair: Repair
 ) -> Iterator[str]:
-    """A selector cannot see the name of a device, so its attributes must rule out all others.
+    """Yields CEL conditions that match the wanted devices, and no device outside the repair.
 
-    UUID and address come first and always, since an index can come to mean another card.
+    A selector cannot see a device's name, so its attributes must rule out the others. The UUID or
+    address is always the first condition, because an index can come to mean another card.
     """
     driver, every = repair.device.driver, [_scalars(device) for device in wanted]
     own = {
@@ -278,7 +293,10 @@ def _terms(
     first = next((name for name in naming if name in own), "")
 
     def rank(name: str) -> tuple[bool, int, bool]:
-        """A flag such as ``healthy`` can change, and a number sooner than a text."""
+        """Prefers attributes that are not booleans, then the most selective, then strings.
+
+        A flag such as ``healthy`` can change, and a number is more likely to than a string.
+        """
         others = sum(found.get(name) == own[name] for found in left.values())
         return own[name] in ("true", "false"), others, not own[name].startswith('"')
 
@@ -299,7 +317,7 @@ def _terms(
 
 
 def _scalars(device: PublishedDevice) -> dict[str, str]:
-    """The attributes by their full names, as literals of CEL."""
+    """Returns a device's scalar attributes as CEL literals, by their qualified names."""
     return {
         name if "/" in name else f"{device.id.driver}/{name}": json.dumps(value, ensure_ascii=False)
         for name, value in sorted(device.device.attributes.items())

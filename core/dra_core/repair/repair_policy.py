@@ -1,4 +1,4 @@
-"""A DeviceRepairPolicy."""
+"""Parses a DeviceRepairPolicy, and builds the DeviceMaintenances of its repairs."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class RepeatedFaults:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """A pod that repairs or tests. With a ``device_class`` it gets the device."""
+    """The settings of a repair or test pod. With a ``device_class``, the pod claims the device."""
 
     template: str
     timeout: int
@@ -56,10 +56,12 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Spec:
+    """The spec of a policy, with defaults applied and durations in seconds."""
+
     taints: tuple[TaintPattern, ...]
     alerts: tuple[AlertPattern, ...]
     unhealthy: bool
-    #: Whether taints and Unhealthy latch. Alerts always do.
+    #: Whether faults from taints and pod status are sticky. Those from alerts always are.
     latch: bool
     #: The alert for cards that are not monitored, and the seconds after which it is active.
     blind_alert: str
@@ -149,21 +151,22 @@ class Spec:
         return any(item.matches(taint) for item in self.taints)
 
     def has_key(self, key: str) -> bool:
+        """Returns whether ``when.taints`` covers a taint key, whatever the value and effect."""
         return any(item.has_key(key) for item in self.taints)
 
     def links(self, device: PublishedDevice) -> tuple[str, ...]:
         """Returns what ties a device to others, if ``together`` has a field."""
         if self.by_card:
             return ()
-        found = hardware.links(
+        hardware_links = hardware.links(
             device.id.driver, device.device, self.attributes, counter_sets=self.counter_sets
         )
-        return device.traits.original, *found
+        return device.traits.original, *hardware_links
 
     def needs(self, taint: DeviceTaint) -> Remedy:
-        """Of several items that match, the one with the gravest remedy counts."""
-        found = {item.needs for item in self.taints if item.matches(taint)}
-        return max(found, key=list(Remedy).index, default=Remedy.RESET)
+        """Returns the remedy for a taint: the most drastic one of all patterns that match."""
+        remedies = {item.needs for item in self.taints if item.matches(taint)}
+        return max(remedies, key=list(Remedy).index, default=Remedy.RESET)
 
     @property
     def alert_names(self) -> set[str]:
@@ -189,7 +192,7 @@ class Spec:
 
 
 def _number_of(number_or_share: str, total: int) -> int:
-    """A share is rounded down, but not to 0."""
+    """Resolves a number or a percentage of ``total``, which is rounded down, but not to 0."""
     number = int(number_or_share.removesuffix("%"))
     if number and number_or_share.endswith("%"):
         return max(1, total * number // 100)
@@ -204,6 +207,7 @@ def _number_or_share(name: str, value: object) -> str:
 
 
 def _check_combinations(spec: Mapping[str, Any]) -> None:
+    """Raises InvalidField if the spec names no fault, or lacks a field that another requires."""
     when = spec.get("when", {})
     if not (when.get("taints") or when.get("alerts") or when.get("unhealthy")):
         raise InvalidField("spec.when", "names no fault; set taints, alerts or unhealthy: true")
@@ -222,6 +226,7 @@ def _check_combinations(spec: Mapping[str, Any]) -> None:
 
 
 def _exit_codes(codes: Mapping[str, int]) -> dict[int, Remedy]:
+    """Returns the remedy that each of the repair pod's exit codes asks for."""
     remedies = {code: Remedy(name.removeprefix("needs")) for name, code in codes.items()}
     if len(remedies) < len(codes):
         raise InvalidField("spec.repair.exitCodes", f"has {min(remedies)} twice; change one")
@@ -236,17 +241,19 @@ def _seconds(name: str, text: str) -> int:
 
 
 def _selectors(items: Sequence[Mapping[str, str]]) -> tuple[Selector, ...]:
-    found = tuple(Selector(**item) for item in items)
-    for number, selector in enumerate(found):
+    """Parses ``spec.devices``, and checks that its CEL expressions compile."""
+    selectors = tuple(Selector(**item) for item in items)
+    for number, selector in enumerate(selectors):
         try:
             if selector.expression:
                 compile_selector(selector.expression)
         except CelError as error:
             raise InvalidField(f"spec.devices[{number}].expression", str(error), ": ") from error
-    return found
+    return selectors
 
 
 def _limit(name: str, text: str) -> int:
+    """Parses a time limit into seconds, and rejects zero."""
     if not (seconds := _seconds(name, text)):
         raise InvalidField(f"spec.{name}", "is zero; use at least 1s")
     return seconds
@@ -260,7 +267,10 @@ def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
 
 
 def maintenance_of(repair: Repair, policy: str, spec: Spec) -> JSON:
-    """It has no owner: deleting a policy must not put broken devices back into service."""
+    """Returns the manifest of the DeviceMaintenance that drains a repair's card.
+
+    It has no owner: deleting a policy must not put broken devices back into service.
+    """
     body: JSON = {
         "devices": [item.to_json() for item in repair.selectors],
         "maxTerminating": spec.max_terminating,
@@ -275,7 +285,10 @@ def maintenance_of(repair: Repair, policy: str, spec: Spec) -> JSON:
 
 
 def supplement_of(repair: Repair, policy: str, spec: Spec, selectors: Sequence[Selector]) -> JSON:
-    """The devices of a maintenance cannot change. Further ones get another, which it owns."""
+    """Returns an additional DeviceMaintenance for devices that have joined a repair.
+
+    The devices of the first maintenance cannot be changed. It becomes the owner of this one.
+    """
     devices = [item.to_json() for item in selectors[:DEVICES_MAX]]
     digest = hashlib.sha256(repr(devices).encode()).hexdigest()
     body = maintenance_of(repair, policy, spec)

@@ -1,7 +1,8 @@
-"""How far one repair has come: an item of ``status.repairs``. The CRD describes each field.
+"""The state of one repair, as stored in a policy's ``status.repairs``.
 
-It is stored before anything is done that it describes. The item stays flat, so that earlier
-releases can go on from it after a rollback.
+The CRD describes each field. The state is stored before the operator acts on it. The classes here
+group the fields by subject, but the stored entry stays flat, so that earlier releases can continue
+from it after a rollback.
 """
 
 # ruff: noqa: RUF009 - _text, _flag, _count and _time return fields
@@ -24,12 +25,14 @@ from dra_core.pools.cards import Card
 from dra_core.repair.repair_states import STATES, Mode, Phase, Reason, Trigger
 from dra_core.wire import JSON
 
-#: Ends the name of a further maintenance of a repair.
+#: The suffix of the names of a repair's additional maintenances.
 _SUPPLEMENT: Final = re.compile("-[0-9a-f]{6}$")
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
+    """A period in which the DaemonSets that keep the card open are removed from its node."""
+
     since: datetime
     #: DaemonSets as ``namespace/name``. The last is the driver.
     clients: tuple[str, ...]
@@ -77,7 +80,7 @@ class Cause:
     began_at: datetime | None = _time("failedAt")
     from_pods: bool = _flag("fromPods")
     is_latched: bool = _flag("latched")
-    #: Nothing speaks against the card itself, so its ``repeatedFaults`` leave this fault out.
+    #: Whether the fault is the node's, so that it does not count for the card's ``repeatedFaults``.
     is_of_node: bool = _flag("ofNode")
 
 
@@ -87,7 +90,7 @@ class Attempt:
 
     number: int = field(default=1, metadata=_stored("attempt", int))
     run: int = _count("run")
-    #: After a boot, 4 means that none is left.
+    #: How often the test was repeated. After a reboot, 4 means that no repeat is left.
     retests: int = _count("retests")
     repaired_at: datetime | None = _time("repairedAt")
     new_fault_at: datetime | None = _time("newFaultAt")
@@ -119,20 +122,21 @@ class Restart:
 
 @dataclass(frozen=True, slots=True)
 class Reboot:
-    """Other objects store a boot, too.
+    """What a repair knows about the reboots of its node.
 
-    An item of ``status.latched`` has that of its newest fault, so a new repair tests first after a
-    boot. A DeviceRepair has the boot that must end: in ``spec.fault.bootID`` for ``repeatedFaults``
-    of the node, and while it is needed in the label ``boot-id``, for a restore without status.
+    Two other objects store a boot ID. An entry of ``status.latched`` has that of its newest fault,
+    so that a repair which starts after a reboot tests first. A DeviceRepair has the one from before
+    the needed reboot: in ``spec.fault.bootID`` to count the node's ``repeatedFaults``, and until
+    the reboot in the label ``boot-id``, which survives a restore without status.
     """
 
     #: The node's boot, as last seen. A request for a reboot holds for this boot alone.
     boot_id: str = _text("bootID")
     #: The fault has had its one reboot, so the request is not repeated.
     has_happened: bool = _flag("rebooted")
-    #: Holds whatever the ``reason`` is. Other repairs of the node then leave the driver running.
+    #: A reboot is needed, whatever ``reason`` says. Other repairs then leave the driver running.
     is_needed: bool = _flag("needsReboot")
-    #: The boot in which its pod began. A pod under which the node went down is no attempt.
+    #: The boot ID when the pod started. If the node goes down meanwhile, no attempt is used up.
     pod_boot_id: str = _text("podBootID")
     #: How often that happened. The repair stops after two.
     crashes: int = _count("crashes")
@@ -144,7 +148,7 @@ def _times(texts: Sequence[str]) -> tuple[datetime, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """Trouble of the cluster, after which the repair goes on by itself."""
+    """The automatic retries of a repair after transient infrastructure errors."""
 
     due_at: datetime | None = _time("retryAt")
     #: The retry must stop the driver, which waits for another card's reboot.
@@ -156,9 +160,12 @@ class Retry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repair:
+    """The immutable state of one repair. Each step of the operator returns a changed copy."""
+
     # -- the card
     device: DeviceId
-    #: Empty if a release that knew only names began the repair.
+    #: Selects the devices that are kept out of service, the failed card first. It is empty if the
+    #: repair was started by a release that selected devices only by name.
     holds: tuple[Selector, ...] = ()
     devices: tuple[str, ...] = field(default=(), metadata=_stored("devices", tuple))
     uuid: str = _text("uuid")
@@ -167,7 +174,7 @@ class Repair:
     node_deleted: datetime | None = _time("nodeDeletedAt")
 
     # -- the repair
-    #: Also the name of its DeviceMaintenance, and of its DeviceRepair.
+    #: The name of the repair, of its DeviceMaintenance, and of its DeviceRepair.
     name: str = field(metadata=_stored("maintenance", str))
     maintenance_uid: str = _text("maintenanceUID")
     started_at: datetime | None = _time("startedAt")
@@ -220,6 +227,7 @@ class Repair:
 
     @property
     def selectors(self) -> tuple[Selector, ...]:
+        """Selects the devices that the repair keeps out of service, the failed card first."""
         return self.holds or tuple(Selector(*d) for d in sorted(self.device_ids or {self.device}))
 
     @property
@@ -233,7 +241,7 @@ class Repair:
 
     @property
     def is_out(self) -> bool:
-        """Whether it stands for a card of the fleet that is out of service."""
+        """Whether the repair counts as a card that is out of service."""
         return self.is_open and not self.node_deleted and not self.successor
 
     @property
@@ -252,7 +260,10 @@ class Repair:
 
     @property
     def asks_for_reboot(self) -> bool:
-        """A repair asks for one reboot. The request stands while a person tests the card."""
+        """Whether the repair requests a reboot of its node, which it does only once.
+
+        The request stays open during a manual test of the card.
+        """
         if not (self.is_out and self.reboot.boot_id):
             return False
         if self.reason is Reason.NEEDS_REBOOT:
@@ -270,7 +281,7 @@ class Repair:
 
     @property
     def pod_name(self) -> str:
-        """Also the name of the claim of a test."""
+        """The name of the current phase's pod. A test's claim has the same name."""
         return self.test_name if self.phase is Phase.TESTING else self.reset_name
 
     @property
@@ -282,6 +293,7 @@ class Repair:
         return self.name_for("test")
 
     def name_for(self, kind: str) -> str:
+        """Returns a pod name that is unique to the current attempt and run."""
         name = f"{self.name}-{kind}-{self.attempt.number}"
         return f"{name}-{self.attempt.run}" if self.attempt.run else name
 
@@ -292,7 +304,10 @@ class Repair:
         return {"ownerReferences": [owner] if self.maintenance_uid else []}
 
     def enter(self, phase: Phase, now: datetime, message: str = "", **changes: Any) -> Self:
-        """Begin a phase, or the same one anew. That forgets the pod, and ends a pause."""
+        """Returns the repair at the start of a phase, with its pod forgotten and its pause ended.
+
+        The phase may be the current one, which then starts over.
+        """
         assert phase in (self.phase, *STATES[self.phase].exits), phase  # noqa: S101
         entered = replace(
             self.with_pause_ended(now),
@@ -311,7 +326,7 @@ class Repair:
         return replace(entered, **changes)
 
     def rerun(self, phase: Phase, now: datetime, message: str = "") -> Self:
-        """Like :meth:`enter`, and its pods get new names within the same attempt."""
+        """Enters a phase with new pod names, without using up an attempt."""
         return self.enter(phase, now, message).with_attempt(run=self.attempt.run + 1)
 
     def with_pause_ended(self, now: datetime) -> Self:
@@ -341,7 +356,7 @@ class Repair:
         return cls(device=DeviceId(**pool, device=data["device"]), holds=holds, **values)
 
 
-#: Their fields are stored beside those of the repair.
+#: The nested parts of a Repair. Their fields are stored at the top level of its entry.
 _GROUPS: Final[Mapping[str, Any]] = {
     "fault": Cause,
     "attempt": Attempt,
@@ -357,6 +372,7 @@ STORED_FIELDS: Final = tuple(item for items in _STORED_FIELDS.values() for item 
 
 
 def _values(part: Any, data: Mapping[str, Any]) -> dict[str, Any]:
+    """Parses the stored fields of the dataclass ``part`` into its keyword arguments."""
     return {
         item.name: item.metadata["parse"](data[item.metadata["key"]])
         for item in _STORED_FIELDS[part]
@@ -375,12 +391,18 @@ def _to_json(value: object) -> object:
 
 
 def maintenance_name(device: DeviceId, unique: Sequence[str], kind: str = "repair") -> str:
-    """Leaves room for the suffixes of pods, whose names become host names of 63 characters."""
+    """Returns a deterministic name for the DeviceMaintenance of a repair or a cordon.
+
+    It leaves room for the suffixes of pods, whose names become host names of at most 63 characters.
+    """
     words = re.sub("[^a-z0-9]+", "-", f"{device.pool[-24:]}-{device.device}".lower())
     digest = hashlib.sha256("\0".join([*device, *unique]).encode()).hexdigest()[:8]
     return f"{kind}-{words[:38].strip('-')}-{digest}"
 
 
 def repair_name(maintenance_name: str) -> str:
-    """Returns the repair of a maintenance. A restored one has no owner that could say it."""
+    """Returns the name of the repair that a maintenance belongs to.
+
+    The owner reference cannot be used, because a maintenance from a backup has none.
+    """
     return _SUPPLEMENT.sub("", maintenance_name)

@@ -25,7 +25,7 @@ class TaintPattern:
 
     @classmethod
     def read(cls, item: Mapping[str, Any], path: str) -> Self:
-        """Raises InvalidField."""
+        """Parses the entry at the field ``path``. Raises InvalidField."""
         item = POLICY["when"]["taints"].with_defaults(item)
         if ("key" in item) == ("keyPrefix" in item):
             raise InvalidField(path, "must have either key or keyPrefix")
@@ -40,6 +40,7 @@ class TaintPattern:
         )
 
     def has_key(self, key: str) -> bool:
+        """Returns whether a key matches. A prefix skips our maintenance and unregistered taints."""
         if not self.is_prefix:
             return key == self.key
         return key.startswith(self.key) and key not in (TAINT_KEY, UNREGISTERED_KEY)
@@ -65,12 +66,12 @@ class AlertPattern:
 
     @classmethod
     def read(cls, item: Mapping[str, Any], path: str) -> Self:
-        """Raises InvalidField."""
+        """Parses the entry at the field ``path``. Raises InvalidField."""
         for name in (name for name, value in item.get("matchLabels", {}).items() if not value):
             raise InvalidField(f"{path}.matchLabels.{name}", "is empty; give it a value")
         item = POLICY["when"]["alerts"].with_defaults(item)
-        naming = item["uuidLabel"], item["pciAddressLabel"], item["nodeLabel"]
-        return cls(item["name"], item.get("matchLabels", {}), _needs(item, path), *naming)
+        card_labels = item["uuidLabel"], item["pciAddressLabel"], item["nodeLabel"]
+        return cls(item["name"], item.get("matchLabels", {}), _needs(item, path), *card_labels)
 
     def matches(self, name: str, labels: Mapping[str, str]) -> bool:
         return name == self.name and all(labels.get(k) == v for k, v in self.labels.items())
@@ -85,7 +86,7 @@ def _needs(item: Mapping[str, Any], path: str) -> Remedy:
 
 
 def keys_with_star(taints: tuple[TaintPattern, ...]) -> Iterator[tuple[str, str]]:
-    """Yields field and warning for each item that can match no taint."""
+    """Yields the field path and a warning for each pattern that uses ``*`` as a wildcard."""
     for number, item in enumerate(taints):
         if "*" in item.key:
             field = f"spec.when.taints[{number}].{'keyPrefix' if item.is_prefix else 'key'}"
@@ -94,7 +95,7 @@ def keys_with_star(taints: tuple[TaintPattern, ...]) -> Iterator[tuple[str, str]
 
 
 def items_without_effects(taints: tuple[TaintPattern, ...]) -> Iterator[tuple[str, str]]:
-    """Yields field and warning for each item that takes a mere notice for a fault."""
+    """Yields the field path and a warning for each pattern that also matches harmless taints."""
     for number, item in enumerate(taints):
         if not item.effects:
             text = (

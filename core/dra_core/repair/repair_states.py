@@ -33,6 +33,8 @@ class PolicyPhase(enum.StrEnum):
 
 
 class Trigger(enum.Enum):
+    """What started a repair."""
+
     FAULT = "Fault"
     MANUAL = "Manual"
     #: Another card is in the slot of one that was out of service.
@@ -40,6 +42,8 @@ class Trigger(enum.Enum):
 
 
 class Mode(enum.Enum):
+    """Whether a repair resets its card, or only tests it."""
+
     RESET = "Reset"
     #: The card is reset only if it fails a test.
     TEST_FIRST = "TestFirst"
@@ -72,9 +76,9 @@ class Reason(enum.Enum):
     UNKNOWN = "Unknown"
 
 
-#: Such a card asks for no reboot, and no reboot returns it.
+#: The reasons for which a card must be replaced. It requests no reboot, and none returns it.
 PERMANENT: Final = frozenset({Reason.NEEDS_REPLACEMENT, Reason.RELAPSE, Reason.REPEATED_FAULTS})
-#: Such a card still needs its reset.
+#: The reasons of failed repairs whose card still needs its reset.
 NOT_RESET: Final = frozenset(
     {
         Reason.DRAIN_BLOCKED,
@@ -87,6 +91,8 @@ NOT_RESET: Final = frozenset(
 
 
 class State(NamedTuple):
+    """One row of the table of phases."""
+
     does: str
     #: The fields of the policy that limit its time.
     limits: tuple[str, ...]

@@ -1,7 +1,8 @@
-"""Decides what follows for a repair from a pod's end, a wait, a verdict or a reboot.
+"""The transitions of a repair: its next state after a drain, a pod, a wait or a reboot.
 
-Only the card's own result uses up an attempt (:func:`fail_attempt`) or ends the repair
-(:func:`give_up`). All else is trouble of the cluster, and leads to :func:`postpone`.
+Only a failure of the card itself uses up an attempt (:func:`fail_attempt`) or ends the repair
+(:func:`give_up`). Any other failure is an infrastructure error, which is retried
+(:func:`postpone`). A *verdict* is a reason to give a repair up, such as NeedsReplacement.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _BACKOFF_MAX: Final = 3600
 #: often, which with the backoff takes a quarter of an hour.
 RETESTS_AFTER_BOOT: Final = 4
 _ADVICE: Final = "; next: "
-#: With these, earlier releases have begun the advice in a stored message.
+#: The phrases with which earlier releases began the advice in a stored message.
 _EARLIER_ADVICE: Final = (
     "; to bring the card back, ",
     "; to test and return the card, ",
@@ -51,24 +52,27 @@ class Wait(NamedTuple):
     text: str
     #: Whether it waits for pods or for people, so that ``waitTimeout`` does not run.
     pauses_timeout: bool = False
-    #: Whether reaching the limit is the card's own result, and then, whether a reset can help.
+    #: Whether a timeout counts against the card, and if so, whether another reset can help.
     blames_card: bool = False
     reset_may_help: bool = False
-    #: The reason of the failure at that limit, if it is not that of the phase.
+    #: The reason to report after a timeout, if it is not the phase's default.
     reason: Reason | None = None
 
 
 class PodEnd(NamedTuple):
+    """The result of a reset, test or health-check pod."""
+
     time: datetime
     #: Empty if the pod has succeeded.
     failure: str = ""
-    #: Only if a container of the template has ended by itself.
+    #: The exit code is set only if a container of the template has exited by itself.
     exit_code: int = 0
     #: Whether a container has run, and then failed or overrun its time.
     blames_card: bool = False
 
 
 def after_wait(repair: Repair, spec: Spec, wait: Wait, now: datetime) -> Repair:
+    """Records why a repair waits. After ``waitTimeout``, it is postponed or fails."""
     if not STATES[repair.phase].limits:
         return repair
     if wait.pauses_timeout or repair.node_deleted:
@@ -86,6 +90,7 @@ def after_wait(repair: Repair, spec: Spec, wait: Wait, now: datetime) -> Repair:
 
 
 def after_drain(repair: Repair, spec: Spec, now: datetime, *, has_fault_taint: bool) -> Repair:
+    """Moves a repair whose card is drained to the first phase that it still needs."""
     if repair.give_up_message:
         return give_up(repair, repair.give_up_message, now)
     if repair.mode is Mode.TEST_FIRST and (has_fault_taint or not spec.test):
@@ -98,7 +103,8 @@ def after_drain(repair: Repair, spec: Spec, now: datetime, *, has_fault_taint: b
         return after_restart(repair, spec, now)
     if spec.repair:
         return repair.enter(Phase.REPAIRING, now)
-    # Nothing could show that such a fault has gone.
+    # Without a restart or a test, nothing could show that a sticky fault, or one from a pod's
+    # status, has gone.
     is_silent = repair.fault.from_pods or repair.fault.is_latched
     if is_silent and not (spec.restart_driver or spec.test):
         return give_up(repair, "the policy has no repair and no test", now, Reason.NO_REMEDY)
@@ -110,7 +116,7 @@ def _without_results(attempt: Attempt) -> Attempt:
 
 
 def stops_driver_next(repair: Repair, spec: Spec, *, has_fault_taint: bool) -> bool:
-    """Returns whether a pause or a restart lies between the drained card and its test."""
+    """Returns whether the repair must still pause or restart the driver before its test."""
     attempt = repair.attempt
     if not spec.replaces_driver_pod or attempt.new_fault_at:
         return False
@@ -120,6 +126,7 @@ def stops_driver_next(repair: Repair, spec: Spec, *, has_fault_taint: bool) -> b
 
 
 def after_pod(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair | Wait:
+    """Returns the next state of a repair whose pod has ended."""
     if repair.pod.rerun_reason:
         return _after_void_pod(repair, spec, now)
     if repair.pod.is_probe:
@@ -135,10 +142,11 @@ def after_pod(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair 
 
 
 def _after_void_pod(repair: Repair, spec: Spec, now: datetime) -> Repair:
+    """Repeats a pod whose result does not count, with a backoff after too many runs."""
     if repair.attempt.run >= _RUNS_MAX:
         return postpone(repair, repair.pod.rerun_reason, now)
-    again = repair.rerun(repair.phase, now, repair.pod.rerun_reason)
-    return again.with_pod(is_probe=repair.pod.is_probe and not spec.test)
+    repeated = repair.rerun(repair.phase, now, repair.pod.rerun_reason)
+    return repeated.with_pod(is_probe=repair.pod.is_probe and not spec.test)
 
 
 def _after_failure(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair:
@@ -151,13 +159,16 @@ def _after_failure(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Re
 
 
 def _is_test_after_boot(repair: Repair) -> bool:
-    """A new card also comes with a boot. A person who asks for a test gets one."""
+    """Returns whether the repair only tests a card whose node has just booted.
+
+    That includes a replacement card. It excludes a manually requested test, which runs only once.
+    """
     is_asked_for = repair.fault.trigger is Trigger.MANUAL and repair.attempt.number == 1
     return repair.mode is Mode.TEST_ONLY and not is_asked_for
 
 
 def with_reset_done(repair: Repair, ended_at: datetime) -> Repair:
-    """For a reset whose success is reported only after its repair was postponed."""
+    """Records a reset whose success was reported only after the repair was postponed."""
     repair = repair.with_attempt(repaired_at=ended_at).with_reboot(pod_boot_id="")
     return replace(repair, mode=Mode.RESET)
 
@@ -170,6 +181,7 @@ def _after_reset(repair: Repair, spec: Spec, ended_at: datetime, now: datetime) 
 
 
 def after_restart(repair: Repair, spec: Spec, now: datetime) -> Repair:
+    """Moves on to the test, or to Recovering without one. A new fault fails the attempt."""
     if repair.attempt.new_fault_at:
         return after_new_fault(repair, spec, repair.attempt.new_fault_at, now)
     phase = Phase.TESTING if spec.test else Phase.RECOVERING
@@ -192,6 +204,7 @@ def _after_probe(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repa
 
 
 def _after_test(repair: Repair, spec: Spec, now: datetime) -> Repair | Wait:
+    """Accepts a passed test, unless the pod's status reports the device as Unhealthy."""
     unhealthy = f"the status of pod {repair.pod_name} calls the device {repair.pod.unhealthy}"
     if not repair.pod.unhealthy:
         return repair.enter(Phase.RECOVERING, now).with_attempt(is_tested=True)
@@ -199,19 +212,22 @@ def _after_test(repair: Repair, spec: Spec, now: datetime) -> Repair | Wait:
         return fail_attempt(repair, spec, unhealthy, now)
     if now < times.add_seconds(repair.since, RETEST_PAUSE):
         return Wait(unhealthy, pauses_timeout=True)
-    again = repair.rerun(Phase.TESTING, now, unhealthy)
-    return again.with_attempt(retests=repair.attempt.retests + 1)
+    repeated = repair.rerun(Phase.TESTING, now, unhealthy)
+    return repeated.with_attempt(retests=repair.attempt.retests + 1)
 
 
 def fail_attempt(
     repair: Repair, spec: Spec, why: str, now: datetime, reason: Reason | None = None
 ) -> Repair:
-    """A test before the reset uses up no attempt. A test alone is not tried until it passes."""
+    """Starts the next attempt, or gives the repair up if none is left.
+
+    A test before the reset uses up no attempt. A test-only repair gets no second attempt.
+    """
     if repair.mode is Mode.TEST_ONLY:
         return give_up(repair, why, now, reason)
     if repair.mode is Mode.TEST_FIRST:
-        again = Attempt(repair.attempt.number, run=repair.attempt.run + 1)
-        return repair.enter(Phase.DRAINING, now, why, mode=Mode.RESET, attempt=again)
+        same_attempt = Attempt(repair.attempt.number, run=repair.attempt.run + 1)
+        return repair.enter(Phase.DRAINING, now, why, mode=Mode.RESET, attempt=same_attempt)
     if repair.attempt.number >= spec.attempts:
         return give_up(repair, f"{why} (attempt {repair.attempt.number})", now, reason)
     return _next_attempt(repair, why, now)
@@ -222,7 +238,10 @@ def _next_attempt(repair: Repair, why: str, now: datetime) -> Repair:
 
 
 def give_up(repair: Repair, why: str, now: datetime, reason: Reason | None = None) -> Repair:
-    """A verdict on the card comes before the reason of the step that has failed."""
+    """Marks the repair as Failed without a retry, and adds advice to its message.
+
+    An earlier verdict takes precedence over ``reason``.
+    """
     reason = repair.reason or reason or STATES[repair.phase].failure
     failed = repair.enter(Phase.FAILED, now, reason=reason, has_verdict=True)
     text = f"{why}{_ADVICE}{next_step(failed)}"
@@ -232,14 +251,17 @@ def give_up(repair: Repair, why: str, now: datetime, reason: Reason | None = Non
 
 
 def postpone(repair: Repair, why: str, now: datetime, reason: Reason | None = None) -> Repair:
-    """The repair is Failed until its retry, so an earlier release keeps the card out, too."""
-    if repair.reason:  # a verdict needs no further try
+    """Schedules a retry with exponential backoff, after an infrastructure error.
+
+    The repair is Failed until then, so that an earlier release also keeps the card out of service.
+    """
+    if repair.reason:  # a retry cannot change a verdict
         return give_up(repair, why, now)
     retry = repair.retry
     due_at = times.add_seconds(now, min(_BACKOFF * 2**retry.count, _BACKOFF_MAX))
     text = f"{why}; it is retried by itself from {times.text(due_at)}"
     failed = repair.enter(Phase.FAILED, now, text, reason=reason or STATES[repair.phase].failure)
-    # Under a new name, no late result of a reset that does not count is found.
+    # Change the pod name, so that a late result of the discarded reset is not picked up.
     if repair.pod.rerun_reason and repair.phase is Phase.REPAIRING:
         failed = failed.with_attempt(run=repair.attempt.run + 1)
     since = retry.trouble_since or now
@@ -247,14 +269,14 @@ def postpone(repair: Repair, why: str, now: datetime, reason: Reason | None = No
 
 
 def resume(repair: Repair, now: datetime) -> Repair:
-    """The attempt goes on with new pods. Its test is repeated, since time has passed."""
-    again = repair.rerun(Phase.DRAINING, now, f"retry {repair.retry.count} after trouble")
-    again = again.with_attempt(is_tested=False, is_healthy=False)
+    """Starts a retry: the same attempt with new pods. The test is repeated, as time has passed."""
+    resumed = repair.rerun(Phase.DRAINING, now, f"retry {repair.retry.count} after trouble")
+    resumed = resumed.with_attempt(is_tested=False, is_healthy=False)
     if not _is_test_after_boot(repair):
-        again = again.with_attempt(retests=0)
-    if again.restart.clients_ready_at:
-        again = again.with_restart(clients_ready_at=now)
-    return replace(again.with_reboot(pod_boot_id=""), reason=None)
+        resumed = resumed.with_attempt(retests=0)
+    if resumed.restart.clients_ready_at:
+        resumed = resumed.with_restart(clients_ready_at=now)
+    return replace(resumed.with_reboot(pod_boot_id=""), reason=None)
 
 
 def without_advice(message: str) -> str:
@@ -286,7 +308,7 @@ def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Re
 
 
 def beyond_reset(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Repair:
-    """The reset itself has shown that it cannot help."""
+    """Gives up a repair whose reset has shown that a reboot or a replacement is needed."""
     if remedy is Remedy.REBOOT:  # also if the card may not ask for one
         repair = repair.with_reboot(is_needed=True)
     repair = escalate(repair, remedy, evidence, now)
@@ -294,7 +316,10 @@ def beyond_reset(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -
 
 
 def after_crash(repair: Repair, boot_id: str, now: datetime) -> Repair:
-    """For a postponed repair: counts it if its last pod has ended with a boot of the node."""
+    """Counts a crash if the node of a postponed repair has rebooted during its last pod.
+
+    The repair is given up after CRASHES_MAX crashes.
+    """
     reboot = repair.reboot
     if not (boot_id and reboot.pod_boot_id) or boot_id == reboot.pod_boot_id:
         return repair
@@ -305,7 +330,7 @@ def after_crash(repair: Repair, boot_id: str, now: datetime) -> Repair:
 
 
 def after_boot(repair: Repair, spec: Spec, boot_id: str, now: datetime) -> Repair:
-    """``boot_id`` is that of the node now."""
+    """Updates a repair for the node's current ``boot_id``. A changed ID means a reboot."""
     if boot_id in ("", repair.reboot.boot_id):
         return repair
     if not repair.reboot.boot_id:
@@ -325,7 +350,10 @@ def after_boot(repair: Repair, spec: Spec, boot_id: str, now: datetime) -> Repai
 
 
 def _test_first(repair: Repair) -> Repair:
-    """The boot may have done what the reset was to do. A person gets the reset all the same."""
+    """Puts a test before a pending reset, because the reboot may have cured the card.
+
+    A manually requested repair still gets its reset.
+    """
     awaits_reset = repair.mode is Mode.RESET and not repair.attempt.repaired_at
     if awaits_reset and repair.fault.trigger is not Trigger.MANUAL:
         return replace(repair, mode=Mode.TEST_FIRST)
@@ -333,13 +361,14 @@ def _test_first(repair: Repair) -> Repair:
 
 
 def _failed_after_boot(repair: Repair, spec: Spec, now: datetime) -> Repair:
+    """Returns a Failed repair after a reboot. With ``retestAfterReboot``, it is tested again."""
     why = f"node {repair.node} has rebooted"
     cleared = replace(repair, reason=None, give_up_message="").with_retry(count=0)
     if spec.retest_after_reboot:
         # The repeats are for a node that starts slowly, not for a card that passes now and then.
         retests = RETESTS_AFTER_BOOT if _has_failed_its_test(repair) else 0
-        again = replace(_next_attempt(cleared, why, now), mode=Mode.TEST_ONLY)
-        return again.with_attempt(retests=retests)
+        retesting = replace(_next_attempt(cleared, why, now), mode=Mode.TEST_ONLY)
+        return retesting.with_attempt(retests=retests)
     has_asked = repair.reason is Reason.NEEDS_REBOOT
     return give_up(cleared, why, now, Reason.REBOOTED) if has_asked else repair
 

@@ -1,4 +1,4 @@
-"""Says what a Failed repair waits for. Conditions, metrics, messages and commands all ask here."""
+"""Says what a Failed repair waits for, for use in conditions, metrics, messages and commands."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from typing import Final
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import NOT_RESET, PERMANENT, Phase, Reason
 
-#: A node that goes down this often under the pods of a repair condemns its card.
+#: A repair is given up once the node has gone down this often while one of its pods ran.
 CRASHES_MAX: Final = 2
 
 
 class Awaited(enum.StrEnum):
+    """What a Failed repair waits for. VENDOR is a new card, and PERSON is manual intervention."""
+
     RETRY = "retry"
     REBOOT = "reboot"
     VENDOR = "vendor"
@@ -20,7 +22,7 @@ class Awaited(enum.StrEnum):
 
 
 def waits_for(repair: Repair) -> Awaited | None:
-    """Returns None unless the repair is Failed."""
+    """Returns what a Failed repair waits for, or None in any other phase."""
     if repair.phase is not Phase.FAILED:
         return None
     if repair.needs_person:
@@ -40,9 +42,10 @@ def is_finished(repair: Repair) -> bool:
 
 
 def is_broken(repair: Repair) -> bool:
-    """Returns whether the card itself has shown that it is broken.
+    """Returns whether there is evidence that the card itself is broken.
 
-    A failed reset is more often refused than futile, and a test can fail on every card.
+    A failed reset or test is not enough. A reset usually fails because it was refused, and a faulty
+    test fails on every card.
     """
     if repair.reason in PERMANENT:
         return True
@@ -72,6 +75,6 @@ def next_step(repair: Repair) -> str:
 
 
 def _start_command(repair: Repair) -> str:
-    """A name is safe in a shell, which a driver's UUID need not be."""
+    """Returns the command that repairs the card again, by UUID if that is safe in a shell."""
     is_plain = repair.uuid.replace("-", "").isalnum()
     return f"dra repair start {repair.uuid if is_plain else repair.device}"

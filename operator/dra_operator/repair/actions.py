@@ -1,4 +1,4 @@
-"""What a repair can do to the cluster. Decisions return these, and :func:`perform` sends them."""
+"""The API writes that a repair can make. Decisions return them, and :func:`perform` sends them."""
 
 from __future__ import annotations
 
@@ -45,6 +45,8 @@ class DeleteClaim:
 
 @dataclass(frozen=True, slots=True)
 class EvictClient:
+    """Evicts a DaemonSet pod that keeps the card open, such as the driver's."""
+
     pod: JSON
 
 
@@ -53,7 +55,7 @@ Action = CreateMaintenance | DeleteMaintenance | CreatePod | DeletePod | DeleteC
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What is to be done for one repair, and what holds once all of it has succeeded."""
+    """The API writes to make for one repair, and its state once they have all succeeded."""
 
     #: The repair as it is to be stored, why it waits, or None if it is over.
     result: Repair | Wait | None
@@ -61,7 +63,7 @@ class Step:
 
 
 def perform(client: RepairClient, action: Action) -> JSON | None:
-    """Returns the object that it has created. Raises ApiError and InvalidValue."""
+    """Send an action, and return the created object, if any. Raises ApiError and InvalidValue."""
     match action:
         case CreateMaintenance():
             return client.create_maintenance(action.body)
@@ -79,14 +81,17 @@ def perform(client: RepairClient, action: Action) -> JSON | None:
 
 
 def try_pod(client: RepairClient, body: JSON) -> None:
-    """Raises ApiError if the pod would be refused, and InvalidValue if it could cost others."""
+    """Check a pod by creating it as a dry run.
+
+    Raises ApiError if it is rejected, and InvalidValue if the kubelet could kill other pods for it.
+    """
     admitted = client.create_pod(body, dry_run=True)
-    if body["spec"].get("nodeName"):  # no scheduler looks for its room
+    if body["spec"].get("nodeName"):  # no scheduler checks that the pod fits
         pauses.check_harmless(admitted)
 
 
 def _create_pod(client: RepairClient, action: CreatePod) -> JSON:
-    try_pod(client, action.body)  # also since a refusal would leave a claim at each step
+    try_pod(client, action.body)  # first, so that a rejected pod leaves no claim behind
     if action.claim:
         client.create_claim(action.claim)
     return client.create_pod(action.body)

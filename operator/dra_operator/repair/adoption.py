@@ -1,4 +1,7 @@
-"""Takes on the repairs of an earlier release, an earlier policy of the same name, or a backup."""
+"""Adopts the repairs of an earlier release, an earlier policy of the same name, or a backup.
+
+A *record* is the DeviceRepair object of a repair.
+"""
 
 from __future__ import annotations
 
@@ -22,24 +25,25 @@ from dra_operator.repair.observed import Observed
 
 
 def repairs(observed: Observed) -> list[Repair]:
-    """Returns the repairs of the policy's status, and those that only their records know.
+    """Returns the repairs in the policy's status, plus those rebuilt from their records.
 
-    A record without its maintenance is not taken on, so it evicts nobody.
+    A record whose maintenance is missing is not adopted, so it causes no eviction.
     """
     policy = observed.policy
-    found = {repair.name: repair for repair in policy.repairs}
+    by_name = {repair.name: repair for repair in policy.repairs}
     for name, record in observed.records.items():
         maintenance = observed.maintenances.get(name)
-        if name in found or not maintenance or label_of(maintenance, POLICY_LABEL) != policy.name:
+        if name in by_name or not maintenance or label_of(maintenance, POLICY_LABEL) != policy.name:
             continue
         if progress := record.progress:
-            found[name] = replace(progress, waiting_since=None)
+            by_name[name] = replace(progress, waiting_since=None)
         elif not (record.is_request or record_status.is_settled(record)):
-            found[name] = _restored(record, maintenance, observed.now)
-    return [_completed(repair, observed) for repair in found.values()]
+            by_name[name] = _restored(record, maintenance, observed.now)
+    return [_completed(repair, observed) for repair in by_name.values()]
 
 
 def _completed(repair: Repair, observed: Observed) -> Repair:
+    """Fills in the fields that a restore, a rollback or an earlier release has left out."""
     maintenance = observed.maintenances.get(repair.name)
     if maintenance and repair.maintenance_uid:  # a restored one has another UID
         repair = replace(repair, maintenance_uid=maintenance["metadata"]["uid"])
@@ -53,7 +57,10 @@ def _completed(repair: Repair, observed: Observed) -> Repair:
 
 
 def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
-    """For an item of an earlier release. After a rollback, its record has what that dropped."""
+    """Converts a status entry that an earlier release has written.
+
+    After a rollback, the record still has the fields that the earlier release dropped.
+    """
     if record and (progress := record.progress):
         repair = replace(
             repair.with_fault(trigger=progress.fault.trigger),
@@ -63,10 +70,10 @@ def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
             successor=progress.successor,
             replaced_by=progress.replaced_by,
         )
-    if repair.is_open:  # it has stored the UUID of a replacement in place of the card's
+    if repair.is_open:  # that release overwrote the UUID with a replacement card's
         repair = replace(repair, uuid=repair.selectors[0].uuid or repair.uuid)
     if repair.phase in (Phase.DRAINING, Phase.REPAIRING, Phase.RESTARTING):
-        repair = repair.with_attempt(repaired_at=None)  # that of the last attempt
+        repair = repair.with_attempt(repaired_at=None)  # it was left from the previous attempt
     if repair.give_up_message:
         return replace(repair, reason=repair.reason or Reason.RELAPSE)
     if repair.phase is Phase.FAILED:
@@ -75,7 +82,7 @@ def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
 
 
 def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
-    """For a record without status. A Failed repair stays so; another one begins anew."""
+    """Rebuilds a repair from a record without status. Unless it was Failed, it starts over."""
     repair = replace(
         _of_spec(record, Phase.DRAINING, now),
         holds=tuple(map(Selector.read, maintenance["spec"]["devices"])),
@@ -98,7 +105,10 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
 
 
 def inherited(observed: Observed, repairs: Iterable[Repair]) -> list[str]:
-    """Returns the maintenances that an earlier policy left without a record, on living nodes."""
+    """Returns the maintenances that an earlier policy of this name left without a record.
+
+    Those of deleted nodes are left out.
+    """
     policy = observed.policy
     names = set(_without_repair(policy, observed.maintenances))
     for name, node in nodes_of_unpublished(policy, observed.maintenances, observed.fleet).items():
@@ -110,16 +120,19 @@ def inherited(observed: Observed, repairs: Iterable[Repair]) -> list[str]:
 def nodes_of_unpublished(
     policy: Policy, maintenances: Mapping[str, JSON], fleet: Fleet
 ) -> dict[str, str]:
-    """Returns the node of each such maintenance whose pool is gone."""
+    """Returns the node of each of the policy's orphaned maintenances whose pool is gone."""
     nodes = {}
     for name in _without_repair(policy, maintenances):
-        first = Selector.read(maintenances[name]["spec"]["devices"][0])
-        if not fleet.cards(pool_of(first)):
-            nodes[name] = first.node or first.pool.partition("/")[0]  # pools are named after nodes
+        selector = Selector.read(maintenances[name]["spec"]["devices"][0])
+        if not fleet.cards(pool_of(selector)):
+            nodes[name] = (
+                selector.node or selector.pool.partition("/")[0]
+            )  # pools are named after nodes
     return nodes
 
 
 def _without_repair(policy: Policy, maintenances: Mapping[str, JSON]) -> Iterator[str]:
+    """Yields the policy's orphaned maintenances: those whose repair is not in its status."""
     for name in maintenances.keys() - {repair.name for repair in policy.repairs}:
         data = maintenances[name]
         is_own = label_of(data, POLICY_LABEL) == policy.name
@@ -128,7 +141,7 @@ def _without_repair(policy: Policy, maintenances: Mapping[str, JSON]) -> Iterato
 
 
 def returns(records: Iterable[DeviceRepair], oldest: datetime) -> Iterator[Repair]:
-    """Yields the recent returns, by which a new policy knows a relapse."""
+    """Yields the repairs that returned after ``oldest``, so that a new policy detects relapses."""
     for record in records:
         if record.completed_at and record.completed_at > oldest:
             repair = _of_spec(record, Phase.RETURNED, record.completed_at)
@@ -138,6 +151,7 @@ def returns(records: Iterable[DeviceRepair], oldest: datetime) -> Iterator[Repai
 
 
 def _of_spec(record: DeviceRepair, phase: Phase, since: datetime) -> Repair:
+    """Builds a repair in the given phase from the spec of its record."""
     is_fault = record.trigger is Trigger.FAULT
     return Repair(
         name=record.name,
@@ -151,7 +165,7 @@ def _of_spec(record: DeviceRepair, phase: Phase, since: datetime) -> Repair:
             began_at=record.time if is_fault else None,
             from_pods=bool(record.spec.get("fault", {}).get("fromPods")),
             is_of_node=record.is_of_node,
-            is_latched=is_fault,  # not known any more, so silence is no recovery
+            is_latched=is_fault,  # unknown by now, so assume that the fault is sticky
         ),
         started_at=record.time,
         phase=phase,

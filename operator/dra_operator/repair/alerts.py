@@ -1,4 +1,7 @@
-"""Finds the cards that the alerts of a policy name."""
+"""Maps Prometheus alerts to the cards that their labels identify.
+
+A policy is *blind* for a card whose metrics are missing. The alert in ``when.blind`` reports that.
+"""
 
 from __future__ import annotations
 
@@ -32,19 +35,22 @@ class Alerts:
     symptoms: list[Symptom] = field(default_factory=list)
     #: The name of a firing or pending alert for each device of its card.
     active: dict[DeviceId, str] = field(default_factory=dict)
-    #: It says nothing of the card.
+    #: The name of the alert for missing metrics, which is no evidence against a card.
     blind_alert: str = ""
     #: The published cards without metrics.
     unmonitored: set[Card] = field(default_factory=set)
     #: Why alerts are not known.
     problems: list[str] = field(default_factory=list)
-    #: About alerts that name no single card, and cards that are not monitored.
+    #: Warnings about alerts that identify no single card, and about unmonitored cards.
     warnings: list[str] = field(default_factory=list)
     #: The firing alerts that name no published card.
     unplaced: list[Alert] = field(default_factory=list)
 
     def obstacle(self, devices: Collection[DeviceId], since: datetime) -> Wait | None:
-        """Returns None if Prometheus has found after ``since`` that no alert names the devices."""
+        """Returns why alerts keep the devices out of service, or None if they do not.
+
+        Only an evaluation at or after ``since`` can show that the devices have no alert.
+        """
         for device in sorted(self.active.keys() & devices):
             text = f"stays out while it has the alert {self.active[device]}"
             return Wait(text, blames_card=self.active[device] != self.blind_alert)
@@ -55,6 +61,7 @@ class Alerts:
 
 
 def read(answer: Answer, fleet: Fleet) -> Alerts:
+    """Translates an answer of Prometheus into the symptoms and warnings of one policy."""
     names = sorted(fleet.spec.alert_names)
     problems = filter(None, map(answer.problem, names))
     evaluated = min(answer.evaluated.get(name, answer.time) for name in names)
@@ -76,6 +83,7 @@ def read(answer: Answer, fleet: Fleet) -> Alerts:
 
 
 def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
+    """Adds what the ``when.blind`` alert reports about missing metrics."""
     pattern = replace(fleet.spec.alerts[0], name=fleet.spec.blind_alert, labels={})
     problems = list(alerts.problems)
     warnings = list(alerts.warnings)
@@ -113,18 +121,18 @@ def _placed(
         for alert, pattern in matching
         for label in (pattern.uuid_label, pattern.address_label)
     }
-    known = fleet.cards_named(names)
+    cards_by_name = fleet.cards_named(names)
     for alert, pattern in matching:
         uuid = alert.labels.get(pattern.uuid_label, "")
         address = alert.labels.get(pattern.address_label, "")
         node = alert.labels.get(pattern.node_label, "")
-        by_uuid = known.get(spelling(uuid), set())
-        by_address = known.get(spelling(address), set())
+        by_uuid = cards_by_name.get(spelling(uuid), set())
+        by_address = cards_by_name.get(spelling(address), set())
         yield alert, pattern, _choose(by_uuid, by_address, node, has_uuid=bool(uuid))
 
 
 def _gravest(alert: Alert, patterns: Sequence[AlertPattern]) -> list[AlertPattern]:
-    """An alert that needs more than a reset is not also a fault that a reset cures."""
+    """Returns the patterns that match an alert, without those for a reset if others need more."""
     matching = [item for item in patterns if item.matches(alert.name, alert.labels)]
     return [item for item in matching if item.needs is not Remedy.RESET] or matching
 
@@ -134,19 +142,21 @@ def _describe(alert: Alert) -> str:
 
 
 def _why(alert: Alert, pattern: AlertPattern, count: int) -> str:
+    """Explains why an alert's labels identify ``count`` cards instead of one."""
     names = pattern.uuid_label, pattern.address_label, pattern.node_label
     if alert.labels.keys().isdisjoint(names[:2]):
-        has = printable(listed(sorted(alert.labels), 12))
+        present_labels = printable(listed(sorted(alert.labels), 12))
         fix = "set uuidLabel or pciAddressLabel"
-        return f"it has no label {names[0]} or {names[1]}, only {has}; {fix}"
+        return f"it has no label {names[0]} or {names[1]}, only {present_labels}; {fix}"
     shown = ", ".join(f"{name}={shorten(alert.labels.get(name, ''))}" for name in names)
     return f"{shown} names {counted(count, 'card') if count else 'no published card'}"
 
 
 def _choose(by_uuid: set[Card], by_address: set[Card], node: str, *, has_uuid: bool) -> set[Card]:
-    """An alert with a UUID is not about another card in that slot.
+    """Returns the cards that an alert refers to: by UUID, or else by PCI address and node.
 
-    The node counts only where it is needed: an exporter may put the name of its pod there.
+    An alert with a UUID never refers to a card with another UUID in the same slot. The node label
+    is used only where it is needed, because an exporter may put the name of its pod there.
     """
     if by_uuid:
         return (by_uuid if len(by_uuid) == 1 else {c for c in by_uuid if c.node == node}) or by_uuid

@@ -1,4 +1,4 @@
-"""Finds the card of a repair as it is published now, and what keeps a pod from starting on it."""
+"""Finds a repair's card among the published devices, and checks if it is drained and healthy."""
 
 from __future__ import annotations
 
@@ -37,14 +37,15 @@ def holders(
     maintenances: Mapping[str, JSON],
     state: PoolState,
 ) -> set[str]:
-    """Returns the maintenances that have one of the devices, also those without a taint yet.
+    """Returns the maintenances that select one of the devices, even if they have no taint yet.
 
-    The cordons of policies do not count: they only keep pods away until a repair comes. Nor does a
-    rule without its maintenance, as from a backup: it would never let go.
+    The cordons of policies do not count, since they only keep pods away until a repair starts. Nor
+    does a DeviceTaintRule without its maintenance, as from a backup: the wait for it would never
+    end.
     """
     taints = (item.taint for device in devices for item in state.taints_of(device))
     pools = {"", *(device.pool for device in devices)}
-    found = {taint.value for taint in taints if taint.key == TAINT_KEY} | {
+    names = {taint.value for taint in taints if taint.key == TAINT_KEY} | {
         name
         for name, data in maintenances.items()
         if not data["spec"].get("dryRun")
@@ -54,13 +55,15 @@ def holders(
         and not (selector := Selector.read(item)).expression
         and not selector.among(cards).isdisjoint(devices)
     }
-    return {name for name in found if name in maintenances and not cordon_kind(maintenances[name])}
+    return {name for name in names if name in maintenances and not cordon_kind(maintenances[name])}
 
 
 @dataclass(frozen=True)
 class CardState:
+    """The current state of a repair's card, whose device names may have changed since the fault."""
+
     repair: Repair
-    #: Of the repair's pool.
+    #: The slices, taints and claims of the repair's pool.
     state: PoolState
     maintenances: Mapping[str, JSON]
     now: datetime
@@ -71,12 +74,12 @@ class CardState:
 
     @cached_property
     def published(self) -> frozenset[DeviceId]:
-        """All that the repair holds."""
+        """All published devices that the repair keeps out of service."""
         return self.repair.among(self.cards)
 
     @cached_property
     def own(self) -> frozenset[DeviceId]:
-        """The devices that stand for the failed one now: its card, or else its name."""
+        """The failed card's published devices, or the one device if only its name is known."""
         first = self.repair.selectors[0]
         if first.is_card:
             return first.among(self.cards)
@@ -106,12 +109,12 @@ class CardState:
         return frozenset().union(*(self.cards[d].uncertain for d in self.own)) - self.published
 
     def as_published(self) -> Repair:
-        """Returns the repair with the present names."""
-        own = self.own
-        names = self.published if own else self.devices
+        """Returns the repair with the device names under which its card is published now."""
+        card_devices = self.own
+        names = self.published if card_devices else self.devices
         repair = replace(self.repair, devices=tuple(sorted(device.device for device in names)))
-        if own:
-            device = repair.device if repair.device in own else min(own)
+        if card_devices:
+            device = repair.device if repair.device in card_devices else min(card_devices)
             card = self.cards[device]
             uuid = repair.uuid or card.uuid
             repair = replace(repair, device=device, uuid=uuid, node=repair.node or card.node)
@@ -123,35 +126,41 @@ class CardState:
         return {name: data for name, data in self.maintenances.items() if self.repair.owns(name)}
 
     def is_hidden_by_pause(self) -> bool:
-        """The kubelet deletes the slices of a stopped driver. The last published names count then.
+        """Returns whether the pool's slices are missing while the repair pauses the driver.
 
-        No other name can have come to be of the card, since no driver could publish it.
+        The kubelet deletes the slices of a stopped driver. The last published names are still valid
+        then, because no driver could have published new ones.
         """
         return self.repair.pause is not None and not self.state.pool.is_complete
 
     def is_driver_withholding(self) -> bool:
-        """Such a driver publishes only the devices in use, so a missing card may be sound."""
+        """Returns whether the driver publishes only devices in use, and so hides healthy ones."""
         taints = (item.taint for items in self.state.pool.taints.values() for item in items)
         return any(taint.key == UNREGISTERED_KEY for taint in taints)
 
     def obstacle(self) -> Wait | None:
-        """Returns None if a pod of the repair may start."""
+        """Returns why no pod of the repair may start, or None if one may."""
         return self.other_holder() or self.undrained()
 
     def as_drained(self) -> Drained:
-        """Returns what the lack of an obstacle rests on."""
+        """Returns the devices and taints that the API server must confirm before a pod starts."""
         rules = (rule for rule in self.state.rules if self._is_own(rule.spec.taint))
         return Drained(self.devices, taints_of(rules))
 
     def other_holder(self) -> Wait | None:
-        """Of two repairs that have come to hold one card, the older one goes first."""
+        """Returns a Wait if somebody else's maintenance selects the card.
+
+        If two repairs select the same card, the older one goes first.
+        """
         repair = self.repair
         cards = dict(self.cards)
         devices = self.devices or frozenset({repair.device._replace(device="")})
         if not self.own:  # the selectors of others are compared with what the card last was
-            unseen = devices.difference(cards)
-            last = Card(unseen, repair.node, (repair.uuid,), (repair.selectors[0].address,))
-            cards |= dict.fromkeys(unseen, last)
+            unpublished = devices.difference(cards)
+            last_known_card = Card(
+                unpublished, repair.node, (repair.uuid,), (repair.selectors[0].address,)
+            )
+            cards |= dict.fromkeys(unpublished, last_known_card)
         for name in sorted(holders(devices, cards, self.maintenances, self.state)):
             if not (repair.owns(name) or self._is_younger_repair(repair_name(name))):
                 return Wait(
@@ -160,14 +169,14 @@ class CardState:
         return None
 
     def _is_younger_repair(self, name: str) -> bool:
-        own = self.maintenances.get(self.repair.name)
-        other = self.maintenances.get(name)
-        if not (own and other and label_of(other, POLICY_LABEL)):
+        ours = self.maintenances.get(self.repair.name)
+        theirs = self.maintenances.get(name)
+        if not (ours and theirs and label_of(theirs, POLICY_LABEL)):
             return False
-        return (created_at(other), name) > (created_at(own), self.repair.name)
+        return (created_at(theirs), name) > (created_at(ours), self.repair.name)
 
     def undrained(self) -> Wait | None:
-        """Returns None if all devices are tainted, and no pod can be using them."""
+        """Returns why the drain is unfinished, or None if all devices are tainted and unused."""
         for name, data in self.own_maintenances().items():
             status = data.get("status") or {}
             if is_deleting(data):
@@ -182,17 +191,21 @@ class CardState:
         return self.untainted() or self.in_use()
 
     def untainted(self) -> Wait | None:
-        """Returns None if the scheduler knows the repair's taint on each published device."""
-        seen = times.add_seconds(self.now, -SCHEDULER_DELAY)
+        """Returns a Wait until the scheduler has had time to see our taint on each device."""
+        seen_by_scheduler = times.add_seconds(self.now, -SCHEDULER_DELAY)
         for device in sorted(self.published):
             if not any(
-                self._is_own(t.taint) and t.since <= seen for t in self.state.taints_of(device)
+                self._is_own(t.taint) and t.since <= seen_by_scheduler
+                for t in self.state.taints_of(device)
             ):
                 return Wait(f"{device.device} is being tainted")
         return None
 
     def in_use(self, but: str = "") -> Wait | None:
-        """What cannot be judged counts as in use. ``but`` is a claim, as ``namespace/name``."""
+        """Returns a Wait if a claim uses the devices, or if that cannot be ruled out.
+
+        ``but`` is a claim to ignore, as ``namespace/name``.
+        """
         for claim, _ in self.state.uses(self.devices):
             if str(claim) != but:
                 may_leave = self._may_leave()
@@ -212,6 +225,7 @@ class CardState:
         return any(self._may_leave_together(group) for group in groups)
 
     def _may_leave_together(self, group: Group) -> bool:
+        """Returns whether the drain can still be expected to remove this group of pods."""
         if not group.running:
             return not set(group.pods) <= self.state.overdue_pods
         drain = Maintenance.read(self.maintenances[self.repair.name])
@@ -225,7 +239,10 @@ class CardState:
         return not maintenance.obstacle(group, drain, self.devices, rules)
 
     def has_key_of(self, spec: Spec) -> bool:
-        """NVIDIA's driver overwrites a fault with a later, harmless one under the same key."""
+        """Returns whether the card has a taint with one of the policy's keys, even a harmless one.
+
+        NVIDIA's driver overwrites a fault with a later, harmless one under the same key.
+        """
         taints = (item.taint for device in self.published for item in self.state.taints_of(device))
         return any(spec.has_key(taint.key) for taint in taints)
 
@@ -234,7 +251,7 @@ class CardState:
         return any(self._is_own(rule.spec.taint) for rule in self.state.rules)
 
     def broken(self, spec: Spec) -> Wait | None:
-        """Returns None if the card is published, and no source calls it broken."""
+        """Returns a Wait if the card is unpublished, has a fault taint, or is Unhealthy."""
         if not (self.own and self.state.pool.is_complete):
             text = "stays out until the driver publishes the device"
             return Wait(text, blames_card=True, reset_may_help=True)
@@ -250,6 +267,7 @@ class CardState:
         return [item for item in self._faults(spec) if item.source.kind == "ResourceSlice"]
 
     def _faults(self, spec: Spec) -> Iterator[EffectiveTaint]:
+        """Yields the taints that keep the card from returning to service."""
         for item in (t for device in sorted(self.published) for t in self.state.taints_of(device)):
             taint, effect = item.taint, item.taint.known_effect
             evicts = effect is Effect.NO_EXECUTE and item.source.kind == "ResourceSlice"
@@ -266,7 +284,7 @@ class CardState:
 
 
 def _is_drained(status: JSON) -> bool:
-    """If none of a maintenance's names has ever been published, there is nothing to taint."""
+    """Returns whether a maintenance is Done, or has no published device to taint."""
     phase = maintenance.Phase(status["phase"])
     if phase is maintenance.Phase.PENDING:
         return status.get("devices") == 0

@@ -23,7 +23,10 @@ from dra_service.kube.snapshots import CORE, RESOURCES, list_objects
 
 
 class RepairClient:
-    """Templates, pods and claims are those of ``namespace``, whatever a policy says."""
+    """Sends the API requests of repairs.
+
+    Templates, repair pods and their claims are always in ``namespace``, whatever a policy says.
+    """
 
     def __init__(self, api: ApiClient, path: PathResolver, namespace: str) -> None:
         self._api = api
@@ -36,18 +39,21 @@ class RepairClient:
         return self._api.request("GET", f"{PATH}/{name}")
 
     def write_status(self, policy: Policy, status: JSON) -> JSON | None:
-        """Returns what was stored. Raises ApiConflict if the policy has changed since its read."""
+        """Write a policy's status, and return it as stored.
+
+        Raises ApiConflict if the policy has changed since it was read.
+        """
         body = {"metadata": {"resourceVersion": policy.resource_version}, "status": status}
         path = f"{PATH}/{policy.name}/status"
         return self._api.request("PATCH", path, None, body, content=MERGE).get("status")
 
     def slices(self, driver: str, node: str) -> Iterator[JSON]:
-        """``node`` "" selects the slices that belong to no node."""
+        """Lists a driver's slices on a node. If ``node`` is "", lists those without a node."""
         query = {"fieldSelector": f"spec.driver={driver},spec.nodeName={node}"}
         return list_objects(self._api, collection(self._path, SLICES), "ResourceSlice", query)
 
     def maintenances(self) -> dict[str, JSON]:
-        """All of them: one that has lost its label still holds its devices."""
+        """Returns all maintenances, since one without our label still taints its devices."""
         return self._by_name(maintenance.PATH, "DeviceMaintenance", {})
 
     def policies(self) -> Iterator[JSON]:
@@ -66,16 +72,16 @@ class RepairClient:
         return list_objects(self._api, f"{CORE}/pods", "Pod", query)
 
     def evict_pod(self, pod: JSON) -> None:
-        """Of any namespace. A pod that has taken its name is left alone."""
+        """Evict a pod in any namespace. A newer pod with the same name is left alone."""
         with contextlib.suppress(ApiNotFound, ApiConflict):
             PodClient(self._api).evict(reduced.pod(pod))
 
     def _by_name(self, path: str, kind: str, query: dict[str, str]) -> dict[str, JSON]:
-        found = list_objects(self._api, path, kind, query)
-        return {item["metadata"]["name"]: item for item in found}
+        objects = list_objects(self._api, path, kind, query)
+        return {item["metadata"]["name"]: item for item in objects}
 
     def pod(self, namespace: str, name: str) -> JSON | None:
-        """Of any namespace. The operator may list pods, but not get them."""
+        """Returns a pod in any namespace. It uses a list, since the operator may not get pods."""
         query = {"fieldSelector": f"metadata.name={name}"}
         return self._by_name(f"{CORE}/namespaces/{namespace}/pods", "Pod", query).get(name)
 
@@ -89,7 +95,10 @@ class RepairClient:
         return list_objects(self._api, f"{CORE}/nodes", "Node", SMALL_PAGES)
 
     def set_node_condition(self, name: str, version: str, condition: JSON) -> None:
-        """Raises ApiConflict if the node has changed since it was read, as by a reboot."""
+        """Patch one condition of a Node.
+
+        Raises ApiConflict if the node has changed since it was read, as by a reboot.
+        """
         body = {"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}}
         path = f"{CORE}/nodes/{name}/status"
         self._api.request("PATCH", path, None, body, content=STRATEGIC)
@@ -126,7 +135,7 @@ class RepairClient:
         return self._api.request("POST", maintenance.PATH, None, body)
 
     def delete_maintenance(self, name: str, version: str = "") -> None:
-        """With a ``version``, raises ApiConflict if the maintenance has changed since."""
+        """Delete a maintenance. With a ``version``, raises ApiConflict if it has changed since."""
         options = {"preconditions": {"resourceVersion": version}} if version else None
         self._delete(f"{maintenance.PATH}/{name}", options)
 
@@ -142,14 +151,14 @@ class RepairClient:
 
     def device_class(self, name: str) -> DeviceClass | None:
         try:
-            found = self._api.request("GET", f"{RESOURCES}/deviceclasses/{quote(name, safe='')}")
+            data = self._api.request("GET", f"{RESOURCES}/deviceclasses/{quote(name, safe='')}")
         except ApiNotFound:
             return None
-        return cast("DeviceClass", wire.read(found))
+        return cast("DeviceClass", wire.read(data))
 
     def device_classes(self) -> list[DeviceClass]:
-        found = list_objects(self._api, f"{RESOURCES}/deviceclasses", "DeviceClass")
-        return [cast("DeviceClass", wire.read(item)) for item in found]
+        objects = list_objects(self._api, f"{RESOURCES}/deviceclasses", "DeviceClass")
+        return [cast("DeviceClass", wire.read(item)) for item in objects]
 
     def create_pod(self, body: JSON, *, dry_run: bool = False) -> JSON:
         return self._api.request("POST", self._pods, {"dryRun": "All"} if dry_run else None, body)

@@ -1,4 +1,7 @@
-"""Queues the DeviceRepairPolicies that a change concerns, and runs them and their chores."""
+"""Queues the DeviceRepairPolicies that a change affects, and reconciles them.
+
+The same queue runs the *chores*: periodic tasks that belong to no single policy.
+"""
 
 from __future__ import annotations
 
@@ -26,16 +29,19 @@ _REQUESTS: Final = "/requests"
 _REBOOTS: Final = "/reboots"
 _SWEEP: Final = "/sweep"
 _PRUNE: Final = "/prune"
-#: Seconds between looks for requests and reboots. A watch would load the whole history.
+#: Seconds between polls for manual requests and reboots. A watch would load the whole history.
 _POLL_SECONDS: Final = 3.0
-#: Seconds between looks at the repairs that no policy carries on.
+#: Seconds between checks of the DeviceRepairs whose policy is missing or refused.
 _SWEEP_SECONDS: Final = 15.0
 #: Seconds for which faults are still latched for a deleted policy, in case it is recreated.
 _RECREATION: Final = 600.0
 
 
 class RepairController:
-    """Keys are the names of policies. Several threads may call :meth:`run_due`."""
+    """Keeps a PolicyRunner for each policy while this instance is the leader.
+
+    The queue's keys are the names of policies and chores. Several threads may call :meth:`run_due`.
+    """
 
     def __init__(self, dependencies: Dependencies, queue: WorkQueue) -> None:
         self._dependencies = dependencies
@@ -78,17 +84,19 @@ class RepairController:
         self.queue_all()  # policies share nodes and taints
 
     def _slice_changed(self, change: Change) -> None:
+        """Pass new taints to the runners. A standby keeps them in case it becomes the leader."""
         now = self._clock.now()
-        unclaimed = self._seen_as_standby
-        while unclaimed and not unclaimed[0].is_recent(now):
-            unclaimed.popleft()
+        backlog = self._seen_as_standby
+        while backlog and not backlog[0].is_recent(now):
+            backlog.popleft()
         for sighting in sightings_in(change, self._store.cluster, now):
             if not self._is_leading and sighting.is_recent(now):
-                unclaimed.append(sighting._replace(as_standby=True))
+                backlog.append(sighting._replace(as_standby=True))
             for runner in self._runners.values():
                 runner.sightings.append(sighting)
 
     def _workload_changed(self, change: Change) -> None:
+        """Queue all policies if an affected pod reports, or has reported, an Unhealthy device."""
         pods = [change.before, *map(self._store.cluster.pods.get, change.pods)]
         if change.pods and any(isinstance(pod, Pod) and pod.unhealthy for pod in pods):
             self.queue_all()
@@ -131,6 +139,7 @@ class RepairController:
         return self._runners[name]
 
     def _reconcile(self, key: str) -> float | None:
+        """Run a chore or one step of a policy. Returns the seconds until its next run, if any."""
         if not self._dependencies.may_write():
             return 0.0
         if key in self._chores:
@@ -152,12 +161,13 @@ class RepairController:
         gauges.export_open_repairs(self._dependencies.metrics, plans)
 
     def _retire(self, name: str) -> float | None:
+        """Remove a deleted policy's metrics, and after a grace period its runner."""
         gauges.remove(self._dependencies.metrics, name)
         self._export_open_repairs()
         now = self._clock.monotonic()
-        left = self._deleted_at.setdefault(name, now) + _RECREATION - now
-        if left > 0:
-            return left
+        seconds_left = self._deleted_at.setdefault(name, now) + _RECREATION - now
+        if seconds_left > 0:
+            return seconds_left
         del self._deleted_at[name]
         self._runners.pop(name, None)
         return None
@@ -165,6 +175,7 @@ class RepairController:
     # -- chores
 
     def _notice_requests(self) -> float:
+        """Queue all policies if there is a new DeviceRepair."""
         if list(self._dependencies.client.device_repairs(device_repair.UNSEEN)):
             self._queue.add(NAME, [_SWEEP])
             self.queue_all()
@@ -176,6 +187,7 @@ class RepairController:
         return _POLL_SECONDS
 
     def _sweep(self) -> float:
+        """Queue each open DeviceRepair's policy, or report that it is missing or refused."""
         records = self._history.unclosed()
         with self._store.lock:
             runners = {n: r for n, r in self._runners.items() if self._store.policies.get(n)}

@@ -1,4 +1,7 @@
-"""Decides which latches end, which cordons come and go, and which of them wait for a person."""
+"""Decides which sticky faults end, and which cordons are created, deleted or reported.
+
+:mod:`dra_core.repair.latches` explains latches and the two kinds of cordon.
+"""
 
 from __future__ import annotations
 
@@ -20,31 +23,35 @@ from dra_operator.repair.status import Plan
 
 
 def released(observed: Observed, ended: Iterable[Repair]) -> set[str]:
-    """Names the latches and cordons that these repairs, or a person, have dealt with."""
+    """Returns the names of the latches and cordons that are repaired, dismissed or expired."""
     fleet = observed.fleet
-    known = observed.latches
-    names = {latch.name for latch in (*known.dismissed, *known.expired)}
+    remembered = observed.latches
+    names = {latch.name for latch in (*remembered.dismissed, *remembered.expired)}
     for repair in ended:
-        for latch in known.items:
+        for latch in remembered.items:
             if _is_over(repair, fleet, [latch.card], latch.latest):
                 names.add(latch.name)
-        for cordon in known.wiped:
+        for cordon in remembered.wiped:
             # A driver overwrites a fault with a later event under the same key.
             taints = [taint for taint in cordon.taints if observed.spec.has_key(taint.key)]
-            moments = [taint.time_added or times.FIRST for taint in taints]
-            if moments and _is_over(repair, fleet, cordon.card, max(moments)):
+            taint_times = [taint.time_added or times.FIRST for taint in taints]
+            if taint_times and _is_over(repair, fleet, cordon.card, max(taint_times)):
                 names.add(cordon.name)
     return names
 
 
 def _is_over(repair: Repair, fleet: Fleet, card: Sequence[Selector], latest: datetime) -> bool:
-    """A fault that began while the card was being returned is a new one."""
+    """Returns whether an ended repair has dealt with a card's fault that began at ``latest``.
+
+    A fault that began while the card was being returned is a new one.
+    """
     if repair.phase is Phase.RETURNED and latest > (repair.attempt.repaired_at or times.LAST):
         return False
     return card[0] in repair.selectors or bool(fleet.among(card) & fleet.among(repair.selectors))
 
 
 def without_repair(observed: Observed, plan: Plan) -> Iterator[Latch]:
+    """Yields the latches whose card has no open repair."""
     fleet = observed.fleet
     selectors = {item for repair in plan.repairs if repair.is_open for item in repair.selectors}
     held = fleet.among(selectors)
@@ -54,7 +61,7 @@ def without_repair(observed: Observed, plan: Plan) -> Iterator[Latch]:
 
 
 def to_cordon(observed: Observed, plan: Plan) -> tuple[Latch, ...]:
-    """A latch is stored before it gets its cordon."""
+    """Returns the latches that need a cordon now. A latch must be in the stored status first."""
     if plan.dry_run or plan.mass_fault.holds:
         return ()
     stored = {latch.name for latch in observed.policy.latched}
@@ -63,9 +70,10 @@ def to_cordon(observed: Observed, plan: Plan) -> tuple[Latch, ...]:
 
 
 def _lost_while_out(plan: Plan) -> Iterator[Latch]:
-    """Yields the latches of lost cards whose DeviceRepair has another reason.
+    """Yields the latches that need a reboot while their card is in repair for another reason.
 
-    After a restore without status, only a cordon can tell that the node's driver must stay.
+    After a restore without status, only their cordon shows that the node's driver must not be
+    stopped.
     """
     boots = {
         (repair.selectors[0], repair.reboot.boot_id)
@@ -78,7 +86,7 @@ def _lost_while_out(plan: Plan) -> Iterator[Latch]:
 
 
 def without_source(observed: Observed, plan: Plan) -> Iterator[str]:
-    """Yields the faults that wait for a repair although nothing reports them any more."""
+    """Yields a status message for each waiting fault that its source no longer reports."""
     reported = {item.device for item in observed.symptoms if not item.is_latched}
     for latch in without_repair(observed, plan):
         devices = observed.fleet.among([latch.card])
@@ -90,29 +98,29 @@ def without_source(observed: Observed, plan: Plan) -> Iterator[str]:
 
 
 def details(observed: Observed, plan: Plan) -> Iterator[str]:
-    """Yields what waits for a person."""
+    """Yields status messages about latches and cordons that need an admin's attention."""
     policy = observed.policy
     fleet = observed.fleet
-    known = observed.latches
+    remembered = observed.latches
     if plan.latched and not latches.is_dismissal(policy.dismissed, observed.now):
         first = plan.latched[0]
         yield (
             f"{latches.DISMISSED}={shorten(policy.dismissed)} dismisses nothing; use a name "
             f"such as {first.name}, or a past time such as {times.text(first.since)}"
         )
-    if known.unrecorded:
-        more = counted(known.unrecorded, "further fault")
-        yield f"{more} cannot be latched, since the limit is {len(known.items)}"
-    in_line = {fault.target.selectors for fault in observed.faults}
+    if remembered.unrecorded:
+        more = counted(remembered.unrecorded, "further fault")
+        yield f"{more} cannot be latched, since the limit is {len(remembered.items)}"
+    awaiting_repair = {fault.target.selectors for fault in observed.faults}
     for latch in without_repair(observed, plan):
-        if latch.holds not in in_line and not fleet.selected(fleet.among([latch.card])):
+        if latch.holds not in awaiting_repair and not fleet.selected(fleet.among([latch.card])):
             yield (
                 f"{latch.device}: has a fault, but is not published or not selected; "
                 f"{_how_to_dismiss(latch, policy)}"
             )
-    cared_for = {*plan.cordons_to_delete, *(latch.name for latch in plan.latched)}
-    cared_for |= {cordon.name for cordon in known.wiped if any(cordon.symptoms(observed.spec))}
-    for name in sorted(observed.maintenances.keys() - cared_for):
+    handled = {*plan.cordons_to_delete, *(latch.name for latch in plan.latched)}
+    handled |= {cordon.name for cordon in remembered.wiped if any(cordon.symptoms(observed.spec))}
+    for name in sorted(observed.maintenances.keys() - handled):
         data = observed.maintenances[name]
         if latches.cordon_kind(data) and label_of(data, POLICY_LABEL) == policy.name:
             yield (

@@ -1,4 +1,4 @@
-"""What repairs need of the operator."""
+"""The settings and shared services that the operator passes to the repair controller."""
 
 from __future__ import annotations
 
@@ -29,12 +29,18 @@ class RepairSettings:
     history_limit: int = config.HISTORY_LIMIT
 
     def clients_of(self, driver: str) -> list[str]:
-        """Returns DaemonSets as ``namespace/name``, the driver's last."""
-        own = self.daemon_sets.get(driver)
-        others = [item for item in self.client_daemon_sets.get(driver, ()) if item != own]
-        return ["/".join(item) for item in (*others, own) if item]
+        """Returns the DaemonSets that keep a driver's cards open, as ``namespace/name``.
+
+        The driver's own DaemonSet comes last.
+        """
+        driver_daemon_set = self.daemon_sets.get(driver)
+        others = [
+            item for item in self.client_daemon_sets.get(driver, ()) if item != driver_daemon_set
+        ]
+        return ["/".join(item) for item in (*others, driver_daemon_set) if item]
 
     def why_not_restartable(self, drivers: Iterable[str]) -> str:
+        """Returns an error message if a driver's DaemonSet is not configured, or else ""."""
         unknown = set(drivers) - {"", *self.daemon_sets}
         if not unknown:
             return ""
@@ -59,5 +65,6 @@ class Dependencies:
     may_write: Callable[[], bool]
     #: Returns the last answer about these alerts. None if the operator knows no Prometheus.
     prometheus: Callable[[Collection[str]], Answer] | None = None
-    #: Policies share nodes and cards. One holds this from its fresh reads until its last write.
+    #: Policies share nodes and cards, so each holds this lock from its uncached reads until its
+    #: last write.
     write_lock: AbstractContextManager[object] = field(default_factory=threading.Lock)

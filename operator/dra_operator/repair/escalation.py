@@ -1,4 +1,7 @@
-"""Calls a person for a Failed repair whose retry or reboot does not come, or whose card brakes."""
+"""Decides which Failed repairs require manual intervention.
+
+That is the case if a retry or reboot will not come, or if a broken card blocks other repairs.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,9 @@ from dra_operator.repair.status import Plan
 
 
 def with_calls(observed: Observed, plan: Plan) -> Plan:
-    """Returns the plan with ``needs_person`` of each repair as it is now."""
+    """Returns the plan with an up-to-date ``needs_person`` in each repair."""
     repairs = []
-    for_vendor = 0
+    awaiting_replacement = 0
     for stored in plan.repairs:
         if not stored.is_out or stored.name not in observed.maintenances:  # it is ending
             repairs.append(stored)
@@ -28,8 +31,8 @@ def with_calls(observed: Observed, plan: Plan) -> Plan:
         awaited = waits_for(repair)
         why = ""
         if awaited is Awaited.VENDOR:
-            for_vendor += 1
-            if for_vendor > plan.brake.failed_limit:
+            awaiting_replacement += 1
+            if awaiting_replacement > plan.brake.failed_limit:
                 why = "maxFailed does not cover the card, so it holds up other repairs"
         elif awaited is Awaited.REBOOT:
             why = _why_no_reboot(observed, plan, repair)
@@ -40,12 +43,14 @@ def with_calls(observed: Observed, plan: Plan) -> Plan:
 
 
 def _why_no_retry(observed: Observed, repair: Repair) -> str:
+    """Returns why the repair's retry cannot start without help, or ""."""
     if not retries.must_stop_driver(observed, repair):
         return ""
     return lost_cards.why_card_may_be_lost(observed, repair)
 
 
 def _why_no_reboot(observed: Observed, plan: Plan, repair: Repair) -> str:
+    """Returns why the reboot that the repair waits for will not come without help, or ""."""
     if repair.waiting_since:  # the node has rebooted, and has waitTimeout to publish its cards
         return ""
     if observed.settings.max_rebooting_nodes is None:
@@ -61,6 +66,7 @@ def _why_no_reboot(observed: Observed, plan: Plan, repair: Repair) -> str:
 
 
 def _why_node_waits(observed: Observed, plan: Plan, repair: Repair) -> str:
+    """Returns why a permitted reboot is blocked, not requested or overdue, or ""."""
     repairs = (*plan.repairs, *observed.other_repairs)
     on_node = [item for item in repairs if item.is_out and item.node == repair.node]
     draining = [item for item in on_node if item.phase is Phase.DRAINING]

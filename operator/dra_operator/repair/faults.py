@@ -1,4 +1,7 @@
-"""Gathers what the sources say into one fault for each group of devices."""
+"""Combines symptoms into one fault for each group of devices that are drained together.
+
+A *symptom* is one report: a taint, an alert, a pod's status, or a remembered fault (a *latch*).
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,7 @@ class Target:
     selectors: tuple[Selector, ...]
     uuid: str
     node: str
-    #: False if the card is taken out even if its pods could not run.
+    #: False if the card is drained even when its reset or test pod could not run.
     runs_pods: bool = True
 
     @classmethod
@@ -77,7 +80,7 @@ class Target:
         )
 
     def is_card_of(self, repair: Repair, fleet: Fleet) -> bool:
-        """A card in the slot or with the name of a repaired one has a history of its own."""
+        """Returns whether a repair concerns this card, and not an earlier one in its slot."""
         if repair.device.pool_id != self.device.pool_id:
             return False
         if repair.uuid and self.uuid and repair.holds:
@@ -87,10 +90,10 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """All that is said of the devices that are drained together."""
+    """All symptoms of one group of devices that are drained together."""
 
     target: Target
-    #: The one that describes the fault.
+    #: The symptom that describes the fault in messages.
     first: Symptom
     symptoms: tuple[Symptom, ...]
     #: The cards of the group that have a fault, each with its beginning.
@@ -104,16 +107,17 @@ class Fault:
 
     @property
     def has_lasted(self) -> bool:
+        """Whether the fault has lasted for ``when.for``."""
         return self.due_in <= 0
 
     @property
     def is_latched(self) -> bool:
-        """Whether it is on record, and so cannot go by itself."""
+        """Whether the fault is sticky, and so cannot clear by itself."""
         return any(item.is_latched for item in self.symptoms)
 
     @property
     def is_of_node(self) -> bool:
-        """Whether nothing speaks against the card itself."""
+        """Whether all symptoms are attributed to the node, and none to the card."""
         return all(item.is_of_node for item in self.symptoms)
 
     @property
@@ -121,7 +125,7 @@ class Fault:
         return any(item.is_of_node or item.needs is Remedy.REBOOT for item in self.symptoms)
 
     def is_before_boot(self, boot_id: str) -> bool:
-        """Returns whether all that is on record is from before this boot of the node."""
+        """Returns whether there are latched symptoms, and all predate the node's current boot."""
         boots = {item.boot_id for item in self.symptoms if item.is_latched}
         return bool(boot_id and boots) and boots.isdisjoint({"", boot_id})
 
@@ -150,15 +154,16 @@ def faults_of(symptoms: Iterable[Symptom], fleet: Fleet, now: datetime) -> list[
 
 
 def _fault(symptoms: Sequence[Symptom], fleet: Fleet, before: datetime) -> Fault:
-    own = [item for item in symptoms if not item.replaced_uuid] or symptoms
-    # A taint or an alert can still be seen once the pods are gone.
-    lasting = [item for item in own if item.since <= before and not item.from_pods]
-    first = min(lasting or own, key=lambda item: item.is_of_node)
-    runs_pods = bool(first.replaced_uuid) or all(item.needs is Remedy.RESET for item in own)
+    """Builds a group's fault. Symptoms that began by ``before`` have lasted for ``when.for``."""
+    relevant = [item for item in symptoms if not item.replaced_uuid] or symptoms
+    # Prefer a taint or an alert, which is still visible once the pods are evicted.
+    lasting = [item for item in relevant if item.since <= before and not item.from_pods]
+    first = min(lasting or relevant, key=lambda item: item.is_of_node)
+    runs_pods = bool(first.replaced_uuid) or all(item.needs is Remedy.RESET for item in relevant)
     return Fault(
         target=Target.of(fleet, first.device, runs_pods=runs_pods),
         first=first,
-        symptoms=tuple(own),
-        failed={fleet.card_key(item.device): item.since for item in reversed(own)},
+        symptoms=tuple(relevant),
+        failed={fleet.card_key(item.device): item.since for item in reversed(relevant)},
         due_in=(first.since - before).total_seconds(),
     )

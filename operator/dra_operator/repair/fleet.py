@@ -1,4 +1,4 @@
-"""The pools of the store as a DeviceRepairPolicy sees them: what it selects and drains together."""
+"""Applies a policy to the cached pools: which devices it selects, and which it drains together."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dra_operator.cache.pools import PoolId, StoredPool
 
 
 class _Layout:
-    """What a spec means for one version of a pool."""
+    """The devices that a policy selects in one version of a pool, and their groups."""
 
     def __init__(self, pool: StoredPool, spec: Spec, matcher: Matcher) -> None:
         matches = [matcher.match(item) for item in pool.current]
@@ -54,7 +54,10 @@ class _Layout:
     def covering(
         self, devices: Collection[DeviceId], first: Collection[DeviceId]
     ) -> list[Selector]:
-        """Selects whole cards by what identifies them, and the rest by name."""
+        """Returns selectors for the devices, beginning with those in ``first``.
+
+        A whole card is selected by its UUID or address, and other devices by name.
+        """
         selectors: dict[Selector, None] = {}
         for device in sorted(devices, key=lambda device: (device not in first, device)):
             card = self.cards[device]
@@ -64,7 +67,7 @@ class _Layout:
 
 
 class Layouts:
-    """Applies a spec to each version of a pool once. The result goes with that version."""
+    """Caches the layout of each version of a pool, for as long as that version is in use."""
 
     def __init__(self, spec: Spec) -> None:
         self.spec = spec
@@ -93,7 +96,7 @@ class Fleet:
         return Fleet(self._layouts, pools)
 
     def pools_near(self, repair: Repair) -> list[StoredPool]:
-        """Returns those of its driver that its node may be able to use."""
+        """Returns the pools of the repair's driver that its node may be able to use."""
         pools = self._pools.values()
         return [p for p in pools if p.id[0] == repair.device.driver and p.may_serve(repair.node)]
 
@@ -119,7 +122,7 @@ class Fleet:
         return self.pool(pool).cards
 
     def among(self, selectors: Iterable[Selector]) -> frozenset[DeviceId]:
-        """Returns the published devices of selectors that each name a driver and a pool."""
+        """Returns the published devices that match. Each selector must name a driver and a pool."""
         return frozenset().union(*(self._layout(pool_of(s)).matches(s) for s in selectors))
 
     def selected(
@@ -149,11 +152,14 @@ class Fleet:
         return self._layout(device.pool_id).group(device)
 
     def selectors(self, device: DeviceId) -> tuple[Selector, ...]:
-        """Returns what holds the group of a published device, first its own card."""
+        """Returns the selectors for a published device's group, with its own card first."""
         return self._layout(device.pool_id).selectors(device)
 
     def widened(self, repair: Repair, own: frozenset[DeviceId]) -> tuple[Selector, ...]:
-        """Returns what a repair must hold, now that ``own`` stand for its failed device."""
+        """Returns a repair's selectors, extended to devices that have joined its group.
+
+        ``own`` are the devices under which the failed card is published now.
+        """
         layout = self._layout(repair.device.pool_id)
         held = self.among(repair.selectors)
         members = own if repair.selectors[0].is_card else held
@@ -185,7 +191,7 @@ class Fleet:
         return nodes
 
     def card_key(self, device: DeviceId, uuid: str = "") -> Selector:
-        """Returns the same for all devices of a card. ``uuid`` is that of the card, if known."""
+        """Returns a key that all devices of a card share. ``uuid`` is the card's, if known."""
         card = self.cards(device.pool_id).get(device)
         if card and not uuid:
             uuid = card.uuid

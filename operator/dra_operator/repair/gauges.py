@@ -13,6 +13,7 @@ from dra_operator.repair.status import Plan
 
 
 def export(metrics: Metrics, policy: str, plan: Plan, now: datetime) -> None:
+    """Set the gauges of one policy from its latest plan."""
     phases = Counter(repair.phase for repair in plan.out)
     for phase in set(Phase) - {Phase.RETURNED}:
         metrics.repairs.labels(policy, phase.value).set(phases[phase])
@@ -20,16 +21,16 @@ def export(metrics: Metrics, policy: str, plan: Plan, now: datetime) -> None:
     metrics.repair_policy_refused.labels(policy).set(bool(plan.refusal))
     metrics.repair_policy_held.labels(policy).set(plan.mass_fault.holds and not plan.dry_run)
     metrics.repair_resets_hanging.labels(policy).set(len(plan.hanging))
-    beginnings = [repair.retry.trouble_since or now for repair in plan.out]
-    beginnings += [
+    delayed_since = [repair.retry.trouble_since or now for repair in plan.out]
+    delayed_since += [
         repair.since
         for repair in plan.out
         if repair.asks_for_reboot and repair.node in plan.reboots
     ]
     if not plan.dry_run:
-        beginnings += plan.blocked_since
-    longest = now - min(beginnings, default=now)
-    metrics.repair_trouble_seconds.labels(policy).set(longest.total_seconds())
+        delayed_since += plan.blocked_since
+    longest_delay = now - min(delayed_since, default=now)
+    metrics.repair_trouble_seconds.labels(policy).set(longest_delay.total_seconds())
 
     failed: Counter[tuple[Reason, str]] = Counter()
     for repair in plan.out:
@@ -39,8 +40,8 @@ def export(metrics: Metrics, policy: str, plan: Plan, now: datetime) -> None:
         for labels in (sample.labels for sample in family.samples):
             if labels["policy"] == policy:
                 failed.setdefault((Reason(labels["reason"]), labels["waits_for"]), 0)
-    for (reason, what), count in failed.items():
-        metrics.repairs_failed.labels(policy, reason.value, what).set(count)
+    for (reason, awaited_label), count in failed.items():
+        metrics.repairs_failed.labels(policy, reason.value, awaited_label).set(count)
 
 
 def export_open_repairs(metrics: Metrics, plans: Iterable[Plan]) -> None:
@@ -58,6 +59,7 @@ def export_open_repairs(metrics: Metrics, plans: Iterable[Plan]) -> None:
 
 
 def remove(metrics: Metrics, policy: str) -> None:
+    """Remove the series of one policy from the gauges."""
     for gauge in (
         metrics.repairs,
         metrics.repairs_failed,

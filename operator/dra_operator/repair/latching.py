@@ -1,4 +1,4 @@
-"""Finds the faults that one policy has on record: see :mod:`dra_core.repair.latches`."""
+"""Computes the sticky faults (*latches*) of one policy: see :mod:`dra_core.repair.latches`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from dra_operator.repair.nodes import NodeState
 
 
 class WipedCordon(NamedTuple):
-    """It keeps the taints that a restart of the driver has lifted from a card."""
+    """A cordon that preserves the taints which a driver restart has erased from a card."""
 
     name: str
     card: Sequence[Selector]
@@ -44,8 +44,11 @@ class WipedCordon(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Latches:
+    """The faults that a policy remembers in one step."""
+
     items: Sequence[Latch]
-    #: These count no more: a person has dismissed them, or their node is long gone or has booted.
+    #: The latches that have ended: a user has dismissed them, or they have expired because their
+    #: node was deleted long ago or has rebooted.
     dismissed: Sequence[Latch]
     expired: Sequence[Latch]
     #: How many faults are beyond the limit.
@@ -66,7 +69,10 @@ class Latches:
     def of_unpublished_cards(
         self, fleet: Fleet, node_of: Callable[[str], NodeState], now: datetime
     ) -> Iterator[Fault]:
-        """A lost card can take its slices with it, or be missing after the reboot."""
+        """Yields the latched faults that need a reboot, and whose card is not published.
+
+        A lost card can take its slices with it, or be missing after the reboot.
+        """
         for latch in self.items:
             if latch.needs is not Remedy.REBOOT or fleet.among([latch.card]):
                 continue
@@ -103,7 +109,7 @@ def new_latch(target: Target, symptom: Symptom, now: datetime) -> Latch:
 
 
 def renewed(latch: Latch, sighting: Latch) -> Latch:
-    """A newer fault may be from a later boot."""
+    """Updates a latch for a newer fault. Its boot ID is cleared, as the node may have rebooted."""
     if sighting.latest <= latch.latest:
         return latch
     return replace(latch, latest=sighting.latest, boot_id="")
@@ -111,20 +117,23 @@ def renewed(latch: Latch, sighting: Latch) -> Latch:
 
 @dataclass(frozen=True, slots=True)
 class LatchReader:
+    """Merges a policy's stored latches with new faults, and separates those that have ended."""
+
     policy: Policy
     fleet: Fleet
     maintenances: Mapping[str, JSON]
     now: datetime
-    #: Both raise ApiError.
+    #: These read a node, with and without a cache. Both raise ApiError.
     recent_node: Callable[[str], NodeState]
     fresh_node: Callable[[str], NodeState]
 
     def read(
         self, inherited: Iterable[Latch], noted: Iterable[Latch], reported: Iterable[Symptom]
     ) -> Latches:
-        """``inherited`` are those of an earlier policy of this name. Raises ApiError.
+        """Returns the policy's current latches. Raises ApiError.
 
-        ``reported`` is what the sources say now.
+        ``inherited`` are those of an earlier policy of this name, ``noted`` are the faults seen
+        since the status was last stored, and ``reported`` is what the sources say now.
         """
         kept = []
         dismissed = []
@@ -146,16 +155,17 @@ class LatchReader:
         return Latches(items, dismissed, expired, len(merged) - len(items), list(self._wiped()))
 
     def _outlived(self, known: Sequence[Latch], reported: set[DeviceId]) -> Iterator[Latch]:
-        """Yields the latches of cards that have only shared the flag of an earlier boot.
+        """Yields the latches that a reboot has made obsolete.
 
-        A card that is out already, or that is missing now, keeps its latch.
+        Their cards had only a "needs reboot" flag that several cards of the node shared. A card
+        that is already in repair, or that is missing now, keeps its latch.
         """
         by_flag: dict[tuple[str, str, str], list[Latch]] = {}
         for latch in known:
             if latch.needs is Remedy.REBOOT and latch.boot_id:
                 by_flag.setdefault((latch.node, latch.boot_id, latch.fault), []).append(latch)
         latches_of_card = Counter(latch.card for latch in known)
-        out = {item for r in self.policy.repairs if r.is_open for item in r.selectors}
+        in_repair = {item for r in self.policy.repairs if r.is_open for item in r.selectors}
         for (node, boot_id, _), sharing in by_flag.items():
             cards = [latch.card for latch in sharing]
             if len(cards) < 2 or not self._has_booted(node, boot_id):
@@ -164,23 +174,27 @@ class LatchReader:
             if not reported.isdisjoint(self.fleet.among(cards)):
                 continue
             for latch in sharing:
-                is_only_sign = latches_of_card[latch.card] == 1
-                if is_only_sign and latch.card not in out and self._is_published(latch):
+                is_only_latch = latches_of_card[latch.card] == 1
+                if is_only_latch and latch.card not in in_repair and self._is_published(latch):
                     yield latch
 
     def _has_booted(self, node: str, boot_id: str) -> bool:
+        """Returns whether the node has rebooted since ``boot_id``, confirmed by a fresh read."""
         if self.recent_node(node).boot_id in ("", boot_id):
             return False
         return self.fresh_node(node).boot_id not in ("", boot_id)
 
     def _is_published(self, latch: Latch) -> bool:
-        """Another card in its slot does not count: that one gets a test."""
+        """Returns whether the latch's own card is published. A replacement needs a test instead."""
         devices = self.fleet.among([latch.card])
         uuids = {self.fleet.cards(device.pool_id)[device].uuid for device in devices}
         return bool(devices) and not any(_differ(latch.card.uuid, uuid) for uuid in uuids)
 
     def _known(self, inherited: Iterable[Latch]) -> Iterable[Latch]:
-        """A policy that was recreated or restored has lost the latches of its status."""
+        """Returns the stored and inherited latches, plus those rebuilt from their cordons.
+
+        A policy that was recreated or restored has lost the latches of its status.
+        """
         by_name = {latch.name: latch for latch in (*inherited, *self.policy.latched)}
         for name in sorted(self.maintenances.keys() - by_name.keys()):
             data = self.maintenances[name]
@@ -190,6 +204,7 @@ class LatchReader:
         return by_name.values()
 
     def _completed(self, latch: Latch, is_stored: bool) -> Latch:
+        """Fills in a latch's name, and its node's boot ID if the policy needs that."""
         policy = self.policy
         if not latch.name:
             unique = [policy.uid, policy.resource_version, latch.card.uuid, latch.needs.value]
@@ -201,6 +216,7 @@ class LatchReader:
         return replace(latch, boot_id=read(latch.node).boot_id)
 
     def _with_node(self, latch: Latch) -> Latch:
+        """Records in a latch whether, and since when, its node is deleted."""
         is_published = not latch.node or self.fleet.cards(latch.device.pool_id)
         if not is_published and self.recent_node(latch.node).exists is False:
             return replace(latch, node_deleted=latch.node_deleted or self.now)
@@ -214,14 +230,15 @@ class LatchReader:
 
 
 def _merged(known: Sequence[Latch], noted: Iterable[Latch], fleet: Fleet) -> list[Latch]:
+    """Adds the noted latches to the known ones, renewing those for the same card and remedy."""
     merged = list(known)
-    places: dict[PoolId, list[int]] = {}
-    for at, latch in enumerate(known):
-        places.setdefault(latch.device.pool_id, []).append(at)
+    indexes_by_pool: dict[PoolId, list[int]] = {}
+    for index, latch in enumerate(known):
+        indexes_by_pool.setdefault(latch.device.pool_id, []).append(index)
     for new in noted:
-        near = places.get(new.device.pool_id, ())
-        if same := [at for at in near if _is_same(known[at], new, fleet)]:
-            merged[same[0]] = renewed(merged[same[0]], new)
+        in_pool = indexes_by_pool.get(new.device.pool_id, ())
+        if matches := [index for index in in_pool if _is_same(known[index], new, fleet)]:
+            merged[matches[0]] = renewed(merged[matches[0]], new)
         else:
             merged.append(new)
     return merged
@@ -248,4 +265,5 @@ def _is_same(latch: Latch, sighting: Latch, fleet: Fleet) -> bool:
 
 
 def _differ(uuid: str, other: str) -> bool:
+    """Returns whether two UUIDs are both known, and differ."""
     return bool(uuid and other) and spelling(uuid) != spelling(other)

@@ -1,6 +1,7 @@
 """Says when the driver of a node must not be stopped, because it might not start again.
 
-NVIDIA's cannot list its devices while one is lost, so the sound cards of the node would vanish too.
+A *lost* card is unreachable until its node reboots. NVIDIA's driver cannot list its devices while
+one is lost, so after a restart the node's healthy cards would vanish too.
 """
 
 from __future__ import annotations
@@ -14,9 +15,12 @@ from dra_operator.repair.observed import Observed
 
 
 def why_driver_must_stay(observed: Observed, repair: Repair, boot_id: str) -> str:
-    """Any policy's word counts, also that of a dry run. ``boot_id`` is the node's present one."""
-    for device, lost_in in _lost(observed, repair):
-        if not (boot_id and lost_in) or lost_in == boot_id:
+    """Returns a message if a card of the node needs a reboot, or else "".
+
+    The faults of all policies count, even in a dry run. ``boot_id`` is the node's current one.
+    """
+    for device, fault_boot_id in _lost(observed, repair):
+        if not (boot_id and fault_boot_id) or fault_boot_id == boot_id:
             return (
                 f"the driver is not stopped before node {repair.node} reboots for {device.device}"
             )
@@ -24,9 +28,10 @@ def why_driver_must_stay(observed: Observed, repair: Repair, boot_id: str) -> st
 
 
 def why_card_may_be_lost(observed: Observed, repair: Repair) -> str:
-    """A card can be lost without an Xid. Then only its metrics stop, and not those of the others.
+    """Returns a message if some, but not all, cards of the node have no metrics, or else "".
 
-    That proves nothing, so it evicts nobody and asks for no reboot.
+    That is the only symptom of a card that is lost without an Xid. It is no proof, so it causes no
+    eviction and no reboot request.
     """
     unmonitored = {card for card in observed.alerts.unmonitored if card.node == repair.node}
     if not unmonitored:
@@ -40,7 +45,10 @@ def why_card_may_be_lost(observed: Observed, repair: Repair) -> str:
 
 
 def has_rebooted_for_card(observed: Observed, repair: Repair) -> bool:
-    """Returns whether only a ready driver can show that the node's last boot has helped."""
+    """Returns whether the node has had a lost card, given that it needs no reboot now.
+
+    Only a ready driver can then show that the reboot has helped.
+    """
     repairs = (repair, *observed.neighbours(repair))
     if any(item.is_open and item.reboot.has_happened for item in repairs):
         return True

@@ -26,7 +26,7 @@ _REREAD: Final = 60.0
 
 
 class MovedCards:
-    """Serves one policy. Methods raise ApiError."""
+    """Tracks the broken cards of one policy by their UUIDs. Methods raise ApiError."""
 
     def __init__(self, policy: str, history: History, clock: Clock) -> None:
         self._policy = policy
@@ -36,10 +36,11 @@ class MovedCards:
         self._version = -1
         #: The records of cards that have left without a repair.
         self._departed: list[DeviceRepair] = []
-        #: By the name of a repair and a place: whether the card has had a later repair there.
+        #: The cached results of _has_later_repair, by the name of the repair and the device.
         self._followed: dict[tuple[str, DeviceId], bool] = {}
 
     def refresh(self) -> None:
+        """Reload the records of removed cards if the history has changed, or after a minute."""
         now = self._clock.monotonic()
         if self._version != self._history.version or now >= self._read_at + _REREAD:
             records = self._history.departed(self._policy)
@@ -79,6 +80,7 @@ class MovedCards:
                     )
 
     def _is_followed(self, name: str, uuid: str, since: datetime, device: DeviceId) -> bool:
+        """Returns whether the card has had another repair after ``since`` in the device's pool."""
         if (name, device) not in self._followed:
             spec = {"policy": self._policy, "card": device_repair.card_of(device, "", uuid, "")}
             records = self._history.of_card(spec)
@@ -94,6 +96,9 @@ def _was_broken(item: Repair | DeviceRepair) -> bool:
 
 
 def _elsewhere(cards: Iterable[Card], node: str) -> list[Card]:
-    """Returns at most one. A UUID on many nodes is no identity, as with simulated cards."""
+    """Returns the card that another node publishes, if there is exactly one.
+
+    A UUID that appears on many nodes identifies nothing, as with simulated cards.
+    """
     others = [card for card in cards if card.node != node]
     return others if len(others) == 1 else []

@@ -18,18 +18,21 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.pools import StoredPool
 from dra_operator.cache.store import Change
 
-#: The most that wait for one policy, or for this instance to lead.
+#: The most sightings that are queued for one policy, or on a standby instance.
 SIGHTINGS_MAX: Final = 5000
-#: Seconds; several terms of the Lease. A leader has seen what is older.
+#: Seconds for which a standby keeps a sighting. This is several Lease durations, so a leader has
+#: seen any older taint.
 _WINDOW: Final = 120
 
 
 class Sighting(NamedTuple):
+    """A taint that has appeared on some devices, with their pool as it was at that moment."""
+
     pool: StoredPool
     taint: DeviceTaint
     devices: frozenset[DeviceId]
     seen_at: datetime
-    #: If so, another leader may have repaired the card since.
+    #: Whether this instance was a standby, so that the leader may have repaired the card since.
     as_standby: bool = False
 
     def is_recent(self, now: datetime) -> bool:
@@ -38,19 +41,20 @@ class Sighting(NamedTuple):
 
 
 def sightings_in(change: Change, cache: ClusterCache, now: datetime) -> Iterator[Sighting]:
-    item = change.item
-    if not (isinstance(item, SliceTaints) and item.taints):
+    """Yields the taints that a change adds to a ResourceSlice, unless that slice is outdated."""
+    changed_slice = change.item
+    if not (isinstance(changed_slice, SliceTaints) and changed_slice.taints):
         return
-    pool = cache.pool((item.driver, item.pool))
-    if item.generation < pool.current[0].summary.generation:
+    pool = cache.pool((changed_slice.driver, changed_slice.pool))
+    if changed_slice.generation < pool.current[0].summary.generation:
         return
-    before = change.before.taints if isinstance(change.before, SliceTaints) else {}
+    old_taints = change.before.taints if isinstance(change.before, SliceTaints) else {}
     # The partitions of a card get their taint together.
-    new: dict[tuple[str, datetime | None], Sighting] = {}
-    for name, taints in item.taints.items():
+    sightings: dict[tuple[str, datetime | None], Sighting] = {}
+    for name, taints in changed_slice.taints.items():
         for taint in taints:
-            if taint not in before.get(name, ()):
+            if taint not in old_taints.get(name, ()):
                 key = str(taint), taint.time_added
-                others = new[key].devices if key in new else frozenset()
-                new[key] = Sighting(pool, taint, others | {DeviceId(*pool.id, name)}, now)
-    yield from new.values()
+                devices = sightings[key].devices if key in sightings else frozenset()
+                sightings[key] = Sighting(pool, taint, devices | {DeviceId(*pool.id, name)}, now)
+    yield from sightings.values()

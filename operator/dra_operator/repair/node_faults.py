@@ -1,7 +1,7 @@
-"""Tells the faults of a node that needs a reboot from those of its cards.
+"""Distinguishes the faults of a node that needs a reboot from those of its cards.
 
-One lost card makes NVIDIA's driver say of every GPU of the machine that it needs a reboot. So on
-such a node, a sign counts against a card only if it singles that card out.
+When one card is lost, NVIDIA's driver reports that every GPU of the machine needs a reboot. So on
+such a node, a symptom counts against a card only if no other card has it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dra_operator.repair.fleet import Fleet
 
 
 def marked(symptoms: Sequence[Symptom], fleet: Fleet, repairs: Sequence[Repair]) -> list[Symptom]:
-    """Returns the symptoms with ``is_of_node``."""
+    """Returns the symptoms, with ``is_of_node`` set on those that are attributed to the node."""
     by_node: dict[str, list[Symptom]] = {}
     for symptom in symptoms:
         card = fleet.cards(symptom.device.pool_id).get(symptom.device)
@@ -34,7 +34,7 @@ def marked(symptoms: Sequence[Symptom], fleet: Fleet, repairs: Sequence[Repair])
 
 
 def marked_unpublished(faults: Sequence[Fault], latches: Sequence[Latch]) -> list[Fault]:
-    """The same for cards that only their latches know."""
+    """Sets ``is_of_node`` on the faults of unpublished cards that several latches share."""
     cards = Counter((latch.node, latch.fault) for latch in latches if latch.needs is Remedy.REBOOT)
     result = []
     for fault in faults:
@@ -44,18 +44,20 @@ def marked_unpublished(faults: Sequence[Fault], latches: Sequence[Latch]) -> lis
 
 
 def in_order(faults: Sequence[Fault]) -> list[Fault]:
-    """A card with a fault of its own comes first, since the verdict on its node depends on it.
+    """Sorts faults into the order in which their repairs start.
 
-    The others of a node follow its last lost card at once, so that the node is drained as a whole.
+    Cards with a fault of their own come first, because the decision about their node depends on
+    them. A node's other cards directly follow its last lost card, so that the node is drained as a
+    whole.
     """
-    own = [fault for fault in faults if not fault.is_of_node]
-    last_lost = {fault.target.node: fault for fault in own if fault.needs_reboot}
+    card_faults = [fault for fault in faults if not fault.is_of_node]
+    last_lost = {fault.target.node: fault for fault in card_faults if fault.needs_reboot}
     by_node: dict[str, list[Fault]] = {}
     for fault in faults:
         if fault.is_of_node:
             by_node.setdefault(fault.target.node, []).append(fault)
     ordered = []
-    for fault in own:
+    for fault in card_faults:
         ordered.append(fault)
         if last_lost.get(fault.target.node) is fault:
             ordered += by_node.pop(fault.target.node, ())
@@ -63,11 +65,15 @@ def in_order(faults: Sequence[Fault]) -> list[Fault]:
 
 
 def _known_texts(node: str, repairs: Sequence[Repair]) -> set[str]:
-    """The last card that still has the node's sign is not singled out by it."""
+    """Returns the fault texts that existing repairs have attributed to the node.
+
+    Without them, the last card that still has such a symptom would be blamed for it.
+    """
     return {item.fault.text for item in repairs if item.fault.is_of_node and item.node == node}
 
 
 def _texts_of_node(symptoms: Sequence[Symptom], fleet: Fleet, known: Collection[str]) -> set[str]:
+    """Returns the texts of the symptoms on one node that count against none of its cards."""
     for_reboot = {item.text for item in symptoms if item.needs is Remedy.REBOOT}
     if not for_reboot:
         return set()

@@ -1,4 +1,4 @@
-"""What repairs know of nodes and of the pods on them. The operator watches neither."""
+"""Polls nodes and the pods on them for repairs, since the operator's cache lacks them."""
 
 from __future__ import annotations
 
@@ -44,7 +44,9 @@ TaintedResults = Sequence[tuple[AllocationResult, Sequence[DeviceTaint]]]
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    #: None if that is unknown.
+    """The fields of a Node that repairs use."""
+
+    #: None if the node could not be read, or the device has no node.
     exists: bool | None = None
     boot_id: str = ""
     has_topology_label: bool = False
@@ -60,7 +62,10 @@ class NodeState:
         return self.ready_since is None or self.is_cordoned
 
     def is_steady(self, now: datetime, since: datetime = times.FIRST) -> bool:
-        """Returns whether the status of its pods that were created at ``since`` can be believed."""
+        """Returns whether the node has been ready long enough to trust the status of its pods.
+
+        That is for CATCH_UP seconds, or ever since the pods were created at ``since``.
+        """
         latest = max(since, times.add_seconds(now, -CATCH_UP))
         return self.ready_since is not None and self.ready_since <= latest
 
@@ -87,14 +92,14 @@ class NodePods:
     count: int = 0
     #: By ``namespace/name`` of their DaemonSet.
     daemons: Mapping[str, Sequence[JSON]] = field(default_factory=dict)
-    #: Their claims, by ``namespace/name``, as far as the store has them.
+    #: The claims of the DaemonSet pods, by ``namespace/name``, as far as they are cached.
     claims: Mapping[str, TaintedResults] = field(default_factory=dict)
 
     def of(self, daemon_set: str) -> Sequence[JSON]:
         return self.daemons.get(daemon_set, ())
 
     def driver_pod(self, driver: str, settings: RepairSettings) -> JSON:
-        """Raises InvalidValue unless there is exactly one."""
+        """Returns the driver's pod. Raises InvalidValue unless there is exactly one."""
         if not self.node:
             raise InvalidValue("a restart of the driver needs a node, and the device has none")
         if problem := settings.why_not_restartable([driver]):
@@ -102,8 +107,10 @@ class NodePods:
         daemon_set = settings.clients_of(driver)[-1]
         pods = self.of(daemon_set)
         if len(pods) != 1:
-            has = counted(len(pods), "pod")
-            raise InvalidValue(f"DaemonSet {daemon_set} has {has} on node {self.node}, not one")
+            pod_count = counted(len(pods), "pod")
+            raise InvalidValue(
+                f"DaemonSet {daemon_set} has {pod_count} on node {self.node}, not one"
+            )
         return pods[0]
 
 
@@ -112,7 +119,7 @@ def is_ready(pod: JSON) -> bool:
 
 
 def ready_since(item: Mapping[str, Any]) -> datetime | None:
-    """For a pod or a node. Returns None if it is not ready."""
+    """Returns when a pod or a node became ready, or None if it is not ready."""
     if not has_condition(item, "Ready"):
         return None
     text = condition_of(item, "Ready").get("lastTransitionTime")
@@ -120,7 +127,7 @@ def ready_since(item: Mapping[str, Any]) -> datetime | None:
 
 
 def read_node(client: RepairClient, name: str) -> NodeState:
-    """Raises ApiError."""
+    """Reads a node, whose state is unknown if access is forbidden. Raises other ApiErrors."""
     if not name:
         return NodeState()
     try:
@@ -131,7 +138,7 @@ def read_node(client: RepairClient, name: str) -> NodeState:
 
 
 def read_pods(dependencies: Dependencies, node: str) -> NodePods:
-    """Raises ApiError."""
+    """Lists a node's pods, and looks up the claims of its DaemonSet pods. Raises ApiError."""
     if not node:
         return NodePods(node)
     pods = [pod for pod in dependencies.client.pods_on_node(node) if not has_ended(pod)]
@@ -150,7 +157,7 @@ def read_pods(dependencies: Dependencies, node: str) -> NodePods:
 
 
 def _reduced(pod: JSON) -> JSON:
-    """The pods of hundreds of nodes can be kept at a time."""
+    """Strips a pod to the fields that repairs use, since those of hundreds of nodes are kept."""
     kept = {
         "metadata": ("namespace", "name", "uid", "ownerReferences", "deletionTimestamp"),
         "spec": ("nodeName", "resourceClaims"),
@@ -168,7 +175,7 @@ class Polled(Generic[T]):
     def __init__(self, request: Callable[[str], T], clock: Clock) -> None:
         self._request = request
         self._clock = clock
-        #: With the monotonic time of the request.
+        #: By node: the monotonic time of the last request, and its answer.
         self._known: dict[str, tuple[float, T]] = {}
 
     def last(self, name: str) -> T | None:
@@ -178,6 +185,7 @@ class Polled(Generic[T]):
         self._known.pop(name, None)
 
     def recent(self, name: str) -> T:
+        """Returns the cached answer, or requests a new one if it is too old."""
         if name in self._known:
             read_at, answer = self._known[name]
             if self._clock.monotonic() < read_at + max(_RECHECK, len(self._known)):
@@ -185,6 +193,7 @@ class Polled(Generic[T]):
         return self.fresh(name)
 
     def fresh(self, name: str) -> T:
+        """Requests a new answer, and caches it."""
         answer = self._request(name)
         now = self._clock.monotonic()
         self._known = {key: item for key, item in self._known.items() if now < item[0] + _FORGET}

@@ -1,4 +1,4 @@
-"""What one step of a policy has read. It never changes, and decisions read nothing else."""
+"""The immutable snapshot of the cluster from which one step of a policy decides."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ T = TypeVar("T")
 
 
 class NotRead(AssertionError):
-    """A mistake in the operator: what has not been read must not pass for empty."""
+    """A bug in the operator: a decision needs data that was not read, and may not be empty."""
 
     def __init__(self, what: str) -> None:
         super().__init__(f"a decision needs {what}, which repair/observer.py has not read")
 
 
 class Answers(Generic[T]):
-    """What the API server has said for each key. An error stops only those who need its answer."""
+    """The results of one API request for each key. An error is raised only on access to its key."""
 
     def __init__(self, what: str, request: Callable[[str], T], keys: Iterable[str]) -> None:
         self._what = what
@@ -52,7 +52,7 @@ class Answers(Generic[T]):
                 self._answers[key] = error
 
     def __getitem__(self, key: str) -> T:
-        """Raises ApiError."""
+        """Returns the answer for a key, or raises the ApiError of its request."""
         if key not in self._answers:
             raise NotRead(f"{self._what} {key}")
         answer = self._answers[key]
@@ -61,15 +61,18 @@ class Answers(Generic[T]):
         return answer
 
     def get(self, key: str, default: T) -> T:
+        """Returns the answer for a key, or ``default`` if its request failed or was not sent."""
         answer = self._answers.get(key, default)
         return default if isinstance(answer, ApiError) else answer
 
 
 @dataclass(frozen=True, slots=True)
 class Setup:
+    """The result of checking a policy's templates and the operator's settings."""
+
     #: Why no repair can start.
     refusal: str = ""
-    #: What a restart or a pause would meet.
+    #: The problems that a driver restart or a pause would run into.
     warnings: Sequence[str] = ()
 
 
@@ -88,22 +91,24 @@ class Inspection:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observed:
+    """Everything that one step of a policy has read. Decisions read nothing else."""
+
     policy: Policy
     settings: RepairSettings
-    #: In whole seconds, as it is stored.
+    #: The current time in whole seconds, which is the precision of the status.
     now: datetime
 
     # -- what is watched
     fleet: Fleet
-    #: Of the pools with a repair, a request or a fault, and the others of a repair's node.
+    #: The pools with a repair, request or fault, and those of nodes whose driver may be stopped.
     pools: Mapping[PoolId, PoolState]
-    #: All of them, by name.
+    #: All DeviceMaintenances of the cluster, by name.
     maintenances: Mapping[str, JSON]
     taints: Sequence[tuple[DeviceId, EffectiveTaint]]
     other_policies: Sequence[Policy]
-    #: Those of other policies, even deleted ones, and those that have moved earlier in this step.
+    #: The repairs of other policies, even deleted ones, and those that this step has advanced.
     other_repairs: Sequence[Repair]
-    #: The repairs that must not move, since their slices are not known to be the server's.
+    #: The repairs that must not advance, because their cached slices may be out of date.
     unconfirmed: frozenset[str]
 
     # -- faults
@@ -112,10 +117,10 @@ class Observed:
     #: What the sources say now, and what latches and cordons keep.
     symptoms: Sequence[Symptom]
     faults: Sequence[Fault]
-    #: By driver.
+    #: A message for each driver whose faults trip the circuit breaker.
     mass_fault_messages: Mapping[str, str]
     warnings: Sequence[str]
-    #: About broken cards that another node publishes.
+    #: Messages about broken cards that another node publishes.
     moved: Sequence[str]
 
     # -- what is polled, as far as the phases of the repairs need it
@@ -162,7 +167,10 @@ class Observed:
         return CardState(repair, self.pools[repair.device.pool_id], self.maintenances, self.now)
 
     def is_paused(self, repair: Repair) -> bool:
-        """A person can exempt a repair from a dry run, and with it the one that it takes over."""
+        """Returns whether a dry run suspends the repair. This is unrelated to ``pauseClients``.
+
+        ``ignoreDryRun`` exempts a manual repair, and the repair that it takes over.
+        """
         record = self.records.get(repair.successor or repair.name)
         return self.spec.dry_run and not (record and record.ignores_dry_run)
 
@@ -175,7 +183,7 @@ class Observed:
         }
 
     def driver_pod(self, repair: Repair) -> JSON:
-        """Raises ApiError and InvalidValue."""
+        """Returns the driver's pod on the repair's node. Raises ApiError and InvalidValue."""
         return self.node_pods[repair.node].driver_pod(repair.device.driver, self.settings)
 
     def neighbours(self, repair: Repair) -> list[Repair]:

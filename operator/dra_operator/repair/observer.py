@@ -38,16 +38,17 @@ _Place = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class _Watched:
-    """The objects that the store has, too."""
+    """The watched objects of one step, taken from the store or read from the API server."""
 
     maintenances: Mapping[str, JSON]
     policies: Sequence[Policy]
-    #: The repairs that may move, each with the specs of its slices on the server, by place and UID.
+    #: For each repair that may advance: the specs of its slices on the server, by place and UID.
+    #: None if the objects are from the store.
     confirmations: Mapping[str, Mapping[_Place, Mapping[str, JSON]]] | None = None
 
 
 class Reads:
-    """The requests of one step for what is not watched. Each is sent at most once."""
+    """Caches the API requests of one step for objects that are not watched."""
 
     def __init__(self, dependencies: Dependencies, history: History, observer: Observer) -> None:
         client = dependencies.client
@@ -64,7 +65,10 @@ class Reads:
 
 
 class Observer:
-    """Serves the policies of one name. Methods raise ApiError, or InvalidValue for a mistake."""
+    """Builds the snapshots for one policy, and outlives it if it is recreated.
+
+    Methods raise ApiError, or InvalidValue if the policy cannot be carried out.
+    """
 
     def __init__(
         self,
@@ -89,21 +93,24 @@ class Observer:
         self._stored_latches: Sequence[Latch] = ()
 
     def note_stored(self, policy: Policy, latches: Sequence[Latch]) -> None:
+        """Remember the latches that were just stored, in case the policy is recreated."""
         self.sources.noted.clear()
         self._stored_uid = policy.uid
         self._stored_latches = latches
 
     def from_store(self, policy: Policy, reads: Reads) -> Observed:
+        """Returns a snapshot whose watched objects come from the cache."""
         with self._store.lock:
             maintenances = {item.name: item.data for item in self._store.maintenances.all()}
             others = [item for item in self._store.policies.all() if item.name != policy.name]
         return self._observe(policy, reads, _Watched(maintenances, policies_of(others)))
 
     def afresh(self, before: Observed, reads: Reads, moving: Collection[Repair]) -> Observed | None:
-        """Reads from the server what the store may lack. Only the ``moving`` repairs may move.
+        """Returns a snapshot that the API server confirms, or None if the policy has changed.
 
-        Slices are compared and not taken over: a store that lags can still bring a fault, in a
-        version that the server has overwritten. Returns None if the policy itself has changed.
+        Only the ``moving`` repairs may advance in it. The server's slices are compared with the
+        cached ones, and do not replace them: a lagging watch can still deliver a fault in a version
+        that the server has overwritten.
         """
         policy = before.policy
         slices = cache(self._slices)
@@ -113,14 +120,18 @@ class Observer:
         }
         maintenances = self._client.maintenances()
         policies = {item.name: item for item in map(CustomObject.of, self._client.policies())}
-        own = policies.pop(policy.name, None)
-        if own is None or own.data["metadata"]["resourceVersion"] != policy.resource_version:
+        current_policy = policies.pop(policy.name, None)
+        if (
+            current_policy is None
+            or current_policy.data["metadata"]["resourceVersion"] != policy.resource_version
+        ):
             return None
         reads.pods.cache_clear()  # another policy may have started one meanwhile
         watched = _Watched(maintenances, policies_of(policies.values()), confirmations)
         return self._observe(policy, reads, watched)
 
     def _slices(self, place: _Place) -> dict[str, JSON]:
+        """Returns the specs of a driver's slices on one node from the API server, by UID."""
         specs = {}
         for item in self._client.slices(*place):
             with suppress(InvalidObject):  # the store leaves it out, too
@@ -128,6 +139,7 @@ class Observer:
         return specs
 
     def _observe(self, policy: Policy, reads: Reads, watched: _Watched) -> Observed:
+        """Collects the faults from all sources, and then reads what each open repair needs."""
         layouts = self._layouts_of(policy)
         spec = layouts.spec
         records = {item.name: item for item in reads.records() if item.policy == policy.name}
@@ -161,17 +173,17 @@ class Observer:
         if error := self._history.errors.get(policy.name):
             warnings.append(error)
 
-        stopping = [repair for repair in repairs if _may_stop_driver(repair, spec)]
-        wanted = {repair.device.pool_id for repair in repairs}
-        wanted |= {record.device.pool_id for record in records.values()}
-        wanted |= {fault.device.pool_id for fault in faults}
-        wanted |= {pool.id for repair in stopping for pool in fleet.pools_near(repair)}
+        stopping_driver = [repair for repair in repairs if _may_stop_driver(repair, spec)]
+        pool_ids = {repair.device.pool_id for repair in repairs}
+        pool_ids |= {record.device.pool_id for record in records.values()}
+        pool_ids |= {fault.device.pool_id for fault in faults}
+        pool_ids |= {pool.id for repair in stopping_driver for pool in fleet.pools_near(repair)}
         with self._store.locked() as cluster:
-            pools = {pool: cluster.state_of(fleet.pool(pool)) for pool in wanted}
+            pools = {pool: cluster.state_of(fleet.pool(pool)) for pool in pool_ids}
 
         moving = {item.node for item in repairs if item.name in (watched.confirmations or ())}
-        busy = moving | {repair.node for repair in stopping}
-        awaiting = [repair for repair in repairs if _awaits_driver(repair, spec, now)]
+        busy = moving | {repair.node for repair in stopping_driver}
+        awaiting_driver = [repair for repair in repairs if _awaits_driver(repair, spec, now)]
         node_names = [repair.node for repair in repairs]
         node_names += adoption.nodes_of_unpublished(policy, watched.maintenances, fleet).values()
         jobs = [pod_runs.job_of(repair, spec) for repair in repairs if not repair.pod.uid]
@@ -209,13 +221,14 @@ class Observer:
             node_pods=Answers(
                 "the pods of node",
                 lambda name: reads.node_pods(name) if name in busy else self.node_pods.recent(name),
-                (repair.node for repair in (*stopping, *awaiting)),
+                (repair.node for repair in (*stopping_driver, *awaiting_driver)),
             ),
             reboots=self._reboots(),
             workloads=Answers("the pod", reads.workload, _witnesses(repairs, pools)),
         )
 
     def _layouts_of(self, policy: Policy) -> Layouts:
+        """Returns the cached layouts for a policy's spec. Raises InvalidValue if it cannot run."""
         problem = policy.mistake or self._dependencies.obstacle()
         if problem or policy.spec is None:
             raise InvalidValue(problem)
@@ -231,7 +244,10 @@ class Observer:
     def _read_store(
         self, layouts: Layouts, drivers: Iterable[str]
     ) -> tuple[Fleet, DeviceTaints, Mapping[DeviceId, str]]:
-        """Names and faults are of the same moment, since a name can come to mean another card."""
+        """Returns the cached pools, taints and unhealthy devices.
+
+        They are read under one lock, because a device name can come to mean another card.
+        """
         with self._store.locked() as cluster:
             pools = [pool for driver in drivers for pool in cluster.pools(driver)]
             tainted = cluster.tainted_devices(lambda key: key != TAINT_KEY)
@@ -242,7 +258,7 @@ class Observer:
 
 
 def _drivers(policy: Policy, spec: Spec, records: Mapping[str, DeviceRepair]) -> set[str]:
-    """An empty name stands for all."""
+    """Returns the drivers whose pools the policy needs. An empty name means all drivers."""
     drivers = {selector.driver for selector in spec.selectors}
     drivers |= {record.device.driver for record in records.values()}
     drivers |= {repair.device.driver for repair in policy.repairs}
@@ -252,7 +268,10 @@ def _drivers(policy: Policy, spec: Spec, records: Mapping[str, DeviceRepair]) ->
 def _without_policy(
     records: Iterable[DeviceRepair], policies: Iterable[Policy]
 ) -> Iterator[Repair]:
-    """Their cards can still be lost. But nothing would ever end their restart or their pod."""
+    """Yields the repairs of deleted policies, whose cards may still need a reboot.
+
+    Their restart and their pod are left out, because other repairs would wait for them forever.
+    """
     names = {policy.name for policy in policies}
     for record in records:
         if record.policy not in names and (repair := record.progress):
@@ -265,6 +284,7 @@ def _places(repair: Repair, fleet: Fleet) -> list[_Place]:
 
 
 def _unconfirmed(repairs: Iterable[Repair], watched: _Watched, fleet: Fleet) -> Iterator[str]:
+    """Yields the names of the repairs whose cached slices a fresh read has not confirmed."""
     if watched.confirmations is None:
         return
     for repair in repairs:
@@ -276,7 +296,7 @@ def _unconfirmed(repairs: Iterable[Repair], watched: _Watched, fleet: Fleet) -> 
 def _is_current(
     repair: Repair, on_server: Mapping[_Place, Mapping[str, JSON]], fleet: Fleet
 ) -> bool:
-    """Compares the slices of the repair's pool and of its node."""
+    """Returns whether the cached slices of the repair's pool and node equal the server's."""
 
     def matters(pool: str, node: str) -> bool:
         return pool == repair.device.pool or bool(node and node == repair.node)
@@ -300,6 +320,7 @@ def _is_current(
 
 
 def _may_stop_driver(repair: Repair, spec: Spec) -> bool:
+    """Returns whether the repair's next step may stop the driver, or wait for it to restart."""
     if repair.phase is Phase.REPAIRING and repair.pod.uid:
         return bool(repair.pause and repair.pause.ended_at)
     if repair.pause or repair.restart.driver_pod_uid:
@@ -326,6 +347,7 @@ def _needs_classes(repair: Repair) -> bool:
 
 
 def _witnesses(repairs: Iterable[Repair], pools: Mapping[PoolId, PoolState]) -> Iterator[str]:
+    """Yields the pods whose status could show that a fault has gone, and so cancel its repair."""
     for repair in repairs:
         pool = pools[repair.device.pool_id]
         if repair.revocable and repair.fault.from_pods and repair.device not in pool.unhealthy:

@@ -1,7 +1,8 @@
-"""Takes a card's clients off its node for a reset, and lets them back.
+"""Evicts a card's clients from its node for a reset, and lets them return afterwards.
 
-:mod:`dra_core.repair.pauses` has the pods that keep them off. The pause is stored first, and ends
-when its repair leaves the pod of the phase Repairing, for whatever reason.
+:mod:`dra_core.repair.pauses` explains the clients, and the gate and holder pods that keep them off.
+A pause is stored before it begins. It ends when the repair is done with its reset pod, for whatever
+reason.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class Pauses:
 
     @property
     def _clients(self) -> list[str]:
-        """The settings can change during a pause."""
+        """The configured clients and those of the stored pause, since settings can change."""
         repair = self._repair
         configured = self._observed.settings.clients_of(repair.device.driver)
         stored = repair.pause.clients if repair.pause else ()
@@ -53,7 +54,10 @@ class Pauses:
     # -- the beginning
 
     def establish(self, card: CardState, job: Job) -> Step | None:
-        """For an empty card. Returns None once no client is on the node, and none can come."""
+        """Returns the next step to pause the clients of a drained card.
+
+        Returns None once no client is on the node, and none can return.
+        """
         pause = self._repair.pause
         if pause is None:
             return Step(self._begin())
@@ -69,6 +73,7 @@ class Pauses:
         return step or cordoning or self._evict([driver])
 
     def _begin(self) -> Repair | Wait:
+        """Returns the repair with a new pause, or why none can begin yet."""
         repair = self._repair
         if wait := restarts.running_pod(self._observed, repair, tuple(Role)):
             return wait
@@ -82,7 +87,11 @@ class Pauses:
         return paused.with_restart(driver_pod_uid=driver_pod["metadata"]["uid"])
 
     def _keep_off(self, job: Job) -> Step | None:
-        """The slots for the critical holder are counted once the gate keeps rivals from them."""
+        """Returns the step that starts the gate and then the holder, or None once both run.
+
+        The pod slots for the critical holder are counted once the gate keeps other pods from taking
+        them.
+        """
         for role, slots in ((Role.GATE, 2), (Role.HOLDER, 1)):
             name = self._repair.name_for(role)
             pod = self._observed.pods.get(name)
@@ -96,6 +105,7 @@ class Pauses:
         return None
 
     def sleeper(self, template: JSON, job: Job, role: Role) -> JSON:
+        """Returns the manifest of the gate or the holder pod."""
         policy = self._observed.policy.name
         seconds = pauses.hold_seconds(self._spec, job)
         if role is Role.HOLDER:
@@ -104,6 +114,7 @@ class Pauses:
         return pauses.gate(template, policy, self._repair, seconds, priority_class)
 
     def _evict(self, daemon_sets: Iterable[str]) -> Step | None:
+        """Returns the step that evicts the DaemonSets' pods, or None once they are gone."""
         present = list(filter(self._on_node.of, daemon_sets))
         if not present:
             return None
@@ -116,6 +127,7 @@ class Pauses:
         pauses.adapt_reset(body, self._repair.node, self._clients, priority_class)
 
     def _why_no_room(self, slots: int) -> str:
+        """Returns why the node cannot take ``slots`` more placeholder pods, or ""."""
         name = self._repair.node
         node = self._observed.nodes[name]
         if node.exists is None:
@@ -152,7 +164,7 @@ class Pauses:
     # -- the end
 
     def wind_down(self) -> Step:
-        """For a repair that a dry run stops: its clients come back, unless the reset runs."""
+        """Ends the pause of a repair that a dry run suspends, unless its reset is running."""
         repair = self._repair
         if repair.waiting_since:
             return Step(replace(repair, waiting_since=None))
@@ -164,36 +176,36 @@ class Pauses:
         return Step(repair.with_pause_ended(self._now))
 
     def resume(self) -> Step | None:
-        """After the pause: lets the clients back, and then all others."""
+        """Returns the step that deletes the holder and then the gate, once the pause has ended."""
         pause = self._repair.pause
         if pause is None or pause.ended_at is None:
             return None
         pods = {name: self._on_node.of(name) for name in pause.clients}
         waited = (self._now - pause.ended_at).total_seconds()
-        have_room = all(not all(map(is_deleting, own)) for own in pods.values())
+        clients_are_scheduled = all(not all(map(is_deleting, own)) for own in pods.values())
         deletions = self._deletions(Role.HOLDER)
-        if have_room or waited >= min(pauses.RETURN_SECONDS, self._spec.wait_timeout):
+        if clients_are_scheduled or waited >= min(pauses.RETURN_SECONDS, self._spec.wait_timeout):
             deletions += self._deletions(Role.GATE)
         unready = [name for name, own in pods.items() if not any(map(is_ready, own))]
         return Step(self._after_pause(unready, waited), deletions)
 
     def _after_pause(self, unready: list[str], waited: float) -> Repair:
-        """The pause stays on record until the clients are ready."""
+        """Removes the pause from the repair once its clients are ready, or have timed out."""
         repair = self._repair
-        over = replace(repair, pause=None)
-        over = over.with_restart(driver_pod_uid="", clients_ready_at=self._now)
+        unpaused = replace(repair, pause=None)
+        unpaused = unpaused.with_restart(driver_pod_uid="", clients_ready_at=self._now)
         has_timed_out = waited >= self._spec.wait_timeout
         if repair.phase is Phase.FAILED:
-            return repair if unready and not has_timed_out else over
+            return repair if unready and not has_timed_out else unpaused
         if unready:
             text = f"the client {unready[-1]} has no ready pod on the node"
             if not has_timed_out:
                 return replace(repair, message=text)
             why = f"after {self._spec.wait_timeout} s: {text}"
-            return repair_steps.postpone(over, why, self._now, Reason.RESTART_FAILED)
+            return repair_steps.postpone(unpaused, why, self._now, Reason.RESTART_FAILED)
         if repair.phase is Phase.RESTARTING:
-            return repair_steps.after_restart(over, self._spec, self._now)
-        return over
+            return repair_steps.after_restart(unpaused, self._spec, self._now)
+        return unpaused
 
     def _deletions(self, role: Role) -> list[DeletePod]:
         return [
@@ -222,6 +234,7 @@ def why_stranded(driver: str, clients: Iterable[str], on_node: NodePods) -> str:
 
 
 def _untolerated(results: TaintedResults, driver: str) -> Iterator[DeviceTaint]:
+    """Yields the taints that would keep a client's claim from being allocated again."""
     for result, present in results:
         taints = list(present)
         if result.admin_access and result.driver == driver:  # it would include a drained card

@@ -1,4 +1,4 @@
-"""Decides one step of a policy from what was observed: first its repairs, then all the rest."""
+"""Decides one step of a policy: advances its open repairs, then plans new ones and cordons."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def moves(observed: Observed) -> dict[Repair, Step]:
 
 
 def _after(observed: Observed, step: Step) -> Observed:
-    """The next repairs on the node must know what this one begins."""
+    """Adds a step's pods and result to the snapshot, so that the following repairs see them."""
     bodies = [action.body for action in step.actions if isinstance(action, CreatePod)]
     pods = {**observed.pods, **{body["metadata"]["name"]: body for body in bodies}}
     others = list(observed.other_repairs)
@@ -55,7 +55,10 @@ def _after(observed: Observed, step: Step) -> Observed:
 
 
 def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
-    """``results`` says what has become of the repairs that moved."""
+    """Returns the policy's next state, including the repairs that start now.
+
+    ``results`` has the new state of each repair that has advanced, or None if it has ended.
+    """
     spec = observed.spec
     repairs = list(filter(None, (results.get(repair, repair) for repair in adopted(observed))))
     released = cordons.released(observed, _dealt_with(results))
@@ -93,6 +96,7 @@ def _dealt_with(results: Mapping[Repair, Repair | None]) -> Iterator[Repair]:
 
 
 def _stopped_daemon_sets(observed: Observed) -> Iterator[tuple[str, str]]:
+    """Yields the driver and name of each DaemonSet whose pods the policy's repairs evict."""
     for driver in observed.settings.daemon_sets:
         clients = observed.settings.clients_of(driver)
         if observed.spec.pause_clients:
@@ -102,6 +106,7 @@ def _stopped_daemon_sets(observed: Observed) -> Iterator[tuple[str, str]]:
 
 
 def _mass_fault(observed: Observed) -> MassFault:
+    """Returns the next state of the policy's circuit breaker."""
     before = observed.policy.mass_fault
     faulty = {
         fault.device.driver
@@ -113,11 +118,13 @@ def _mass_fault(observed: Observed) -> MassFault:
 
 
 def _reboots(observed: Observed, repairs: Sequence[Repair]) -> dict[str, str]:
+    """Returns a status message for each node whose reboot these repairs request."""
     nodes = {repair.node for repair in repairs if repair.asks_for_reboot}
     return {node: text for node, text in observed.reboots.messages.items() if node in nodes}
 
 
 def _details(observed: Observed, inherited: Sequence[str]) -> Iterator[str]:
+    """Yields the warnings for the policy's ``status.details``."""
     yield from map(": ".join, repair_sources.keys_with_star(observed.spec.taints))
     yield from observed.warnings
     yield from observed.setup.warnings
@@ -133,7 +140,11 @@ def _details(observed: Observed, inherited: Sequence[str]) -> Iterator[str]:
 
 
 def _without_old_returns(repairs: Sequence[Repair], observed: Observed) -> tuple[Repair, ...]:
-    """Each return is stored at least once, so that it is reported. Its stops count for a day."""
+    """Drops the Returned repairs that the status no longer needs.
+
+    One is kept while a new fault would be a relapse, until its DeviceRepair is closed, and for a
+    day after one of its retries has stopped the clients.
+    """
     oldest = observed.oldest_return
     returned = [
         repair

@@ -17,7 +17,7 @@ from dra_operator.repair.observed import Observed
 
 
 def create(observed: Observed, job: Job, card: CardState) -> CreatePod:
-    """Raises ApiError and InvalidValue."""
+    """Returns the action that creates a job's pod and claim. Raises ApiError and InvalidValue."""
     repair = card.repair
     template = observed.templates[job.template]
     failed = card.own & {repair.device}
@@ -45,12 +45,13 @@ def _devices(pools: Iterable[StoredPool]) -> list[PublishedDevice]:
 
 
 def _claim(observed: Observed, job: Job, card: CardState, classes: Sequence[DeviceClass]) -> JSON:
+    """Returns the claim for a test, through the job's DeviceClass or else any that fits."""
     repair = card.repair
     neighbours = _devices(observed.fleet.pools_near(repair))
-    own = [item for item in neighbours if item.id in card.own]
-    named = [item for item in classes if item.metadata.name == job.device_class]
-    tested = repair_pods.tested_devices(named, own, repair)
-    tested = tested or repair_pods.tested_devices(classes, own, repair)
+    card_devices = [item for item in neighbours if item.id in card.own]
+    preferred_classes = [item for item in classes if item.metadata.name == job.device_class]
+    tested = repair_pods.tested_devices(preferred_classes, card_devices, repair)
+    tested = tested or repair_pods.tested_devices(classes, card_devices, repair)
     if not tested:
         raise InvalidValue("no DeviceClass selects a device of the card, so no claim can get it")
     if repair.node:

@@ -1,4 +1,4 @@
-"""Says what has become of the pod of a repair."""
+"""Interprets the status of a repair's pod: whether it ran, how it ended, and why."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dra_core.wire.pods import (
 )
 from dra_operator.repair import sidecars
 
-#: Characters of a pod's last words that are kept.
+#: The most characters of a termination message that are kept.
 _WORDS_MAX: Final = 300
 #: What containerd and the kubelet call a container that has not started, or whose end they missed.
 _NO_RESULT: Final = ("StartError", "Unknown", "ContainerStatusUnknown")
@@ -32,7 +32,7 @@ _HANGS_AFTER: Final = 30
 
 
 def reported_fault(pod: JSON, claim: str) -> str | None:
-    """Returns "" if the pod's status calls its device Healthy, and None if it says nothing."""
+    """Returns a message if the pod reports its device Unhealthy, "" if Healthy, or else None."""
     for item in reduced.health_reports(pod, UNHEALTHY):
         if item.claim == claim:
             return f"Unhealthy: {printable(item.message, 200)}".rstrip(": ")
@@ -41,7 +41,7 @@ def reported_fault(pod: JSON, claim: str) -> str | None:
 
 
 def has_started(pod: JSON) -> bool:
-    """The phase is still Pending while init containers run."""
+    """Returns whether the pod has started, which includes init containers of a Pending pod."""
     states = container_states(pod)
     return phase_of(pod) != "Pending" or any(s.keys() & {"running", "terminated"} for s in states)
 
@@ -69,7 +69,7 @@ def is_disrupted(pod: JSON) -> bool:
 
 
 def has_failed_by_itself(pod: JSON) -> bool:
-    """For a Failed pod: whether a container of the template ran, and nobody has stopped it."""
+    """Returns whether a Failed pod failed in a container of the template, without being stopped."""
     end = _decisive_end(pod)
     if is_disrupted(pod) or status_of(pod).get("reason"):
         return False
@@ -82,7 +82,7 @@ def is_past_deadline(pod: JSON) -> bool:
 
 
 def killed_at(pod: JSON) -> datetime:
-    """Returns when the kubelet must have ended it."""
+    """Returns the time by which the kubelet should have killed the pod for its time limit."""
     spec = pod["spec"]
     admitted = status_of(pod).get("startTime")
     since = max(created_at(pod), times.parse(admitted) if admitted else times.FIRST)
@@ -91,6 +91,7 @@ def killed_at(pod: JSON) -> datetime:
 
 
 def describe(pod: JSON) -> str:
+    """Returns the pod's state as a phrase that follows its name, such as "is pending"."""
     if phase_of(pod) == "Failed":
         reason = status_of(pod).get("reason")
         text = f"failed: {reason or f'exit code {exit_code(pod) or 1}'}"
@@ -120,7 +121,7 @@ def exit_code(pod: JSON) -> int | None:
 
 
 def verdict_code(pod: JSON) -> int:
-    """Returns the exit code if it is the template's own word on the card, otherwise 0."""
+    """Returns the exit code if a container of the template has exited by itself, otherwise 0."""
     end = _decisive_end(pod)
     was_stopped = bool(status_of(pod).get("reason"))
     return int(end["exitCode"]) if end.get("isOwn") and not was_stopped else 0
@@ -134,22 +135,26 @@ def last_words(pod: JSON) -> str:
 
 
 def ended_between(pod: JSON, earliest: datetime, now: datetime) -> datetime:
-    """Returns when it ended. The clock of the node may be wrong."""
+    """Returns when the pod ended, clamped to the range because the node's clock may be wrong."""
     texts = filter(None, (end.get("finishedAt") for end in _ends(pod)))
     finished = max(map(times.parse, texts), default=now)
     return min(max(finished, earliest), now)
 
 
 def _decisive_end(pod: JSON) -> JSON:
-    """A container that failed comes first, then one of the template, then the last."""
+    """Returns the terminated container state that decides the pod's result, or {}.
+
+    A container that failed comes first, then one of the template, then the last.
+    """
     ends = reversed(_ends(pod))
     return max(ends, key=lambda end: (end["exitCode"] != 0, end["isOwn"]), default={})
 
 
 def _ends(pod: JSON) -> list[JSON]:
-    own = {container["name"] for container in repair_pods.own_containers(pod)}
+    """Returns the terminated container states, with ``isOwn`` true for those of the template."""
+    from_template = {container["name"] for container in repair_pods.own_containers(pod)}
     return [
-        item["state"]["terminated"] | {"isOwn": item.get("name") in own}
+        item["state"]["terminated"] | {"isOwn": item.get("name") in from_template}
         for part in ("initContainerStatuses", "containerStatuses")
         for item in status_of(pod).get(part) or ()
         if "terminated" in item.get("state", {})

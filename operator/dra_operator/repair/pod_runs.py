@@ -1,4 +1,8 @@
-"""Runs the pod of the phase Repairing or Testing. Nothing else begins until it has ended."""
+"""Runs the pod of the phase Repairing or Testing. Nothing else begins until it has ended.
+
+The pod is a reset, a test, or a *probe*, which claims the card until the kubelet reports its
+health.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +36,18 @@ _PROBE_SECONDS: Final = repair_steps.RETESTS * repair_steps.RETEST_PAUSE
 
 
 def job_of(repair: Repair, spec: Spec) -> Job | None:
-    """Returns the pod that its present phase runs."""
+    """Returns the settings of the pod that the repair's current phase runs, if any."""
     if repair.pod.is_probe:
         return _probe_job(repair, spec)
     return {Phase.REPAIRING: spec.repair, Phase.TESTING: spec.test}.get(repair.phase)
 
 
 def _probe_job(repair: Repair, spec: Spec) -> Job | None:
-    """If no class has the driver's name, one is used that selects the card."""
+    """Returns the settings of a probe, derived from those of the test or the reset.
+
+    The DeviceClass defaults to the driver's name. If there is no such class, the claim uses one
+    that selects the card.
+    """
     job = spec.test or spec.repair
     if job is None:
         return None
@@ -47,7 +55,7 @@ def _probe_job(repair: Repair, spec: Spec) -> Job | None:
 
 
 def hanging_reset(observed: Observed, repair: Repair) -> JSON | None:
-    """Returns its reset if that has started, and a node that is ready cannot kill it."""
+    """Returns the repair's reset pod if it is overdue, and its ready node cannot kill it."""
     pod = observed.pods.get(repair.reset_name)
     if pod is None or not pod_results.is_running(pod):
         return None
@@ -80,7 +88,10 @@ class PodRun:
         return self._pod is not None or bool(self._repair.pod.uid)
 
     def needs_probe(self) -> bool:
-        """Only a pod that has the card can show that a fault in the status of pods has gone."""
+        """Returns whether a probe must, and can, confirm that the card is healthy.
+
+        Only a pod that has the card can show that a fault in the status of pods has gone.
+        """
         job = _probe_job(self._repair, self._spec)
         if self._repair.attempt.is_healthy or not self._repair.fault.from_pods or job is None:
             return False
@@ -88,6 +99,7 @@ class PodRun:
         return not pod_creation.why_untestable(self._observed, job, self._card, classes)
 
     def step(self) -> Step:
+        """Returns the next step: start the pod, track it, or act on its result."""
         if not self._repair.pod.uid:
             return Step(self.started(self._pod)) if self._pod else self._start()
         if self._pod:
@@ -112,12 +124,15 @@ class PodRun:
 
     @property
     def _may_have_run(self) -> bool:
-        """A node can go down before it has reported that the pod runs."""
+        """Whether the pod may have run, since no error was seen to keep it pending.
+
+        A node can go down before it has reported that the pod runs.
+        """
         return self._repair.pod.pending_reason in pod_results.STARTING
 
     @property
     def _may_still_reset(self) -> bool:
-        """For a pod that is gone. Nothing tells whether somebody has deleted it by force."""
+        """Whether a reset pod that is gone may still be running, as after a forced deletion."""
         pod = self._repair.pod
         is_own_deletion = pod.rerun_reason or pod.has_overrun
         if self._is_test or is_own_deletion or self._has_rebooted or not self._may_have_run:
@@ -126,10 +141,11 @@ class PodRun:
         return self._now < times.add_seconds(since, self._time_limit + _KILL)
 
     def _after_end(self) -> Repair | Wait:
+        """Returns the repair's next state after its pod, allowing for a reboot or a disruption."""
         repair = self._repair
         end = self._end()
         if self._has_rebooted and self._spec.exit_codes.get(end.exit_code) is Remedy.REBOOT:
-            end = end._replace(exit_code=0)  # it has had that reboot
+            end = end._replace(exit_code=0)  # the requested reboot has already happened
             repair = replace(repair.with_reboot(has_happened=True), mode=Mode.TEST_FIRST)
         if self._pod and not end.failure and pod_results.is_disrupted(self._pod):
             repair = replace(repair, mode=Mode.TEST_FIRST)  # the reset may have stopped halfway
@@ -164,7 +180,7 @@ class PodRun:
         return bool(self._repair.pause) or (self._spec.pause_clients and not self._is_test)
 
     def _why_not_reset(self) -> str:
-        """A reset is of no use without the restart that follows it."""
+        """Returns why the driver must not be stopped, or "". The reset would be useless then."""
         if self._is_test or not (self._spec.replaces_driver_pod or self._repair.pause):
             return ""
         if self._pauses.has_stopped_driver():
@@ -184,8 +200,9 @@ class PodRun:
         return Step(repair, [creation])
 
     def _obstacle(self) -> Wait | None:
-        for other in (restarts.other_pause, restarts.other_restart):
-            if wait := other(self._observed, self._repair):
+        """Returns why the pod cannot be created yet, or None."""
+        for check in (restarts.other_pause, restarts.other_restart):
+            if wait := check(self._observed, self._repair):
                 return wait
         if wait := self._card.obstacle():
             return wait
@@ -200,12 +217,14 @@ class PodRun:
         return None
 
     def started(self, pod: JSON) -> Repair:
+        """Returns the repair with its new pod, and the node's boot ID, recorded."""
         repair = self._repair.with_pod(uid=pod["metadata"]["uid"])
         if self._node.ready_since:
             repair = repair.with_reboot(pod_boot_id=self._node.boot_id)
         return replace(repair, since=self._now, waiting_since=self._now, message="")
 
     def _follow(self, pod: JSON) -> Repair:
+        """Records the device health that the pod reports, or why its result will not count."""
         repair = self._repair
         if not repair.pod.rerun_reason and (why := self._rerun_reason(pod)):
             message = f"pod {self._name} does not count: {why}"
@@ -217,6 +236,7 @@ class PodRun:
         return self._follow_time(repair, pod)
 
     def _follow_time(self, repair: Repair, pod: JSON) -> Repair:
+        """Records when the pod started to run, and whether it has exceeded its time limit."""
         is_waiting = not (pod_results.has_started(pod) or is_deleting(pod))
         if is_waiting and not repair.waiting_since:  # after a dry run its time begins anew
             return replace(repair, since=self._now, waiting_since=self._now)
@@ -232,9 +252,11 @@ class PodRun:
 
     @property
     def _is_reported(self) -> bool:
+        """Whether the node has been ready long enough for the pod's status to be current."""
         return self._node.is_steady(self._now, self._repair.since)
 
     def _await(self, pod: JSON) -> Step:
+        """Waits for a pod that has not ended, and deletes it if it is late or no longer needed."""
         repair = self._repair
         if is_deleting(pod):
             text = f"pod {self._name} is terminating{sidecars.note_for(pod)}{self._was_pending}"
@@ -251,7 +273,11 @@ class PodRun:
         return Step(repair, [DeletePod(self._name)] if is_over else ())
 
     def _pending_reason(self, pod: JSON) -> str:
-        """A test that a ready node has not started for long is no longer about to start."""
+        """Returns why the pod is pending.
+
+        A test that a ready node has not started for a long time gets a reason outside of STARTING,
+        so that it no longer counts as about to run.
+        """
         reason = pod_results.pending_reason(pod)
         is_slow = self._is_test and self._now >= times.add_seconds(self._repair.since, _SLOW_START)
         if is_slow and reason and reason in pod_results.STARTING:
@@ -260,6 +286,7 @@ class PodRun:
 
     @property
     def _has_probed(self) -> bool:
+        """Whether the pod is a probe that has seen Healthy, or has waited long enough for it."""
         repair = self._repair
         if not repair.pod.is_probe:
             return False
@@ -280,10 +307,12 @@ class PodRun:
 
     @property
     def _was_pending(self) -> str:
+        """A suffix for messages that says why a late pod was pending, or ""."""
         why = self._repair.pod.pending_reason
         return f"; it was pending: {why}" if why and self._is_late else ""
 
     def _end(self) -> PodEnd:
+        """Returns the result of a pod that has ended or is gone."""
         pod = self._pod
         has_overrun = self._repair.pod.has_overrun
         if pod and phase_of(pod) == "Failed":
@@ -293,14 +322,17 @@ class PodRun:
         # A test that is told to stop may end with 0.
         if pod and not (self._is_test and pod_results.is_disrupted(pod)):
             return PodEnd(pod_results.ended_between(pod, self._repair.since, self._now))
-        gone = "was deleted"
+        outcome = "was deleted"
         if has_overrun or self._was_pending:
             sidecar_note = sidecars.note_in(self._repair.message)
-            gone = f"did not end within {self._time_limit} s{sidecar_note}{self._was_pending}"
-        return PodEnd(self._now, f"pod {self._name} {gone}", blames_card=has_overrun)
+            outcome = f"did not end within {self._time_limit} s{sidecar_note}{self._was_pending}"
+        return PodEnd(self._now, f"pod {self._name} {outcome}", blames_card=has_overrun)
 
     def _had_its_time(self, pod: JSON) -> bool:
-        """The kubelet's time limit includes pulling the image, which is no overrun."""
+        """Returns whether a pod that hit its deadline had nearly all of that time to run.
+
+        The kubelet's time limit includes pulling the image, which must not count against the card.
+        """
         progress = self._repair.pod
         startup = pod_results.startup_seconds(pod)
         if startup is None and progress.started_at:

@@ -44,7 +44,7 @@ _AT_REST: Final = (Phase.RECOVERING, Phase.FAILED, Phase.RETURNED)
 
 
 class PolicyRunner:
-    """Serves the policies of one name, so it outlives one that is recreated. Not thread-safe."""
+    """Reconciles the policy of one name, even if it is recreated. Not thread-safe."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class PolicyRunner:
         self.problem = ""
 
     def step(self) -> float:
-        """Returns the seconds until the next step. Raises ApiError."""
+        """Reconcile the policy once. Returns the seconds until the next step. Raises ApiError."""
         try:
             data = self._client.read_policy(self._name)
         except ApiNotFound:
@@ -93,6 +93,7 @@ class PolicyRunner:
             return self._act(observed, reads, list(moves))
 
     def _act(self, draft: Observed, reads: Reads, moving: Sequence[Repair]) -> float:
+        """Decide again from fresh reads, and carry that out. Returns the seconds to wait."""
         try:
             observed = self._observer.afresh(draft, reads, moving)
         except (ApiError, InvalidValue) as error:
@@ -104,12 +105,13 @@ class PolicyRunner:
         observed, plan = self._plan(observed, reads, results)
         if not self._dependencies.may_write():
             return _BUSY
-        # Before the status says so, or a failure here would leave the cordons for good.
+        # Delete the cordons before storing the status, or a failure here would leak them.
         for name in plan.cordons_to_delete:
             self._client.delete_maintenance(name)
         return self._finish(observed, self._cordon(observed, plan))
 
     def _perform(self, observed: Observed, repair: Repair, step: Step) -> Repair | None:
+        """Send the actions of a step. Returns the repair's new state, or None if it is over."""
         reconciler = RepairReconciler(observed, repair)
         created = []
         for action in step.actions:
@@ -127,7 +129,10 @@ class PolicyRunner:
     def _plan(
         self, observed: Observed, reads: Reads, results: Mapping[Repair, Repair | None]
     ) -> tuple[Observed, Plan]:
-        """Of hundreds of faulty cards, only those are inspected that the plan has room for."""
+        """Plans repeatedly, until all cards whose repair could start have been inspected.
+
+        Of hundreds of faulty cards, only those are inspected that the plan has room for.
+        """
         try:
             observed = self._checks.with_setup(observed, reads)
             plan = planning.plan(observed, results)
@@ -140,6 +145,7 @@ class PolicyRunner:
         return observed, plan
 
     def _cordon(self, observed: Observed, plan: Plan) -> Plan:
+        """Create the planned cordons, and return the plan with their UIDs."""
         latches = {latch.name: latch for latch in plan.latched}
         for latch in plan.to_cordon:
             try:
@@ -152,6 +158,7 @@ class PolicyRunner:
         return replace(plan, latched=tuple(latches.values()))
 
     def _finish(self, observed: Observed, plan: Plan) -> float:
+        """Store the status and the DeviceRepairs. Returns the seconds until the next step."""
         policy = observed.policy
         self.problem = ""
         if self._store(policy, planning.adopted(observed), plan):
@@ -164,6 +171,7 @@ class PolicyRunner:
         return min([_poll_interval(observed, plan), *deadlines])
 
     def _refuse(self, policy: Policy, error: ApiError | InvalidValue) -> float:
+        """Mark the policy as Refused, which suspends its repairs. Returns the seconds to wait."""
         self.problem = self._refusal(error)
         stopped = tuple(replace(repair, waiting_since=None) for repair in policy.repairs)
         plan = Plan(stopped, policy.latched, policy.mass_fault, self.problem)
@@ -171,7 +179,10 @@ class PolicyRunner:
         return _WAITING
 
     def _refusal(self, error: ApiError | InvalidValue) -> str:
-        """Raises an ApiError again until requests have failed for some time."""
+        """Returns the status message for an error.
+
+        An ApiError is raised again instead, until requests have failed for _OUTAGE seconds.
+        """
         if isinstance(error, InvalidValue):
             return str(error)
         now = self._dependencies.clock.monotonic()
@@ -183,21 +194,24 @@ class PolicyRunner:
         return f"a request keeps failing: {error}"
 
     def _store(self, policy: Policy, before: Sequence[Repair], plan: Plan) -> bool:
-        """Returns whether the server has the status now, and this instance may act on it."""
+        """Write the status if it has changed. Returns False if this instance may not write."""
         if not self._dependencies.may_write():
             return False
-        new = status(policy, plan, self._dependencies.clock.now())
-        if new != policy.status:
-            if dropped := wire.dropped_fields(new, self._client.write_status(policy, new)):
+        new_status = status(policy, plan, self._dependencies.clock.now())
+        if new_status != policy.status:
+            if dropped := wire.dropped_fields(
+                new_status, self._client.write_status(policy, new_status)
+            ):
                 raise ApiError(
                     f"the API server drops status.{dropped[0]}; apply the CRD of this release"
                 )
-            Reporter(self._dependencies, policy).report(before, plan, new)
+            Reporter(self._dependencies, policy).report(before, plan, new_status)
         self.plan = plan
         return True
 
 
 def _writes(observed: Observed, plan: Plan) -> bool:
+    """Returns whether the plan needs a write that must first be confirmed by fresh reads."""
     if plan.cordons_to_delete or plan.to_cordon:
         return True
     # A DeviceRepair with neither a repair nor a maintenance is closed, and a request answered.
@@ -211,7 +225,10 @@ def _writes(observed: Observed, plan: Plan) -> bool:
 
 
 def _poll_interval(observed: Observed, plan: Plan) -> float:
-    """The store queues the policy for all that is watched. Pods, nodes and templates are not."""
+    """Returns the seconds until the policy's pods, nodes and templates must be polled again.
+
+    A change of a watched object queues the policy anyway.
+    """
     has_new_request = any(not observed.records[name].state for name in plan.answers)
     if has_new_request or plan.repairs != observed.policy.repairs:
         return _SOON

@@ -51,17 +51,19 @@ class Alert(NamedTuple):
 
 
 class _Episode(NamedTuple):
-    """One fault, however often its alert begins anew."""
+    """One continuous fault, even if Prometheus resets the start time of its alert."""
 
     since: datetime
     last_seen: datetime
-    #: Whether an answer that counts has lacked the alert since.
+    #: Whether a valid answer has lacked the alert since ``last_seen``.
     has_ended: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    #: When the question was asked.
+    """The result of one poll of Prometheus."""
+
+    #: When the request was sent.
     time: datetime = times.FIRST
     alerts: tuple[Alert, ...] = ()
     #: For each name that was asked for: why its alerts are not known, or "".
@@ -74,7 +76,10 @@ class Answer:
 
 
 class Prometheus:
-    """Raises InvalidValue if a file cannot be used."""
+    """Polls the alerts that policies ask for, and caches the last answer.
+
+    The constructor raises InvalidValue if the token or CA file cannot be used.
+    """
 
     def __init__(self, url: str, token: Path | None, ca: Path | None, clock: Clock) -> None:
         self._url, self._token, self._ca, self._clock = url.rstrip("/"), token, ca, clock
@@ -85,7 +90,7 @@ class Prometheus:
         self._credentials()
 
     def answer(self, names: Collection[str]) -> Answer:
-        """Returns the last answer at once. The next question includes these names."""
+        """Returns the last answer without waiting, and adds these alerts to the next poll."""
         self._wanted.update(dict.fromkeys(names, self._clock.monotonic()))
         # Only the leader asks. What it heard in an earlier term may be about a repaired card.
         is_current = self._clock.now() <= times.add_seconds(self._answer.time, _FORGET)
@@ -106,7 +111,10 @@ class Prometheus:
         return not any(answer.problems.values())
 
     def _with_first_times(self, answer: Answer, now: datetime) -> tuple[Alert, ...]:
-        """Each replica has its own time for an alert, and counts it anew when it restarts."""
+        """Returns the alerts, each with the start time that was first seen for its episode.
+
+        Each Prometheus replica has its own start time for an alert, and resets it when it restarts.
+        """
         active = {alert.key: alert for alert in answer.alerts}
         episodes = {}
         for key, episode in self._episodes.items():
@@ -115,16 +123,19 @@ class Prometheus:
             elif now <= times.add_seconds(episode.last_seen, _REMEMBER):
                 episodes[key] = episode._replace(has_ended=True)
         for key, alert in active.items():
-            known = self._episodes.get(key)
-            if known is None or (known.has_ended and alert.since > known.last_seen):
+            previous = self._episodes.get(key)
+            if previous is None or (previous.has_ended and alert.since > previous.last_seen):
                 episodes[key] = _Episode(alert.since, now)
             else:
-                episodes[key] = _Episode(known.since, now)
+                episodes[key] = _Episode(previous.since, now)
         self._episodes = episodes
         return tuple(alert._replace(since=episodes[key].since) for key, alert in active.items())
 
     def _credentials(self) -> tuple[ssl.SSLContext | None, dict[str, str]]:
-        """Both files are read for each request, since Kubernetes rotates them."""
+        """Returns the TLS context and the headers for a request.
+
+        Both files are read for each request, since Kubernetes rotates them.
+        """
         try:
             tls = ssl.create_default_context(cafile=self._ca) if self._ca else None
         except OSError as error:
@@ -144,10 +155,10 @@ class Prometheus:
         return tls, {"Authorization": f"Bearer {words[0]}"}
 
     def _get(self, names: Collection[str]) -> Mapping[str, Any]:
-        """Follows no redirect, which could take the token elsewhere."""
-        (tls, headers), what = self._credentials(), f"Prometheus at {self._url}"
+        """Fetches the alerting rules. It follows no redirect, which could leak the token."""
+        (tls, headers), server = self._credentials(), f"Prometheus at {self._url}"
         query = [("type", "alert"), *(("rule_name[]", name) for name in names)]
-        until, content = time.monotonic() + _SECONDS, bytearray()
+        deadline, content = time.monotonic() + _SECONDS, bytearray()
         try:
             with urllib3.PoolManager(ssl_context=tls, retries=False, timeout=_SECONDS) as pool:
                 url = f"{self._url}/api/v1/rules"
@@ -156,22 +167,25 @@ class Prometheus:
                 )
                 with response:
                     if response.status != HTTPStatus.OK:
-                        raise ApiUnavailable(f"{what} answers {_refusal(response.status)}")
-                    while part := response.read1(2**16, decode_content=False):
-                        content += part
-                        if len(content) > _BYTES or time.monotonic() > until:
+                        raise ApiUnavailable(f"{server} answers {_refusal(response.status)}")
+                    while chunk := response.read1(2**16, decode_content=False):
+                        content += chunk
+                        if len(content) > _BYTES or time.monotonic() > deadline:
                             limits = f"{_BYTES >> 20} MiB or {_SECONDS:g} s"
-                            raise ApiUnavailable(f"{what} needs more than {limits} for its answer")
+                            raise ApiUnavailable(
+                                f"{server} needs more than {limits} for its answer"
+                            )
         except (urllib3.exceptions.HTTPError, OSError) as error:
             cause = error.__cause__ or next(
                 (a for a in error.args if isinstance(a, OSError)), error
             )
             why = getattr(cause, "strerror", "") or cause
-            raise ApiUnavailable(f"{what} does not answer: {why}") from error
-        return json_object(what, bytes(content))
+            raise ApiUnavailable(f"{server} does not answer: {why}") from error
+        return json_object(server, bytes(content))
 
 
 def _refusal(status: int) -> str:
+    """Describes an HTTP error status, with the flag that is likely to be wrong."""
     if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
         return f"{status}; check --prometheus-token-file"
     is_starting = status >= HTTPStatus.INTERNAL_SERVER_ERROR
@@ -179,32 +193,40 @@ def _refusal(status: int) -> str:
 
 
 def _read(data: Mapping[str, Any], names: Collection[str]) -> Answer:
-    """Several rules can have one name. Versions before 2.44 send all rules."""
+    """Parses a response of ``/api/v1/rules`` for the named alerts.
+
+    Several rules can have one name. Prometheus before 2.44 ignores the filter, and sends all rules.
+    """
     alerts: list[Alert] = []
     problems = {}
     evaluated = {}
     try:
-        every = [rule for group in data["data"]["groups"] or () for rule in group["rules"] or ()]
+        all_rules = [
+            rule for group in data["data"]["groups"] or () for rule in group["rules"] or ()
+        ]
         for name in names:
-            rules = [rule for rule in every if rule["name"] == name]
-            found = [alert for rule in rules for alert in _alerts(rule)]
+            rules = [rule for rule in all_rules if rule["name"] == name]
+            rule_alerts = [alert for rule in rules for alert in _alerts(rule)]
             problems[name] = next(filter(None, map(_problem, rules)), "")
             evaluated[name] = min(map(_evaluated_at, rules), default=times.FIRST)
             if partial := _why_partial(data):
                 problems[name] = f"the answer of Prometheus is partial: {partial}"
             elif not rules:
                 problems[name] = f"Prometheus has no alerting rule {name}; load it there"
-            elif len(found) > _ALERTS_MAX:
-                many = counted(len(found), "alert")
-                problems[name] = f"{name} has {many}; only {_ALERTS_MAX} are read"
-            alerts += found[:_ALERTS_MAX]
+            elif len(rule_alerts) > _ALERTS_MAX:
+                alert_count = counted(len(rule_alerts), "alert")
+                problems[name] = f"{name} has {alert_count}; only {_ALERTS_MAX} are read"
+            alerts += rule_alerts[:_ALERTS_MAX]
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise ApiUnavailable("the answer has no rules; check --prometheus-url") from error
     return Answer(alerts=tuple(alerts), problems=problems, evaluated=evaluated)
 
 
 def _why_partial(data: Mapping[str, Any]) -> str:
-    """Thanos warns of the servers that it has not reached, and VictoriaMetrics sets a flag."""
+    """Returns why a response is incomplete, or "".
+
+    Thanos warns of the servers that it has not reached, and VictoriaMetrics sets a flag.
+    """
     if data.get("warnings"):
         return printable(data["warnings"][0], _TEXT_MAX)
     if data.get("isPartial") or data["data"].get("groupNextToken"):
@@ -213,12 +235,16 @@ def _why_partial(data: Mapping[str, Any]) -> str:
 
 
 def _evaluated_at(rule: Mapping[str, Any]) -> datetime:
-    """vmalert calls a rule healthy before it has evaluated it. Its time is then in the year 1."""
+    """Returns when a rule was last evaluated, or ``times.FIRST`` if it never was.
+
+    vmalert calls a rule healthy before it has evaluated it. Its time is then in the year 1.
+    """
     text = rule.get("lastEvaluation")
     return times.parse(text) if text else times.FIRST
 
 
 def _problem(rule: Mapping[str, Any]) -> str:
+    """Returns why a rule's alerts cannot be trusted, or ""."""
     if rule.get("health") == "unknown" or _evaluated_at(rule) == times.FIRST:
         return f"Prometheus has not evaluated the rule {rule['name']} yet"
     if rule.get("health") == "err":

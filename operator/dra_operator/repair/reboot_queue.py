@@ -1,7 +1,8 @@
-"""Decides which nodes have the condition DeviceNeedsReboot, across policies.
+"""Decides which nodes get the condition DeviceNeedsReboot, across all policies.
 
-The conditions are the whole state, so a new leader goes on from them. The reason of one that is
-False says whether its node may still go down for our request.
+A node is *asked* to reboot while the condition is True. The conditions are the only stored state,
+so a new leader continues from them. The reason of a False condition says whether its node may still
+go down because of our request.
 """
 
 from __future__ import annotations
@@ -29,12 +30,14 @@ class RequestState(enum.StrEnum):
     ASKED = "ResetCannotCure"
     GAVE_WAY = "GaveWay"
     WITHDRAWN = "Withdrawn"
-    #: And the node is not yet ready and uncordoned.
+    #: The node has rebooted, but is not yet ready and uncordoned.
     REBOOTED = "Rebooted"
     SETTLED = "NoRebootNeeded"
 
 
 class Wish(NamedTuple):
+    """A repair's need for a reboot, which becomes a request when it is its node's turn."""
+
     repair: Repair
     #: ``waitTimeout`` of its policy.
     timeout: int
@@ -50,16 +53,18 @@ class ConditionChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RebootLine:
-    #: In this order, no more nodes than the limit are asked at any moment.
+    """The state of the queue of nodes that need a reboot, and the conditions to write."""
+
+    #: If these are written in order, the number of open requests never exceeds the limit.
     changes: Sequence[ConditionChange] = ()
-    #: For each node that is asked or waits.
+    #: A status message for each node that is asked to reboot, or waits for its turn.
     messages: Mapping[str, str] = field(default_factory=dict)
-    #: Whether so many of the nodes that were asked are out that no further one is.
+    #: Whether new requests have stopped, because too many asked nodes are down or cordoned.
     is_halted: bool = False
 
 
 def wishes(policies: Iterable[Policy]) -> Iterator[Wish]:
-    """Dry runs and mass faults suppress every ground."""
+    """Yields the reboots that repairs need, except during a dry run or a mass fault."""
     for policy in policies:
         for repair in policy.repairs:
             is_allowed = policy.is_active and not policy.mass_fault.concerns(repair.device.driver)
@@ -83,7 +88,11 @@ def decide(
     limit: int,
     now: datetime,
 ) -> RebootLine:
-    """``nodes`` has those with a wish or an unsettled condition, ``refused_at`` failed writes."""
+    """Decides which requests to make or withdraw, so that at most ``limit`` are open.
+
+    ``nodes`` has the nodes that need a reboot or have an unsettled condition. ``refused_at`` says
+    when a write to each node last failed.
+    """
     repairs = [repair for policy in policies for repair in policy.repairs]
     wanted = _by_node(wishes(policies), nodes)
     held_up = dict(_held_up_by_drains(repairs, {name: nodes[name] for name in wanted}))
@@ -95,18 +104,18 @@ def decide(
             changes.append(ConditionChange(name, state, "no repair asks for a reboot"))
 
     def place(name: str) -> datetime:
-        """A node that has given way, or could not be asked, is at the end of the line."""
+        """Sorts by waiting time. A node that gave way, or could not be written, goes last."""
         moments = wanted[name].repair.since, _since(nodes[name]), refused_at.get(name, times.FIRST)
         return max(moments)
 
-    line = sorted(wanted, key=place)
-    asked = [name for name in line if state_of(nodes[name]) is RequestState.ASKED]
-    waiting = [name for name in line if name not in asked]
+    queue = sorted(wanted, key=place)
+    asked = [name for name in queue if state_of(nodes[name]) is RequestState.ASKED]
+    waiting = [name for name in queue if name not in asked]
     overdue = [n for n in asked if now >= times.add_seconds(_since(nodes[n]), wanted[n].timeout)]
     unsettled = (name for name in nodes if state_of(nodes[name]) is not RequestState.SETTLED)
-    out = {name for name in unsettled if nodes[name].is_out}
+    unavailable = {name for name in unsettled if nodes[name].is_out}
     for name in waiting:
-        if len(out) >= limit + _SPARE or len(asked) - len(overdue) >= limit:
+        if len(unavailable) >= limit + _SPARE or len(asked) - len(overdue) >= limit:
             break
         while len(asked) >= limit:
             first = overdue.pop(0)
@@ -116,13 +125,15 @@ def decide(
         asked.append(name)
         changes.append(_request(wanted[name].repair))
         if nodes[name].is_out:
-            out.add(name)
-    is_halted = len(out) >= limit + _SPARE
-    return RebootLine(changes, _messages(line, asked, sorted(out), is_halted) | held_up, is_halted)
+            unavailable.add(name)
+    is_halted = len(unavailable) >= limit + _SPARE
+    return RebootLine(
+        changes, _messages(queue, asked, sorted(unavailable), is_halted) | held_up, is_halted
+    )
 
 
 def _by_node(all_wishes: Iterable[Wish], nodes: Mapping[str, NodeState]) -> dict[str, Wish]:
-    """The request names the lost card if that asks itself, and otherwise the oldest repair."""
+    """Picks the repair that each node's request names: the lost card's, or else the oldest."""
 
     def rank(wish: Wish) -> tuple[bool, datetime]:
         return wish.repair.fault.is_of_node or wish.repair.is_postponed, wish.repair.since
@@ -139,7 +150,10 @@ def _by_node(all_wishes: Iterable[Wish], nodes: Mapping[str, NodeState]) -> dict
 def _held_up_by_drains(
     repairs: Iterable[Repair], nodes: Mapping[str, NodeState]
 ) -> Iterator[tuple[str, str]]:
-    """A reboot would end pods that their budget protects. Yields each node with a message."""
+    """Yields each node whose reboot must wait for a drain, with a message.
+
+    A reboot would terminate pods that a PodDisruptionBudget protects.
+    """
     for repair in repairs:
         node = nodes.get(repair.node)
         if node is None or not repair.is_out or repair.phase is not Phase.DRAINING:
@@ -157,6 +171,7 @@ def _held_up_by_drains(
 
 
 def _since(node: NodeState) -> datetime:
+    """Returns when the node's reboot condition last changed its status."""
     text = node.reboot_condition.get("lastTransitionTime")
     return times.parse(text) if text else times.FIRST
 
@@ -167,7 +182,10 @@ def _request(repair: Repair) -> ConditionChange:
 
 
 def _without_wish(node: NodeState, repairs: Iterable[Repair], now: datetime) -> RequestState:
-    """Node remediation can act on a request for some time after it was withdrawn."""
+    """Returns the next state of a node whose reboot is no longer requested.
+
+    Node remediation can act on a request for some time after it was withdrawn.
+    """
     state = state_of(node)
     if state is RequestState.SETTLED:
         return state
@@ -178,6 +196,7 @@ def _without_wish(node: NodeState, repairs: Iterable[Repair], now: datetime) -> 
 
 
 def _shows_reboot(repair: Repair, node: NodeState) -> bool:
+    """Returns whether a repair's state shows that the node has rebooted since the request."""
     if repair.asks_for_reboot:
         return repair.reboot.boot_id != node.boot_id
     return repair.reboot.has_happened and repair.since >= _since(node)

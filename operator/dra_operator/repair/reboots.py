@@ -26,7 +26,7 @@ _log = structlog.get_logger(__name__)
 
 
 class RebootRequests:
-    """Serves one term as the leader. Methods raise ApiError."""
+    """Maintains the nodes' reboot conditions during one term as leader. Methods raise ApiError."""
 
     def __init__(self, dependencies: Dependencies) -> None:
         self._dependencies = dependencies
@@ -39,6 +39,7 @@ class RebootRequests:
         self.line = RebootLine()
 
     def reconcile(self) -> None:
+        """Decide from cached data. If a condition must change, decide afresh and write it."""
         limit = self._dependencies.settings.max_rebooting_nodes
         if limit is None:
             return
@@ -76,7 +77,10 @@ class RebootRequests:
         return state
 
     def _recent_node(self, name: str) -> NodeState:
-        """A request that outlasted its reboot could cause a second one."""
+        """Returns a node from the cache, but reads it again while it is asked to reboot.
+
+        A request that outlasted its reboot could cause a second one.
+        """
         last = self._nodes.last(name)
         if last and state_of(last) is RequestState.ASKED:
             return self._nodes.fresh(name)
@@ -91,7 +95,10 @@ class RebootRequests:
     def _apply(
         self, changes: Sequence[ConditionChange], nodes: Mapping[str, NodeState], limit: int
     ) -> None:
-        """A node that cannot be written stops no other, and counts as asked if it may be."""
+        """Write the conditions, and raise the first error afterwards.
+
+        A request whose write has failed counts towards the limit, because it may have been stored.
+        """
         asked = {name for name, node in nodes.items() if state_of(node) is RequestState.ASKED}
         errors = []
         for change in changes:

@@ -1,4 +1,4 @@
-"""Counts the cards that have failed lately, to recognize a mass fault."""
+"""Counts the cards that have failed recently, for the circuit breaker (a *mass fault*)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ class RecentFaults:
         self._failed: dict[Selector, datetime] = {}
         #: The node of each of them that has needed a reboot.
         self._nodes: dict[Selector, str] = {}
-        #: By driver: when it had the most cards, and how many. Slices vanish while it restarts.
+        #: By driver: when it had the most cards, and how many. The current number would be too low
+        #: while a driver restarts, because its slices vanish.
         self._most: dict[str, tuple[datetime, int]] = {}
 
     def messages(
@@ -60,7 +61,11 @@ class RecentFaults:
         }
 
     def _each_node_once(self, failed: dict[Selector, datetime]) -> dict[Selector, datetime]:
-        """More than a few nodes count with all their cards, or they would never be enough."""
+        """Counts all cards of a node that needs a reboot as one failure.
+
+        If more than a few nodes need one, all their cards count, or the threshold would never be
+        reached.
+        """
         if len({self._nodes[key] for key in failed.keys() & self._nodes.keys()}) > mass_faults.FEW:
             return failed
         counted = {}
@@ -73,6 +78,7 @@ class RecentFaults:
 def _rebooting_cards(
     faults: Sequence[Fault], repairs: Sequence[Repair], fleet: Fleet
 ) -> dict[Selector, str]:
+    """Returns the node of each card whose fault needs a reboot."""
     nodes = {}
     for repair in repairs:
         if repair.fault.is_of_node or repair.needs_reboot:

@@ -68,11 +68,11 @@ class RepairReconciler:
 
     def outcome(self, result: Repair | Wait | None, created: Iterable[JSON] = ()) -> Repair | None:
         """Returns the repair as it is to be stored, or None if it is over."""
-        for item in created:
-            if item["metadata"]["name"] == self._repair.name:
-                return replace(self._repair, maintenance_uid=item["metadata"]["uid"])
-            if item["metadata"]["name"] == self._repair.pod_name:
-                return self._pod_run.started(item)
+        for new_object in created:
+            if new_object["metadata"]["name"] == self._repair.name:
+                return replace(self._repair, maintenance_uid=new_object["metadata"]["uid"])
+            if new_object["metadata"]["name"] == self._repair.pod_name:
+                return self._pod_run.started(new_object)
         if isinstance(result, Wait):
             result = self._wait(result)
         if result is None or result is self._repair:
@@ -120,6 +120,7 @@ class RepairReconciler:
 
     @property
     def _has_lost_card(self) -> bool:
+        """Whether a card of the node needs a reboot, so that the driver must not be stopped."""
         boot_id = self._node.boot_id
         return bool(lost_cards.why_driver_must_stay(self._observed, self._repair, boot_id))
 
@@ -134,7 +135,7 @@ class RepairReconciler:
             return False
         if self._card.is_driver_withholding():
             return False
-        if not self._spec.replaces_driver_pod:  # so its pod is not known
+        if not self._spec.replaces_driver_pod:  # the driver's pod is not read then
             return self._card.state.pool.is_complete
         try:
             since = ready_since(self._observed.driver_pod(self._repair))
@@ -228,7 +229,7 @@ class RepairReconciler:
         if repair.node_deleted or has_timed_out or not (pods or self._card.is_tainted()):
             return Step(None, deletions)
         text = "Kubernetes deletes the DeviceTaintRules"
-        if repair.phase is Phase.FAILED:  # its history keeps why
+        if repair.phase is Phase.FAILED:  # keep the cause of the failure for the history
             text = repair.message
         elif pods:
             text = f"returned by hand; pod {min(pods)} is terminating"
@@ -394,11 +395,13 @@ class RepairReconciler:
         for symptom in symptoms:
             if symptom.is_latched and repair.fault.trigger is Trigger.FAULT:
                 repair = replace(repair.with_fault(is_latched=True), revocable=False)
-            # A person overrules what is on record, but no source that still condemns the card.
+            # A manual repair ignores the remedy that a symptom asks for, unless a source still
+            # reports that the card needs replacement.
             is_condemned = symptom.needs is Remedy.REPLACEMENT and not symptom.is_latched
             if repair.fault.trigger is not Trigger.MANUAL or is_condemned:
                 repair = repair_steps.escalate(repair, symptom.needs, symptom.text, self._now)
-            # Other faults stay visible until the return; these would be wiped or overwritten.
+            # Store a new fault that the driver could erase or overwrite. Other faults stay visible,
+            # and keep the card from returning anyway.
             is_fleeting = symptom.is_latched or (
                 repair.phase is Phase.RESTARTING and not symptom.from_pods
             )
@@ -408,6 +411,7 @@ class RepairReconciler:
         return repair
 
     def _symptoms(self) -> Iterator[Symptom]:
+        """Yields the current and the latched symptoms of the repair's devices."""
         devices = self._card.devices
         for symptom in self._observed.symptoms:
             if symptom.device in devices and not symptom.replaced_uuid:
@@ -425,7 +429,8 @@ class RepairReconciler:
         if repair.revocable and (step := self._call_off()):
             return step
         card = self._card
-        # No pod will start on such a card, so devices that may be part of it do not matter.
+        # No pod will start on an unpublished card that is given up, so it does not matter whether
+        # unpublished devices in use may be part of it.
         is_gone = repair.give_up_message and not (card.published or card.state.uses(card.devices))
         obstacle = card.other_holder() if is_gone else card.obstacle()
         if obstacle:
@@ -449,11 +454,12 @@ class RepairReconciler:
             return None
         if repair.fault.from_pods and not self._is_healthy_for_its_pods():
             return None
-        # The drain changes the status before it evicts, and then this fails.
+        # A drain updates its status before it evicts, which makes this conditional delete fail.
         deletion = DeleteMaintenance(drain.name, drain.resource_version)
         return Step(replace(repair, called_off=True, message="the fault has gone"), [deletion])
 
     def _is_healthy_for_its_pods(self) -> bool:
+        """Returns whether a pod that still uses the failed device reports it as Healthy."""
         device = self._repair.device
         for claim, users in self._card.state.uses({device}):
             for user in users:

@@ -22,12 +22,12 @@ from dra_operator.maintenance.status import EVICTED_MAX
 from dra_operator.repair import pod_results
 from dra_service.kube.events import truncate
 
-#: Of one attempt, whose retries can go on for weeks.
+#: The most pods that are listed for one attempt, whose retries can go on for weeks.
 _RUNS_MAX: Final = 20
 
 
 class Ending(enum.StrEnum):
-    """Why a repair has let go of its card without a return."""
+    """Why a repair has ended without reaching the phase Returned."""
 
     CALLED_OFF = "CalledOff"
     LEFT_ALONE = "LeftAlone"
@@ -39,12 +39,12 @@ class Ending(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a DeviceRepair is to say."""
+    """The facts from which the status of a DeviceRepair is built."""
 
     phase: str
     message: str
     reason: str = ""
-    #: Only while the repair holds its card.
+    #: The repair's state, as long as it keeps its card out of service.
     progress: Repair | None = None
     holds_card: bool = False
     paused_message: str = ""
@@ -56,6 +56,7 @@ class Report:
 
 
 def ending_of(repair: Repair) -> tuple[Ending, str]:
+    """Returns the reason and the message for a repair that ends before it is Returned."""
     if repair.called_off:
         return Ending.CALLED_OFF, "called off, since the fault went before any eviction"
     if repair.node_deleted:
@@ -70,6 +71,7 @@ def ending_of(repair: Repair) -> tuple[Ending, str]:
 
 
 def of_repair(repair: Repair, paused_message: str = "") -> Report:
+    """Returns the report for a repair from its current state."""
     is_failed = repair.phase is Phase.FAILED
     has_verdict = is_failed or repair.give_up_message
     return Report(
@@ -85,7 +87,7 @@ def of_repair(repair: Repair, paused_message: str = "") -> Report:
 
 
 def of_ended(record: DeviceRepair) -> Report:
-    """For a record whose repair and maintenance are gone."""
+    """Returns the final report for a DeviceRepair whose repair and maintenance are gone."""
     repair = record.progress
     ending = Ending.MAINTENANCE_DELETED
     text = f"DeviceMaintenance {record.name} does not exist"
@@ -108,7 +110,10 @@ def status(
     pods: Mapping[str, JSON] | None,
     now: datetime,
 ) -> JSON:
-    """The maintenances and pods are those of the repair. ``pods`` is None if they are unknown."""
+    """Returns the new status of a DeviceRepair.
+
+    The maintenances and pods are those of the repair. ``pods`` is None if they are unknown.
+    """
     before = record.status
     started = report.started_at and times.text(report.started_at)
     completed = _completion_time(before, report, now)
@@ -131,7 +136,7 @@ def status(
 
 
 def _completion_time(before: JSON, report: Report, now: datetime) -> str:
-    """A repair that has been called finished stays so, for as long as its phase does."""
+    """Returns ``completionTime``, or "" if unfinished. It stays until the phase changes."""
     if before.get("phase") == report.phase and before.get("completionTime"):
         return str(before["completionTime"])
     if report.progress:
@@ -163,7 +168,7 @@ def _conditions(before: JSON, report: Report, now: datetime, *, is_finished: boo
 
 
 def _attempts(before: Iterable[JSON], pods: Mapping[str, JSON]) -> list[JSON]:
-    """The pods go with the maintenance, so what was seen of them is kept."""
+    """Merges the current pods into ``status.attempts``, which also keeps deleted pods."""
     runs: dict[int, dict[str, JSON]] = {}
     for attempt in before:
         for run in attempt["pods"]:
@@ -182,6 +187,7 @@ def _latest(runs: Iterable[JSON]) -> list[JSON]:
 
 
 def _run(pod: JSON) -> JSON:
+    """Returns the entry for one pod in ``status.attempts``."""
     role = repair_pods.role_of(pod)
     run: JSON = {
         "name": pod["metadata"]["name"],
@@ -193,9 +199,9 @@ def _run(pod: JSON) -> JSON:
         return run | {"result": "Deleted"}
     if (code := pod_results.exit_code(pod)) is not None:
         run["exitCode"] = code
-    words = pod_results.last_words(pod) or pod_results.pending_reason(pod)
-    if words := words or pod.get("status", {}).get("message"):
-        run["message"] = truncate(words)
+    message = pod_results.last_words(pod) or pod_results.pending_reason(pod)
+    if message := message or pod.get("status", {}).get("message"):
+        run["message"] = truncate(message)
     return run
 
 
@@ -206,7 +212,7 @@ def is_settled(record: DeviceRepair) -> bool:
 
 
 def labels(record: DeviceRepair) -> dict[str, str]:
-    """Returns what follows from spec and status. An empty label is to be removed."""
+    """Returns the labels that a DeviceRepair should have. An empty value removes the label."""
     state = State.OPEN
     if is_settled(record):
         ending = condition_of(record.data, "OutOfService").get("reason")
@@ -226,7 +232,11 @@ def labels(record: DeviceRepair) -> dict[str, str]:
 
 
 def _boot_to_end(repair: Repair | None) -> str:
-    """A node can report any text as its boot ID, and a shortened one would look like a reboot."""
+    """Returns the value of the ``boot-id`` label, or "" if there is to be none.
+
+    A boot ID that is no valid label value is left out, since a shortened one would look like a
+    reboot.
+    """
     if repair and repair.reason is Reason.NEEDS_REBOOT and is_label_value(repair.reboot.boot_id):
         return repair.reboot.boot_id
     return ""

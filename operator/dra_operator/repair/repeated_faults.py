@@ -1,4 +1,4 @@
-"""Judges a new fault by the past of its card, and the need for a reboot by that of its node."""
+"""Applies ``relapseWindow`` and ``repeatedFaults`` to a card's faults and a node's reboots."""
 
 from __future__ import annotations
 
@@ -16,11 +16,14 @@ from dra_operator.repair.observed import Inspection, Observed
 def of_card(
     observed: Observed, inspection: Inspection, returns: Sequence[Repair]
 ) -> tuple[Reason, str] | None:
-    """Returns why the card stays out. ``returns`` are its repairs within ``relapseWindow``."""
+    """Returns the reason and message if the card has failed too often to be repaired again.
+
+    ``returns`` are its Returned repairs within ``relapseWindow``.
+    """
     for item in reversed(returns):
         if item.fault.trigger is Trigger.FAULT and not item.fault.is_of_node:
-            when = times.text(item.since)
-            return Reason.RELAPSE, f"the fault came back after the return at {when}"
+            returned_at = times.text(item.since)
+            return Reason.RELAPSE, f"the fault came back after the return at {returned_at}"
     if limit := observed.spec.repeated_faults:
         count = 1 + sum(item.is_fault for item in _recent(observed, inspection.past, limit.days))
         if count >= limit.count:

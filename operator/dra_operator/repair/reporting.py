@@ -1,4 +1,4 @@
-"""Writes the Events, logs and counters for what a new status of a policy has changed."""
+"""Reports the changes in a policy's status as Events, logs and metrics."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ class Reporter:
         self._subject = OwnObject(KIND["kind"], policy.name, policy.uid)
 
     def report(self, before: Iterable[Repair], plan: Plan, status: JSON) -> None:
-        """``before`` includes the repairs that were adopted, which are no news."""
+        """Report the repairs that have started, changed phase or ended, and new warnings.
+
+        ``before`` includes adopted repairs, so that they are not reported as new.
+        """
         ended = {repair.name: repair for repair in before}
         for repair in plan.repairs:
             old = ended.pop(repair.name, None)
@@ -75,6 +78,7 @@ class Reporter:
             self._events.record(self._subject, "Normal", "RepairCancelled", note)
 
     def _warn(self, plan: Plan, status: JSON) -> None:
+        """Record a Warning Event for each problem that the previous status did not have."""
         before = self._policy.status
         phase = status["phase"]
         if phase != before.get("phase") and phase in _WARNINGS:
@@ -85,6 +89,7 @@ class Reporter:
                     self._events.record(self._subject, "Warning", reason, text)
 
     def _announce(self, repair: Repair) -> None:
+        """Log the phase that a repair has entered, and record its Event."""
         text = repair.message or repair.fault.text
         _log.info(
             "repair changed phase",
@@ -98,13 +103,14 @@ class Reporter:
             self._events.record(self._subject, *_EVENTS[repair.phase], _note(repair))
 
     def _count_ended(self, repair: Repair) -> None:
-        """For a repair that lets go of its card without a return. A Failed one stays Failed."""
+        """Count a repair that ends before it is Returned: as cancelled, unless it had failed."""
         if repair.phase is not Phase.FAILED:
             self._metrics.repairs_finished_total.labels(result="cancelled").inc()
         elif not is_finished(repair):
             self._count(repair)
 
     def _count(self, repair: Repair) -> None:
+        """Add a finished repair's result and duration to the metrics."""
         result = repair.phase.value.lower()
         duration = repair.since - (repair.started_at or repair.since)
         self._metrics.repairs_finished_total.labels(result=result).inc()

@@ -38,7 +38,7 @@ _HANGS_AFTER: Final = 600
 
 
 def why_not_stop(observed: Observed, repair: Repair) -> str:
-    """Returns why no pause or restart may begin or go on. Raises ApiError and InvalidValue."""
+    """Returns why the driver must not be stopped now, or "". Raises ApiError and InvalidValue."""
     node = observed.nodes[repair.node]
     if why := lost_cards.why_driver_must_stay(observed, repair, node.boot_id):
         return why
@@ -64,7 +64,7 @@ def _why_retry_must_wait(observed: Observed, repair: Repair) -> str:
 
 
 def hanging_client(observed: Observed, repair: Repair) -> JSON | None:
-    """Returns a client that the repair has evicted, and that a ready node cannot kill."""
+    """Returns a DaemonSet pod that the repair has evicted, and that a ready node cannot kill."""
     is_held_up = repair.is_postponed and repair.reason in (
         Reason.PAUSE_FAILED,
         Reason.RESTART_FAILED,
@@ -86,11 +86,15 @@ def hanging_client(observed: Observed, repair: Repair) -> JSON | None:
 
 
 def recent_stops(repair: Repair, now: datetime) -> list[datetime]:
+    """Returns when the repair's retries have stopped the node's clients in the last day."""
     return [stop for stop in repair.retry.stops if stop > times.add_seconds(now, -DAY)]
 
 
 def count_stop(repair: Repair, now: datetime) -> Step | None:
-    """A retry stores its stop before it evicts the first client."""
+    """Returns the step that records a retry's stop of the clients, before the first eviction.
+
+    Returns None if this is no retry, or the stop is already recorded.
+    """
     stops = recent_stops(repair, now)
     if not repair.retry.count or any(stop >= repair.since for stop in stops):
         return None
@@ -109,7 +113,7 @@ def other_restart(observed: Observed, repair: Repair) -> Wait | None:
 
 
 def other_pause(observed: Observed, repair: Repair) -> Wait | None:
-    """The pods of a pause count even if their policy is gone."""
+    """Returns a Wait if another repair's pause has pods on the node, even without its policy."""
     for pod in _pods_on(observed, repair.node):
         owner = repair_pods.repair_of(pod)
         is_pause = repair_pods.role_of(pod) == Role.GATE or pauses.keeps_clients_off(pod)
@@ -119,6 +123,7 @@ def other_pause(observed: Observed, repair: Repair) -> Wait | None:
 
 
 def running_pod(observed: Observed, repair: Repair, roles: Collection[Role]) -> Wait | None:
+    """Returns a Wait while the node has a pod with one of the roles, or another repair's reset."""
     for pod in _pods_on(observed, repair.node):
         if repair_pods.role_of(pod) in roles:
             text = f"waits until pod {pod['metadata']['name']} has ended"
@@ -139,7 +144,10 @@ def _pods_on(observed: Observed, node: str) -> Iterator[JSON]:
 
 
 def restart(observed: Observed, card: CardState) -> Step | None:
-    """Returns None once a new pod of the driver is ready. Raises ApiError and InvalidValue."""
+    """Returns the next step of a driver restart, or None once the new pod is ready.
+
+    Raises ApiError and InvalidValue.
+    """
     repair = card.repair
     pod = observed.driver_pod(repair)
     name = pod["metadata"]["name"]
@@ -160,38 +168,45 @@ def restart(observed: Observed, card: CardState) -> Step | None:
 
 
 def cordon_neighbours(observed: Observed, own: CardState) -> Step | None:
-    """Returns None if the scheduler knows of a cordon for each other card with a taint."""
-    known = observed.maintenances
-    latched = {name for name in known if latches.cordon_kind(known[name]) == latches.LATCHED}
+    """Returns the step that cordons the node's other tainted cards.
+
+    Returns None once the scheduler has had time to see a cordon on each of them.
+    """
+    maintenances = observed.maintenances
+    latched = {
+        name for name in maintenances if latches.cordon_kind(maintenances[name]) == latches.LATCHED
+    }
     wait = None
     creations = []
     for card, taints in _tainted(observed, own.repair):
-        first = min(card.devices)
+        first_device = min(card.devices)
         unique = [card.uuid, *(f"{taint} {taint.time_added}" for taint in taints)]
-        name = maintenance_name(first, unique, latches.WIPED)
-        cordons = latched | ({name} & known.keys())
+        name = maintenance_name(first_device, unique, latches.WIPED)
+        cordons = latched | ({name} & maintenances.keys())
         is_cordoned = all(_is_cordoned(observed, device, cordons) for device in card.devices)
         if is_cordoned or card.devices <= own.published:
             continue
-        if name not in known:
+        if name not in maintenances:
             whole = Selector.of_card(card)
             selectors = [whole] if whole else [Selector(*d) for d in sorted(card.devices)]
             body = latches.cordon_for_restart(name, observed.policy.name, selectors, taints)
             creations.append(CreateMaintenance(body))
-        wait = Wait(f"{first.device} is being cordoned, since the restart wipes its taint")
+        wait = Wait(f"{first_device.device} is being cordoned, since the restart wipes its taint")
     return Step(wait, creations) if wait else None
 
 
 def _is_cordoned(observed: Observed, device: DeviceId, cordons: Collection[str]) -> bool:
-    seen = times.add_seconds(observed.now, -SCHEDULER_DELAY)
+    seen_by_scheduler = times.add_seconds(observed.now, -SCHEDULER_DELAY)
     return any(
-        item.taint.key == TAINT_KEY and item.taint.value in cordons and item.since <= seen
+        item.taint.key == TAINT_KEY
+        and item.taint.value in cordons
+        and item.since <= seen_by_scheduler
         for item in observed.pools[device.pool_id].taints_of(device)
     )
 
 
 def _tainted(observed: Observed, repair: Repair) -> Iterator[tuple[Card, list[DeviceTaint]]]:
-    """Yields the cards of the node with their taints in slices; those of rules stay."""
+    """Yields the node's cards with the taints that a restart erases: those in their slices."""
     for pool in observed.fleet.pools_near(repair):
         for card in dict.fromkeys(pool.cards.values()):
             taints = {

@@ -1,4 +1,4 @@
-"""What a repair does while it is postponed for trouble of the cluster, and when it goes on."""
+"""Cleans up after a repair that an infrastructure error has postponed, and starts its retry."""
 
 from __future__ import annotations
 
@@ -16,18 +16,22 @@ from dra_operator.repair.status import Plan
 
 
 def while_postponed(observed: Observed, repair: Repair) -> Step:
-    """Raises ApiError."""
+    """Returns the step for a repair that waits for its retry. Raises ApiError.
+
+    It records a late result or a node crash, and otherwise deletes leftover pods and claims.
+    """
     node = observed.nodes[repair.node]
-    followed = with_late_result(observed, repair)
-    if followed == repair:
-        followed = repair_steps.after_crash(repair, node.boot_id, observed.now)
+    updated = with_late_result(observed, repair)
+    if updated == repair:
+        updated = repair_steps.after_crash(repair, node.boot_id, observed.now)
     # A node that was cut off may yet report that the reset has succeeded.
-    if followed != repair or not node.is_steady(observed.now):
-        return Step(followed)
+    if updated != repair or not node.is_steady(observed.now):
+        return Step(updated)
     return Step(repair, _leftovers(observed, repair))
 
 
 def with_late_result(observed: Observed, repair: Repair) -> Repair:
+    """Applies the result of a reset pod that has ended after its repair was postponed."""
     pod = observed.pods.get(repair.reset_name)
     if pod is None or not has_ended(pod) or repair.attempt.repaired_at:
         return repair
@@ -44,7 +48,10 @@ def with_late_result(observed: Observed, repair: Repair) -> Repair:
 
 
 def _leftovers(observed: Observed, repair: Repair) -> list[Action]:
-    """Of the pods that trouble has ended, only those of the last try stay for their logs."""
+    """Returns the deletions of the pods and the claim that failed tries have left.
+
+    The ended pods of the last try are kept for their logs.
+    """
     deletions: list[Action] = []
     since = repair.retry.trouble_since or observed.now
     for name, pod in observed.pods.items():
@@ -59,7 +66,7 @@ def _leftovers(observed: Observed, repair: Repair) -> list[Action]:
 
 
 def resume_due(observed: Observed, plan: Plan) -> Plan:
-    """The repair that has been due for longest gets the first free place."""
+    """Starts the retries that are due and can proceed, the longest overdue first."""
     stored = set(observed.policy.repairs)
     due = [item for item in plan.out if item.is_due(observed.now) and item in stored]
     for repair in sorted(due, key=lambda item: item.retry.due_at or observed.now):
@@ -78,13 +85,19 @@ def resume_due(observed: Observed, plan: Plan) -> Plan:
 
 
 def _why_no_room(plan: Plan, resumed: Plan) -> str:
-    """A card that ``maxFailed`` does not set aside has its place already."""
+    """Returns why the policy's limits hold a retry back, or "".
+
+    A Failed card that ``maxFailed`` does not cover already counts for ``maxUnavailable``.
+    """
     needs_room = resumed.unavailable > plan.unavailable or resumed.running > plan.brake.limit
     return plan.why_held_back(needs_room=needs_room)
 
 
 def _why_not_yet(observed: Observed, repair: Repair) -> str:
-    """A retry that could only wait would take a place under ``maxUnavailable`` from others."""
+    """Returns why the node or the card is not ready for a retry, or "".
+
+    A retry that could only wait would take a place under ``maxUnavailable`` from others.
+    """
     node = observed.nodes[repair.node]
     if not node.is_steady(observed.now):
         return f"node {repair.node} has not been ready for a minute"
@@ -92,8 +105,8 @@ def _why_not_yet(observed: Observed, repair: Repair) -> str:
         return f"node {repair.node} is cordoned"
     if pods := observed.live_pods(repair):
         return f"pod {min(pods)} has not ended"
-    last = while_postponed(observed, repair)
-    if repair.pause or last.actions or last.result != repair:
+    cleanup = while_postponed(observed, repair)
+    if repair.pause or cleanup.actions or cleanup.result != repair:
         return "its last try is being wound up"
     card = observed.card_of(repair)
     if repair.name in observed.maintenances and (wait := card.obstacle()):
@@ -107,6 +120,7 @@ def must_stop_driver(observed: Observed, repair: Repair) -> bool:
 
 
 def _why_clients_hinder(observed: Observed, repair: Repair) -> str:
+    """Returns why the driver cannot be stopped for a retry, or which client is unready, or ""."""
     if must_stop_driver(observed, repair):
         observed.driver_pod(repair)  # raises if there is none to stop
         return restarts.why_not_stop(observed, repair)

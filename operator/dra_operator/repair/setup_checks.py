@@ -1,6 +1,6 @@
-"""Finds mistakes in the setup of a policy, so that no pod is evicted for a futile repair.
+"""Checks a policy's setup, so that no pod is evicted for a repair that could not run.
 
-This is the part of observing that only new repairs need. Its pods are dry runs.
+Only new repairs need these checks. All pods here are created as dry runs.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _EXAMPLE: Final = Repair(
 
 
 class SetupChecks:
-    """Methods raise ApiError."""
+    """Runs the checks for one policy, and caches their results briefly. Methods raise ApiError."""
 
     def __init__(self, dependencies: Dependencies, history: History) -> None:
         self._client = dependencies.client
@@ -50,11 +50,14 @@ class SetupChecks:
         self._pods_problem = ""
         #: The step in which the pods were tried.
         self._tried_in: Reads | None = None
-        #: Only those that start no repair, since a boot ID must be fresh when it is stored.
+        #: Only failed inspections are cached, since a new repair must store a fresh boot ID.
         self._inspections: dict[Target, Inspection] = {}
 
     def with_setup(self, observed: Observed, reads: Reads) -> Observed:
-        """A dry run is to show a mistake before a card has failed."""
+        """Adds the result of the policy-wide checks to the snapshot.
+
+        They also run without a fault, so that a dry run shows a mistake before a card has failed.
+        """
         if observed.spec.replaces_driver_pod:
             drivers = [item.driver for item in observed.spec.selectors]
             drivers += observed.fleet.first_nodes()
@@ -74,6 +77,7 @@ class SetupChecks:
     def with_inspections(
         self, observed: Observed, reads: Reads, targets: Iterable[Target]
     ) -> Observed:
+        """Adds each target's history, boot ID and obstacle to a repair, if any, to the snapshot."""
         inspections = dict(observed.inspections)
         for target in targets:
             repair = target.new_repair(_EXAMPLE.name, Cause(), observed.now)
@@ -95,6 +99,7 @@ class SetupChecks:
         self._tried_in = reads
 
     def _why_refused(self, observed: Observed, reads: Reads) -> str:
+        """Returns why one of the policy's pods cannot be created, or ""."""
         spec = observed.spec
         field = "repair.template"
         try:
@@ -141,7 +146,7 @@ def _pods_of_pause(observed: Observed, reads: Reads, job: Job) -> Iterator[JSON]
 
 
 def _warnings(observed: Observed, reads: Reads) -> Iterator[str]:
-    """Yields what a restart or a pause would meet on the first node of each driver."""
+    """Yields the problems that a restart or a pause would have on one node of each driver."""
     is_busy = any(r.is_out and r.phase is not Phase.FAILED for r in observed.policy.repairs)
     if is_busy or not observed.spec.replaces_driver_pod:
         return
@@ -163,6 +168,7 @@ def _warnings(observed: Observed, reads: Reads) -> Iterator[str]:
 
 
 def _why_futile(observed: Observed, reads: Reads, repair: Repair) -> str:
+    """Returns why the repair could not restart the driver or claim the card for its test, or ""."""
     if observed.spec.replaces_driver_pod:
         try:
             reads.node_pods(repair.node).driver_pod(repair.device.driver, observed.settings)

@@ -1,4 +1,4 @@
-"""Asks the sources of one policy for faults, and notes those that are to be latched."""
+"""Collects one policy's symptoms from taints, the status of pods, and Prometheus alerts."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ DeviceTaints = Sequence[tuple[DeviceId, EffectiveTaint]]
 
 
 class Sources:
-    """A fault is noted when it is seen, and becomes a latch with the next status."""
+    """Reads the faults, and keeps the sticky ones in ``noted`` until the status is stored."""
 
     def __init__(self, dependencies: Dependencies, history: History) -> None:
         self._prometheus = dependencies.prometheus
         self._clock = dependencies.clock
         self._history = history
-        #: The thread of the watches adds to them.
+        #: The queue of new taints, to which the watch thread appends.
         self.sightings: deque[Sighting] = deque(maxlen=SIGHTINGS_MAX)
         self.noted: dict[tuple[Selector, Remedy], Latch] = {}
-        #: When each fault in the status of a pod was first seen; that has no time.
+        #: When each device was first seen Unhealthy, since a pod's status has no such timestamp.
         self._unhealthy_since: dict[DeviceId, datetime] = {}
         #: Alerts that named no card while a driver was stopped, and until when they are kept.
         self._unplaced: list[Alert] = []
@@ -55,6 +55,7 @@ class Sources:
         self._last_pools: dict[PoolId, StoredPool] = {}
 
     def _note(self, fleet: Fleet, symptom: Symptom) -> None:
+        """Remember a symptom of a selected device, so that it becomes a sticky fault."""
         if fleet.is_selected(symptom.device):
             now = self._clock.now().replace(microsecond=0)
             latch = latching.new_latch(Target.of(fleet, symptom.device), symptom, now)
@@ -62,7 +63,7 @@ class Sources:
             self.noted[key] = latching.renewed(self.noted.get(key, latch), latch)
 
     def note_sightings(self, layouts: Layouts) -> None:
-        """Raises ApiError."""
+        """Empty the queue of new taints, and note those that are sticky faults. Raises ApiError."""
         spec = layouts.spec
         for _ in range(len(self.sightings)):
             sighting = self.sightings[0]
@@ -75,9 +76,10 @@ class Sources:
             self.sightings.popleft()
 
     def _is_dealt_with(self, sighting: Sighting, device: DeviceId) -> bool:
+        """Returns whether a repair of the card was closed after the taint appeared."""
         card = sighting.pool.cards[device]
-        named = device_repair.card_of(device, card.node, card.uuid, card.address)
-        past = self._history.of_card({"policy": "", "card": named})
+        card_spec = device_repair.card_of(device, card.node, card.uuid, card.address)
+        past = self._history.of_card({"policy": "", "card": card_spec})
         since = sighting.taint.time_added or sighting.seen_at
         return any(record.is_closed and record.closed_at > since for record in past)
 
@@ -91,8 +93,8 @@ class Sources:
             for device, item in taints
             if spec.is_fault(item.taint) and not item.source.name.startswith(HELD_RULE_PREFIX)
         ]
-        known = self._unhealthy_since
-        self._unhealthy_since = {d: known.get(d) or self._clock.now() for d in unhealthy}
+        first_seen = self._unhealthy_since
+        self._unhealthy_since = {d: first_seen.get(d) or self._clock.now() for d in unhealthy}
         for device, message in unhealthy.items():
             text = f"Unhealthy: {printable(message)[:_MESSAGE_MAX]}" if message else "Unhealthy"
             symptoms.append(Symptom(self._unhealthy_since[device], device, text, from_pods=True))
@@ -104,6 +106,7 @@ class Sources:
     def in_prometheus(
         self, fleet: Fleet, repairs: Sequence[Repair], other_repairs: Sequence[Repair]
     ) -> alerts.Alerts:
+        """Returns the policy's current alerts, and notes the firing ones as sticky faults."""
         spec = fleet.spec
         if not (spec.alerts and self._prometheus):
             return alerts.Alerts()
@@ -118,7 +121,10 @@ class Sources:
         return replace(present, symptoms=symptoms)
 
     def _place_late(self, fleet: Fleet, unplaced: Sequence[Alert]) -> None:
-        """Without its driver a card is not published, and its alert may end before it is."""
+        """Keep the alerts that match no card during a driver restart, and match them later.
+
+        Without its driver a card is not published, and its alert may end before it is.
+        """
         if self._clock.monotonic() >= self._unplaced_until:
             self._unplaced = []
             return
@@ -131,16 +137,19 @@ class Sources:
     def _place_lost(
         self, fleet: Fleet, unplaced: Sequence[Alert], repairs: Iterable[Repair]
     ) -> None:
-        """Beside a lost card, a driver that a repair has stopped publishes nothing ever again."""
+        """Match alerts that need a reboot against the last complete version of pools in repair.
+
+        If a card is lost, a driver that a repair has stopped cannot publish its pool again.
+        """
         earlier = self._last_pools
         self._last_pools = {}
         for name in {repair.device.pool_id for repair in repairs if repair.is_open}:
             pool = fleet.pool(name)
             self._last_pools[name] = pool if pool.is_complete else earlier.get(name, pool)
-        last = fleet.with_pools(self._last_pools.values())
-        for symptom in alerts.read(Answer(alerts=tuple(unplaced)), last).symptoms:
+        last_published = fleet.with_pools(self._last_pools.values())
+        for symptom in alerts.read(Answer(alerts=tuple(unplaced)), last_published).symptoms:
             if symptom.needs is Remedy.REBOOT:
-                self._note(last, symptom)
+                self._note(last_published, symptom)
 
 
 def unmatched(fleet: Fleet, taints: DeviceTaints, specs: Sequence[Spec]) -> Iterator[str]:
@@ -160,7 +169,10 @@ def unmatched(fleet: Fleet, taints: DeviceTaints, specs: Sequence[Spec]) -> Iter
 
 
 def _is_repaired(symptom: Symptom, fleet: Fleet, repairs: Iterable[Repair]) -> bool:
-    """Another replica of Prometheus can still have an alert from before the reset."""
+    """Returns whether an alert began before the reset of a card that has since returned.
+
+    Another replica of Prometheus can still have an alert from before the reset.
+    """
     if symptom.needs is Remedy.REPLACEMENT:
         return False
     began = symptom.since.replace(microsecond=0)

@@ -1,4 +1,4 @@
-"""Decides which cards get a repair now: replacements, requests of people, retries, then faults."""
+"""Decides which repairs start now: for replaced cards, manual requests, retries, then faults."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from dra_operator.repair.observed import Observed
 from dra_operator.repair.record_status import Report
 from dra_operator.repair.status import Plan
 
-#: The size of the status is limited, and a node that counts once has many cards.
+#: The most cards that a policy keeps out of service. The size of its status is limited, and a node
+#: that counts once for ``maxUnavailable`` can have many cards.
 _OUT_MAX: Final = REPAIRS_MAX + FAILED_MAX
 
 
@@ -33,7 +34,8 @@ class RepairStarter:
         self._fleet = observed.fleet
         self._spec = observed.spec
         self._inspections = observed.inspections
-        #: Each fault may have a cordon, so these are set apart once and not for each fault.
+        #: The maintenances that are not cordons. They are filtered once, because there can be as
+        #: many cordons as faults.
         self._drains = {
             name: data for name, data in observed.maintenances.items() if not cordon_kind(data)
         }
@@ -57,13 +59,18 @@ class RepairStarter:
         return repair.with_reboot(boot_id=self._inspections[target].boot_id)
 
     def _inspect_first(self, plan: Plan, target: Target) -> Plan:
-        """The more cards have proved futile, the more are inspected beyond the free places."""
+        """Asks the caller to inspect a card, and reserves room for it under ``maxUnavailable``.
+
+        For each inspection that has found a problem, one more card is inspected without a
+        reservation.
+        """
         futile = sum(bool(item.problem) for item in self._inspections.values())
         if len(plan.to_inspect) >= futile:
             plan = replace(plan, reserved=plan.reserved + 1)
         return replace(plan, to_inspect=(*plan.to_inspect, target))
 
     def _why_left_alone(self, target: Target, but: Repair | None = None) -> str:
+        """Returns why the card cannot be drained, or "". It ignores the maintenances of ``but``."""
         group = target.group
         state = self._observed.pools[target.device.pool_id]
         names = holders(group, state.pool.cards, self._drains, state)
@@ -77,7 +84,10 @@ class RepairStarter:
     # -- replacements
 
     def _admit_replacement(self, plan: Plan, old: Repair) -> Plan:
-        """It needs no room, since the slot is out of service already."""
+        """Hands a repair over to one for the new card in its slot.
+
+        The limits do not apply, since the slot is out of service already.
+        """
         card = self._observed.card_of(old)
         if card.replacement != old.replaced_by:
             return plan
@@ -90,6 +100,7 @@ class RepairStarter:
         return plan.with_successor(old, self._replacement(target, old.uuid))
 
     def _replacement(self, target: Target, old_uuid: str) -> Repair:
+        """Returns a test-only repair for a new card, which fails if the card is known as broken."""
         repair = self._new_repair(target, Cause(f"replaces {old_uuid}", Trigger.REPLACEMENT))
         repair = replace(repair, mode=Mode.TEST_ONLY)
         past = self._inspections[target].past
@@ -101,6 +112,7 @@ class RepairStarter:
     # -- requests
 
     def _admit_request(self, plan: Plan, record: DeviceRepair) -> Plan:
+        """Refuses a manual request, leaves it pending, or starts its repair."""
         devices = self._fleet.among([record.card])
         device = self._fleet.selected(devices, record.device)
         holder = next((r for r in plan.out if devices & self._fleet.among(r.selectors)), None)
@@ -113,7 +125,7 @@ class RepairStarter:
         if why := plan.refusal or plan.why_held_back(needs_room=holder is None):
             plan = plan.with_details(f"{device}: DeviceRepair {record.name} waits: {why}")
             return plan.with_answer(record, Report(PENDING, why))
-        # Only a request that has been marked as seen is not started again after a restore.
+        # Label the request as seen first, so that it does not start again after a restore.
         if not record.state:
             return plan.with_answer(record, Report(PENDING, "accepted"))
         return self._start_request(plan, record, target, holder)
@@ -121,6 +133,7 @@ class RepairStarter:
     def _start_request(
         self, plan: Plan, record: DeviceRepair, target: Target, holder: Repair | None
     ) -> Plan:
+        """Starts a manual repair, which takes over from the card's Failed repair (``holder``)."""
         if target not in self._inspections:
             return self._inspect_first(plan, target)
         if why := self._inspections[target].problem:
@@ -132,7 +145,7 @@ class RepairStarter:
             mode=record.mode,
         )
         if holder and holder.reason in (*PERMANENT, Reason.NEEDS_REBOOT):
-            # If it fails, the verdict stands, and so does the request for a reboot.
+            # If the manual repair fails, the old reason and its reboot request still apply.
             repair = replace(repair, reason=holder.reason, reboot=holder.reboot)
         if why := self._why_driver_must_stay(repair, target):
             return plan.with_answer(record, Report(Outcome.REFUSED, f"{why}; reboot it first"))
@@ -157,6 +170,7 @@ class RepairStarter:
         return record.mistake
 
     def _why_taken(self, target: Target, holder: Repair | None) -> str:
+        """Returns why another repair, maintenance or claim rules out a manual repair, or ""."""
         if holder and holder.phase is not Phase.FAILED:
             return f"{holder.name} is repairing the card"
         if holder and target.device not in self._observed.card_of(holder).own:
@@ -170,8 +184,8 @@ class RepairStarter:
 
     def _admit_faults(self, plan: Plan) -> Plan:
         # The faults of a repair that has just ended were read before it did.
-        known = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
-        selectors = {item for repair in known for item in repair.selectors}
+        open_repairs = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
+        selectors = {item for repair in open_repairs for item in repair.selectors}
         in_repair = self._fleet.among(selectors)
         for fault in node_faults.in_order(self._observed.faults):
             is_held = fault.target.selectors[0] in selectors or in_repair & fault.target.group
@@ -180,6 +194,7 @@ class RepairStarter:
         return plan
 
     def _admit_fault(self, plan: Plan, fault: Fault) -> Plan:
+        """Adds a repair for a fault to the plan, or a status detail on why none starts."""
         if why := self._why_left_alone(fault.target):
             return plan.with_details(f"{fault.device}: {why}")
         has_place = fault.needs_reboot and plan.brake.has_place_for(plan.counted, fault.target.node)
@@ -211,6 +226,7 @@ class RepairStarter:
         return replace(plan, repairs=kept).with_repair(repair)
 
     def _repair_of(self, plan: Plan, fault: Fault, earlier: Sequence[Repair]) -> Repair:
+        """Returns the new repair for a fault. ``earlier`` are the card's recent returns."""
         if fault.first.replaced_uuid:
             return self._replacement(fault.target, fault.first.replaced_uuid)
         cause = Cause(
@@ -235,6 +251,7 @@ class RepairStarter:
     def _with_verdict(
         self, plan: Plan, repair: Repair, fault: Fault, earlier: Sequence[Repair]
     ) -> Repair:
+        """Marks a new repair to fail after its drain if its card or node has failed too often."""
         inspection = self._inspections[fault.target]
         needs_reboot = fault.needs_reboot and not fault.is_before_boot(inspection.boot_id)
         verdict = None
@@ -250,7 +267,7 @@ class RepairStarter:
             verdict = (Reason.NO_REMEDY, f"{why}; mend the node") if why else None
         if verdict is None:
             return repair
-        if needs_reboot:  # and it asks for none, as if it had had its one
+        if needs_reboot:  # has_happened keeps the repair from requesting the reboot
             repair = repair.with_reboot(is_needed=True, has_happened=True)
         reason, message = verdict
         return replace(repair, reason=reason, give_up_message=message, revocable=False)

@@ -1,4 +1,4 @@
-"""What one step of a DeviceRepairPolicy has decided, and the status that says it."""
+"""The plan that one step of a DeviceRepairPolicy produces, and the status that reports it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _CALM: Final = "no device has failed"
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Each stage of a step returns a new one."""
+    """The next state of a policy. It is immutable: each stage of a step returns a changed copy."""
 
     repairs: tuple[Repair, ...] = ()
     latched: tuple[Latch, ...] = ()
@@ -36,7 +36,7 @@ class Plan:
     refusal: str = ""
     dry_run: bool = False
     brake: Brake = field(default_factory=Brake)
-    #: Failed devices that the brake or a mass fault holds back.
+    #: The number of faults that ``maxUnavailable`` or the circuit breaker holds back.
     waiting: int = 0
     #: The beginning of each fault whose repair could not run, and so has not begun.
     blocked_since: tuple[datetime, ...] = ()
@@ -46,20 +46,20 @@ class Plan:
     previews: tuple[Repair, ...] = ()
     #: Repairs that may begin once their card is inspected.
     reserved: int = 0
-    #: Repairs that it stops.
+    #: The number of repairs that the dry run suspends.
     paused: int = 0
     details: tuple[str, ...] = ()
-    #: Details that are not worth the message.
+    #: Details that never become the status message.
     hints: tuple[str, ...] = ()
     #: Messages about broken cards that another node publishes, and about resets that hang.
     moved: tuple[str, ...] = ()
     hanging: tuple[str, ...] = ()
-    #: What becomes of the requests of its repairs, by node.
+    #: A message about each node whose reboot the repairs request.
     reboots: Mapping[str, str] = field(default_factory=dict)
     alerts_error: str = ""
-    #: Those whose pod a repair stops, each with its driver.
+    #: The driver and the name of each DaemonSet whose pods a repair evicts.
     daemon_sets: tuple[tuple[str, str], ...] = ()
-    #: For the requests that do not begin, by name.
+    #: The status of each manual request that does not start, by name.
     answers: Mapping[str, Report] = field(default_factory=dict)
     #: The plan is incomplete until these cards have been inspected.
     to_inspect: tuple[Target, ...] = ()
@@ -68,6 +68,7 @@ class Plan:
 
     @property
     def out(self) -> list[Repair]:
+        """The repairs whose cards count as out of service."""
         return [repair for repair in self.repairs if repair.is_out]
 
     @property
@@ -76,11 +77,12 @@ class Plan:
 
     @property
     def counted(self) -> list[Repair]:
-        """What is out, or would be without the dry run."""
+        """The repairs whose cards are out of service, or would be without the dry run."""
         return [*self.out, *self.previews]
 
     @property
     def running(self) -> int:
+        """The number of repairs in progress, counting those that share a node's reboot as one."""
         return len(places(self.out).keys() - failed_places(self.out).keys())
 
     @property
@@ -89,6 +91,7 @@ class Plan:
         return self.brake.count(self.counted).unavailable + self.inherited
 
     def why_held_back(self, *, needs_room: bool = True) -> str:
+        """Returns why no further repair may start, or ""."""
         if self.mass_fault.holds:
             return "held back by the mass fault"
         if needs_room and self.unavailable + self.reserved >= self.brake.limit:
@@ -107,6 +110,7 @@ class Plan:
         return replace(self, repairs=tuple(by_name.values()))
 
     def with_successor(self, old: Repair, new: Repair) -> Self:
+        """Adds a repair that takes over the card of an old one."""
         return self.with_repair(replace(old, successor=new.name)).with_repair(new)
 
 
@@ -191,15 +195,15 @@ def _braking_message(plan: Plan) -> str:
 
 def _conditions(policy: Policy, plan: Plan, phase: PolicyPhase, now: datetime) -> list[JSON]:
     def condition(kind: str, is_true: bool, reason: str, message: str) -> JSON:
-        made = next_condition(
+        updated = next_condition(
             policy.status, kind, now, is_true=is_true, reason=reason, message=truncate(message)
         )
-        return made | {"observedGeneration": policy.generation}
+        return updated | {"observedGeneration": policy.generation}
 
     problem = plan.refusal or plan.alerts_error
     reason = "AlertsUnknown" if problem and not plan.refusal else phase.value
-    found = [condition("Ready", not problem, reason, problem)]
+    conditions = [condition("Ready", not problem, reason, problem)]
     for kind, texts in (("CardMoved", plan.moved), ("ResetHangs", plan.hanging)):
         if texts:
-            found.append(condition(kind, True, kind, "\n".join(texts)))
-    return found
+            conditions.append(condition(kind, True, kind, "\n".join(texts)))
+    return conditions

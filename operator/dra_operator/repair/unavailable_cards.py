@@ -1,8 +1,11 @@
-"""Counts the cards that are out for ``maxUnavailable`` and ``maxFailed``.
+"""Counts the cards that are out of service, for ``maxUnavailable`` and ``maxFailed``.
 
-The cards that wait for the reboot of one node share a *place*; each other card has its own. A plain
-number counts places. A share counts cards, except that the largest place counts as one. So one node
-may exceed a share, and does not stop all other repairs while it waits.
+Cards are grouped into *places*. All cards that wait for the reboot of one node have one place, and
+every other card has its own.
+
+A limit that is a plain number counts places. A percentage (a *share*) counts cards, except that the
+largest place counts as one. So one node may exceed a percentage, and does not block all other
+repairs while it waits.
 """
 
 from __future__ import annotations
@@ -27,6 +30,8 @@ class Count(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Brake:
+    """A policy's limits on the number of cards that are out of service."""
+
     #: ``maxUnavailable`` and ``maxFailed`` as numbers.
     limit: int = 0
     failed_limit: int = 0
@@ -43,24 +48,25 @@ class Brake:
         )
 
     def count(self, out: Sequence[Repair]) -> Count:
+        """Splits the cards that are out of service between the two limits."""
         cards = places(out)
         for largest, _ in cards.most_common(1):
             cards[largest] = 1
         failed = failed_places(out)
-        room = self.failed_limit
+        allowance = self.failed_limit
         for place in sorted(failed, key=cards.__getitem__):
             if self.failed_limit_is_share:
-                covered = min(room, failed[place], cards[place])
+                covered = min(allowance, failed[place], cards[place])
                 cards[place] -= covered
-                room -= covered
-            elif room:
+                allowance -= covered
+            elif allowance:
                 cards[place] = 0
-                room -= 1
+                allowance -= 1
         unavailable = cards.total() if self.limit_is_share else len(+cards)
-        return Count(unavailable, set_aside=self.failed_limit - room)
+        return Count(unavailable, set_aside=self.failed_limit - allowance)
 
     def has_place_for(self, out: Sequence[Repair], node: str) -> bool:
-        """Returns whether a further card of a node that needs a reboot takes no room."""
+        """Returns whether another card can wait for the node's reboot without raising the count."""
         cards = places(out)
         on_node = cards[_place_of_node(node)]
         if not (self.limit and on_node):
@@ -78,7 +84,10 @@ def failed_places(out: Sequence[Repair]) -> Counter[str]:
 
 
 def _place(repair: Repair) -> str:
-    """A card stays in the place of its node for its test after the reboot."""
+    """Returns the key under which a repair is counted: its node's, or its own name.
+
+    A card stays in the place of its node for its test after the reboot.
+    """
     is_retested = repair.reboot.has_happened and repair.mode is not Mode.RESET
     is_with_node = (repair.fault.is_of_node or is_retested) and not is_broken(repair)
     if repair.node and (repair.needs_reboot or is_with_node):
