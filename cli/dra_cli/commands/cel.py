@@ -115,16 +115,16 @@ def cel(
     _check_encoding(expression)
     kind = ExpressionKind.DERIVED if derived else ExpressionKind.SELECTOR
     errors: list[InvalidValue] = []
-    devices = [from_file(device_file)] if device_file else _devices(files, errors)
+    devices = [from_file(device_file)] if device_file else _read_devices(files, errors)
     report, results = _report(kind, expression, environment, devices, timeout)
     if output != "text":
         status = _print_data(report, results, output)
     else:
-        status = _print(report, results, kind, devices)
+        status = _print_text(report, results, kind, devices)
     return 2 if errors else status
 
 
-def _devices(files: Sequence[str], errors: list[InvalidValue]) -> list[InputDevice]:
+def _read_devices(files: Sequence[str], errors: list[InvalidValue]) -> list[InputDevice]:
     """Returns the devices of the slices in the files, and adds invalid input to ``errors``."""
     devices = list(from_slices(files, errors.append))
     if files and not devices:
@@ -137,12 +137,12 @@ def _devices(files: Sequence[str], errors: list[InvalidValue]) -> list[InputDevi
 
 
 def _environment(version: str, gates: str, *, new: bool) -> Environment:
-    known = target_server(version, gates)
+    server = target_server(version, gates)
     return Environment(
-        (1, known.minor),
+        (1, server.minor),
         stored=not new,
-        consumable_capacity=known.has("DRAConsumableCapacity"),
-        list_attributes=known.has("DRAListTypeAttributes"),
+        consumable_capacity=server.has("DRAConsumableCapacity"),
+        list_attributes=server.has("DRAListTypeAttributes"),
     )
 
 
@@ -178,15 +178,15 @@ def _identity(device: InputDevice) -> JSON:
 
 def _print_data(report: JSON, results: Iterable[JSON], output: str) -> int:
     """Prints the results as JSON or YAML, and returns the exit status."""
-    found = list(results)
-    errors = sum("evalError" in result for result in found)
-    if found:
-        report |= {"devices": found, "errors": errors}
+    evaluations = list(results)
+    errors = sum("evalError" in result for result in evaluations)
+    if evaluations:
+        report |= {"devices": evaluations, "errors": errors}
     terminal.data(report, output)
     return 1 if errors or "compileError" in report else 0
 
 
-def _print(
+def _print_text(
     report: JSON, results: Iterable[JSON], kind: ExpressionKind, devices: Sequence[InputDevice]
 ) -> int:
     """Prints the results as a table, and returns the exit status."""
@@ -200,14 +200,16 @@ def _print(
         return 0
     width = max(len(_name(_identity(device))) for device in devices)
     terminal.line(f"{'DEVICE':{width}}  {'COST':>{_COST_WIDTH}}  VALUE")
-    matching, failed = 0, dict[tuple[str, int | None], list[str]]()
+    matching = 0
+    # The names of devices, by the text and the offset of their error.
+    failed: dict[tuple[str, int | None], list[str]] = {}
     for result in results:
         terminal.line(f"{_name(result):{width}}  {result['cost']:>{_COST_WIDTH}}  {_value(result)}")
         matching += bool(result.get("match"))
         if "evalError" in result:
             error = result["evalError"], result.get("offset")
             failed.setdefault(error, []).append(_name(result))
-    terminal.lines(_errors(report["expression"], failed))
+    terminal.lines(_error_lines(report["expression"], failed))
     if len(devices) > 1 and kind is ExpressionKind.SELECTOR:
         errors = sum(map(len, failed.values()))
         verb = "matches" if len(devices) == 1 else "match"
@@ -228,7 +230,7 @@ def _value(result: Mapping[str, Any]) -> str:
     return json.dumps(result["attribute"], ensure_ascii=False)
 
 
-def _errors(
+def _error_lines(
     expression: str, failed: Mapping[tuple[str, int | None], Sequence[str]]
 ) -> Iterator[str]:
     """Yields each distinct evaluation error, and marks its position in the expression."""

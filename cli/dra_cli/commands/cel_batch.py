@@ -31,7 +31,8 @@ def run(name: str, environment: Environment, timeout: float) -> int:
     for number, line in json_lines.read(name, MAX_LINE):
         result = _result(line, environment, timeout)
         if "error" in result:
-            result |= {} if "id" in result else {"line": number}
+            if "id" not in result:
+                result["line"] = number
             status = 2
         elif "match" not in result and "attribute" not in result:
             status = status or 1
@@ -44,7 +45,8 @@ def _result(line: bytes, environment: Environment, timeout: float) -> JSON:
     try:
         request = json_lines.parse(line, MAX_LINE)
         result["id"] = _id(request)
-        kind, expression = _kind(request), request.get("expression")
+        kind = _kind(request)
+        expression = request.get("expression")
         if not isinstance(expression, str):
             raise InvalidValue("the field 'expression' is missing or not a string")
         data = request.get("device")
@@ -60,10 +62,10 @@ def _result(line: bytes, environment: Environment, timeout: float) -> JSON:
 
 
 def _id(request: JSON) -> str | float | None:
-    found = request.get("id")
-    if found is None or isinstance(found, str | int | float):
-        return found
-    raise InvalidValue(f"the field id must be a string or a number, not {_brief(found)}")
+    request_id = request.get("id")
+    if request_id is None or isinstance(request_id, str | int | float):
+        return request_id
+    raise InvalidValue(f"the field id must be a string or a number, not {_brief(request_id)}")
 
 
 def _kind(request: JSON) -> ExpressionKind:

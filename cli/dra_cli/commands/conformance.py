@@ -32,7 +32,9 @@ if TYPE_CHECKING:
 _COLORS: Final = {"passed": "green", "failed": "red", "skipped": "yellow", "waived": "yellow"}
 
 
-def _object(_: click.Context, __: click.Parameter, text: str | None) -> Mapping[str, Any] | None:
+def _parse_object(
+    _: click.Context, __: click.Parameter, text: str | None
+) -> Mapping[str, Any] | None:
     if text is None:
         return None
     documents = [value.data for value in yaml_values.values(text)]
@@ -41,14 +43,15 @@ def _object(_: click.Context, __: click.Parameter, text: str | None) -> Mapping[
     raise click.BadParameter(f"{text!r} is not an object in YAML or JSON, such as '{{key: value}}'")
 
 
-def _seconds(_: click.Context, __: click.Parameter, text: str) -> float:
+def _parse_timeout(_: click.Context, __: click.Parameter, text: str) -> float:
     with contextlib.suppress(ValueError):
-        if 2 <= (seconds := times.duration(text)) <= 3600:
+        seconds = times.duration(text)
+        if 2 <= seconds <= 3600:
             return seconds
     raise click.BadParameter(f"{text!r} is not a duration from 2s to 1h")
 
 
-def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[str]:
+def _parse_command(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[str]:
     try:
         return shlex.split(text or "")
     except ValueError as error:
@@ -74,13 +77,13 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
 @click.option(
     "--parameters",
     metavar="YAML",
-    callback=_object,
+    callback=_parse_object,
     help="Add these opaque parameters to each claim.",
 )
 @click.option(
     "--request",
     metavar="YAML",
-    callback=_object,
+    callback=_parse_object,
     help="Add these fields, such as selectors or capacity, to each request.",
 )
 @click.option(
@@ -97,7 +100,7 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
 @click.option(
     "--controller",
     metavar="COMMAND",
-    callback=_words,
+    callback=_parse_command,
     help="Run this program alongside the driver, for example to publish or attach its devices. "
     "With this flag, the checks never set binding conditions themselves.",
 )
@@ -107,7 +110,7 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     default="60s",
     show_default=True,
     metavar="DURATION",
-    callback=_seconds,
+    callback=_parse_timeout,
     help="Wait this long for the driver to start, for each call, and for --controller to set a "
     "claim's binding conditions.",
 )
@@ -179,7 +182,7 @@ def conformance(
     more["request"] = more["request"] or {}
     results: list[Result] = []
     with (
-        _notices(),
+        _warnings_as_notices(),
         Sandbox.start(
             f"c{uuid.uuid4().hex[:6]}",
             version=kubernetes_version,
@@ -190,18 +193,18 @@ def conformance(
         trial = Trial(sandbox, Settings(list(command), feature_gates=gates, **more))
         trial.settings = dataclasses.replace(
             trial.settings,
-            hardware=_hook(trial, "--hardware", hardware),
-            reset_hardware=_hook(trial, "--reset-hardware", reset_hardware),
+            hardware=_shell_hook(trial, "--hardware", hardware),
+            reset_hardware=_shell_hook(trial, "--reset-hardware", reset_hardware),
         )
         try:
-            for name in (name for name in suite.CHECKS if name in only or not only):
+            for name in suite.CHECKS:
+                if only and name not in only:
+                    continue
                 with terminal.progress(f"checking {name}"):
-                    is_waived = name in waived
-                    result = (
-                        Result(name, "waived", waived[name])
-                        if is_waived
-                        else suite.run(trial, name, results)
-                    )
+                    if name in waived:
+                        result = Result(name, "waived", waived[name])
+                    else:
+                        result = suite.run(trial, name, results)
                 results.append(result)
                 if output == "text":
                     _print(result, durations=durations)
@@ -217,7 +220,7 @@ def conformance(
                 error = sys.exception()
                 reason = f"{type(error).__name__}: {error}" if error else ""
                 junit_file.write(junit.report(trial.plugin.name, results, reason))
-    return _sum_up(trial.plugin.name, results, output)
+    return _print_summary(trial.plugin.name, results, output)
 
 
 def _print(result: Result, *, durations: bool) -> None:
@@ -229,7 +232,7 @@ def _print(result: Result, *, durations: bool) -> None:
     terminal.line(terminal.aligned([*cells, result.message], [*widths, 0]))
 
 
-def _sum_up(driver: str, results: Sequence[Result], output: str) -> int:
+def _print_summary(driver: str, results: Sequence[Result], output: str) -> int:
     """Prints the totals, or all results as JSON or YAML. Returns the exit status."""
     counts = Counter(result.outcome for result in results)
     if output == "text":
@@ -243,15 +246,15 @@ def _sum_up(driver: str, results: Sequence[Result], output: str) -> int:
 
 
 @contextlib.contextmanager
-def _notices() -> Iterator[None]:
+def _warnings_as_notices() -> Iterator[None]:
     """Prints warnings as notices, such as the sandbox's about mounts that a driver has left."""
-    with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as left:
+    with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
         yield
-    for warning in left:
+    for warning in caught:
         terminal.notice(str(warning.message))
 
 
-def _hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] | None:
+def _shell_hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] | None:
     """Returns a function that runs a flag's script in the driver's mount namespace."""
     from dra_sandbox import driver_commands  # noqa: PLC0415
 
@@ -262,7 +265,7 @@ def _hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] 
 
     def run(_: Path) -> str:
         try:
-            done = subprocess.run(
+            process = subprocess.run(
                 [*trial.namespace.wrapper, *command],
                 env=os.environ | driver_commands.variables(places),
                 stdin=subprocess.DEVNULL,
@@ -272,11 +275,11 @@ def _hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] 
             )
         except subprocess.TimeoutExpired as error:
             raise InvalidValue(f"{flag} {script!r} takes longer than --timeout") from error
-        if done.returncode:
-            said = done.stderr.decode(errors="replace").strip() or "no output"
+        if process.returncode:
+            stderr = process.stderr.decode(errors="replace").strip() or "no output"
             raise InvalidValue(
-                f"{flag} {script!r} has exited with status {done.returncode}: {said}"
+                f"{flag} {script!r} has exited with status {process.returncode}: {stderr}"
             )
-        return done.stdout.decode(errors="replace")
+        return process.stdout.decode(errors="replace")
 
     return run

@@ -156,7 +156,7 @@ def devices(
       # Watch the devices that the namespace ml uses
       dra devices -n ml --watch
     """
-    _check(states, watch=watch, by=bool(by), files=bool(files), page=page is not None)
+    _check_flags(states, watch=watch, by=bool(by), files=bool(files), page=page is not None)
     if by and attributes:
         raise click.UsageError("--by cannot be combined with -L")
     if output == "name" and (by or attributes):
@@ -168,44 +168,50 @@ def devices(
         terminal.notice(text)
 
     def filters() -> Filters:
-        space = None if all_namespaces else namespace
+        claim_namespace = None if all_namespaces else namespace
         selectors = selectors_of(class_name, snapshot)
-        return Filters(driver, pool, node, space, selectors, states, free, names)
+        return Filters(driver, pool, node, claim_namespace, selectors, states, free, names)
 
     snapshot = device_watch.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
     try:
         if files:
             _read_files(files, snapshot, notice)
         else:
-            client, default = connect(connection)
-            snapshots.read_devices(client, snapshot, namespace or default, notice)
+            client, context_namespace = connect(connection)
+            snapshots.read_devices(client, snapshot, namespace or context_namespace, notice)
             snapshots.read_noted_pods(client, snapshot, notice, node)
             snapshots.read_few_nodes(client, snapshot)
             snapshots.read_repairs(client, snapshot, notice)
             if isinstance(snapshot, device_watch.WatchedSnapshot):
                 changed = device_watch.follow(
-                    client, snapshot, namespace or default, terminal.notice
+                    client, snapshot, namespace or context_namespace, terminal.notice
                 )
-                printed = DeviceChanges(attributes, output, headers=not no_headers)
-                _watch(snapshot, changed, printed, filters())
-        wanted = filters()
+                printer = DeviceChanges(attributes, output, headers=not no_headers)
+                _watch(snapshot, changed, printer, filters())
+        device_filter = filters()
         with cluster.valid("the cluster"), terminal.progress("listing the devices"):
-            every = _listed(snapshot)
-            found = list(filter(wanted, every))
+            all_devices = _all_devices(snapshot)
+            matching = list(filter(device_filter, all_devices))
     except DraError as error:
         notice(connection_error(error))
         return 1
-    are_known = _remark(found, every, wanted, attributes)
+    are_known = _report_missing(matching, all_devices, device_filter, attributes)
     if page is not None:
-        page.write(device_map.page(found, notices, datetime.now(UTC)))
+        page.write(device_map.page(matching, notices, datetime.now(UTC)))
     elif by:
-        _print_totals(totals.totals(every, by, wanted), by, notices, output, headers=not no_headers)
+        _print_totals(
+            totals.totals(all_devices, by, device_filter),
+            by,
+            notices,
+            output,
+            headers=not no_headers,
+        )
     else:
-        _print(found, attributes, notices, output, headers=not no_headers)
+        _print_devices(matching, attributes, notices, output, headers=not no_headers)
     return 0 if are_known else 1
 
 
-def _check(states: Sequence[str], *, watch: bool, by: bool, files: bool, page: bool) -> None:
+def _check_flags(states: Sequence[str], *, watch: bool, by: bool, files: bool, page: bool) -> None:
     if watch and (files or page or by):
         raise click.UsageError("--watch cannot be combined with --filename, --html or --by")
     if by and page:
@@ -233,30 +239,35 @@ def _read_files(files: Sequence[str], snapshot: ClusterSnapshot, notice: snapsho
             notice("the files contain no DeviceTaintRules: a device that one taints appears free")
 
 
-def _listed(snapshot: ClusterSnapshot) -> list[ListedDevice]:
+def _all_devices(snapshot: ClusterSnapshot) -> list[ListedDevice]:
     return [*list_devices(snapshot), *list_unpublished(snapshot)]
 
 
-def _remark(
-    found: Sequence[ListedDevice],
-    every: Sequence[ListedDevice],
-    wanted: Filters,
+def _report_missing(
+    matching: Sequence[ListedDevice],
+    all_devices: Sequence[ListedDevice],
+    filters: Filters,
     attributes: Sequence[str],
 ) -> bool:
     """Says why the list or a column is empty. Returns whether all named devices exist."""
-    unknown = list(wanted.unknown_names(every))
-    for text in unknown or (() if found else wanted.why_none(every)):
+    unknown = list(filters.unknown_names(all_devices))
+    messages = unknown
+    if not unknown and not matching:
+        messages = list(filters.why_none(all_devices))
+    for text in messages:
         terminal.notice(text)
-    for name in attributes if found else ():
-        if all(device_lists.value(item, name) is None for item in found):
-            described = (item.published.device for item in found)
-            known = {key for item in described for key in (*item.attributes, *item.capacity)}
-            terminal.notice(f"no listed device has {name!r}{nearest(name, known)}")
+    if not matching:
+        return not unknown
+    for name in attributes:
+        if all(device_lists.value(item, name) is None for item in matching):
+            described = (item.published.device for item in matching)
+            field_names = {key for item in described for key in (*item.attributes, *item.capacity)}
+            terminal.notice(f"no listed device has {name!r}{nearest(name, field_names)}")
     return not unknown
 
 
-def _print(
-    found: Sequence[ListedDevice],
+def _print_devices(
+    matching: Sequence[ListedDevice],
     attributes: Sequence[str],
     notices: Sequence[str],
     output: str,
@@ -264,30 +275,35 @@ def _print(
     headers: bool,
 ) -> None:
     if output in ("json", "yaml"):
-        terminal.data(device_lists.to_json(found, notices), output)
+        terminal.data(device_lists.to_json(matching, notices), output)
     else:
-        terminal.lines(device_lists.lines(found, attributes, output, headers=headers))
+        terminal.lines(device_lists.lines(matching, attributes, output, headers=headers))
 
 
 def _print_totals(
-    found: Sequence[totals.Total], by: str, notices: Sequence[str], output: str, *, headers: bool
+    group_totals: Sequence[totals.Total],
+    by: str,
+    notices: Sequence[str],
+    output: str,
+    *,
+    headers: bool,
 ) -> None:
     if output in ("json", "yaml"):
-        groups = device_lists.totals_to_json(found, by)
+        groups = device_lists.totals_to_json(group_totals, by)
         terminal.data({"groups": groups, "notRead": notices}, output)
     else:
-        terminal.lines(device_lists.total_lines(found, by, output, headers=headers))
+        terminal.lines(device_lists.total_lines(group_totals, by, output, headers=headers))
 
 
 def _watch(
     snapshot: ClusterSnapshot,
     changed: Iterator[None],
-    printed: DeviceChanges,
-    listed: Filters,
+    printer: DeviceChanges,
+    filters: Filters,
 ) -> NoReturn:
     """Prints the devices, and then each change, until the command is interrupted."""
-    every = _listed(snapshot)
-    _remark(list(filter(listed, every)), every, listed, ())
+    all_devices = _all_devices(snapshot)
+    _report_missing(list(filter(filters, all_devices)), all_devices, filters, ())
     while True:
-        terminal.lines(printed.lines(_listed(snapshot), listed))
+        terminal.lines(printer.lines(_all_devices(snapshot), filters))
         next(changed)

@@ -132,37 +132,39 @@ def doctor(
     notices: list[str] = []
     server: ApiFacts | None = None
     if node:
-        found = _node(kubelet_root, cdi, containerd)
+        findings = _check_node(kubelet_root, cdi, containerd)
     elif files:
         snapshot = ClusterSnapshot(whole=False, now=datetime.now(UTC))
         cluster.read_files(files, snapshot, notices.append)
-        server, found = _files(snapshot, min_age, notices)
+        server, findings = _check_files(snapshot, min_age, notices)
     else:
-        server, found = _server(connection, namespace, min_age, notices)
+        server, findings = _check_live_cluster(connection, namespace, min_age, notices)
     if output != "text":
-        terminal.data(doctor_reports.to_json(found, server, notices), output)
+        terminal.data(doctor_reports.to_json(findings, server, notices), output)
     else:
         for notice in notices:
             terminal.notice(notice)
-        terminal.lines(doctor_reports.lines(found, server))
-    return int(any(finding.severity is Severity.ERROR for finding in found))
+        terminal.lines(doctor_reports.lines(findings, server))
+    return int(any(finding.severity is Severity.ERROR for finding in findings))
 
 
-def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> list[Finding]:
+def _check_node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> list[Finding]:
     from dra_cli.doctor import node as node_checks  # noqa: PLC0415
     from dra_cli.inputs import node_folders  # noqa: PLC0415 - slow, rarely needed
 
     try:
-        found = list(node_checks.examine(node_folders.read(kubelet_root, cdi)))
+        findings = list(node_checks.examine(node_folders.read(kubelet_root, cdi)))
         if containerd:
-            found += node_checks.examine_containerd(node_folders.read_containerd(containerd, cdi))
+            findings += node_checks.examine_containerd(
+                node_folders.read_containerd(containerd, cdi)
+            )
     except OSError as error:
         text = f"cannot read {error.filename}: {error.strerror}; run dra doctor --node as root"
         raise InvalidValue(text) from error
-    return found
+    return findings
 
 
-def _files(
+def _check_files(
     snapshot: ClusterSnapshot, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts | None, list[Finding]]:
     """Checks objects from files. A snapshot is judged as of the time when it was taken."""
@@ -175,14 +177,17 @@ def _files(
     if not snapshot.knows("ResourceClaim"):
         notices.append("the files do not contain ResourceClaims, so not checked: devices in use")
     if not snapshot.header:
-        return None, _examined(snapshot, None, min_age, notices)
+        return None, _run_checks(snapshot, None, min_age, notices)
     with cluster.valid("the snapshot"):
         server = ApiFacts(**snapshot.header["server"])
         notices += (f"when the snapshot was taken: {n}" for n in snapshot.header.get("notRead", ()))
-        return server, [*checks.examine_api(server), *_examined(snapshot, server, min_age, notices)]
+        return server, [
+            *checks.examine_api(server),
+            *_run_checks(snapshot, server, min_age, notices),
+        ]
 
 
-def _examined(
+def _run_checks(
     snapshot: ClusterSnapshot,
     server: ApiFacts | None,
     min_age: int,
@@ -199,26 +204,26 @@ def _examined(
         return list(checks.examine(view))
 
 
-def _server(
+def _check_live_cluster(
     connection: dict[str, object], namespace: str | None, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts, list[Finding]]:
     """Checks a live cluster. After a warning or error, keeps what a second reading confirms."""
-    client, default = connect(connection)
+    client, context_namespace = connect(connection)
     server = api_facts.read(client, notices.append)
-    found = list(checks.examine_api(server))
+    api_findings = list(checks.examine_api(server))
     if "v1" not in server.versions:
-        return server, found
+        return server, api_findings
     has_status = autoscaler.has_status_config_map(client)
 
     def read(notices: list[str]) -> list[Finding]:
         snapshot = ClusterSnapshot(whole=True, now=datetime.now(UTC))
-        snapshots.read_all(client, snapshot, namespace or default, notices.append)
-        return _examined(snapshot, server, min_age, notices, has_autoscaler_status=has_status)
+        snapshots.read_all(client, snapshot, namespace or context_namespace, notices.append)
+        return _run_checks(snapshot, server, min_age, notices, has_autoscaler_status=has_status)
 
-    examined = read(notices)
-    if any(finding.severity is not Severity.INFO for finding in examined):
+    findings = read(notices)
+    if any(finding.severity is not Severity.INFO for finding in findings):
         # Some objects may have changed while the others were read.
         time.sleep(_PAUSE)
-        first = {(finding.code, finding.subject) for finding in examined}
-        examined = [item for item in read([]) if (item.code, item.subject) in first]
-    return server, found + examined
+        first = {(finding.code, finding.subject) for finding in findings}
+        findings = [item for item in read([]) if (item.code, item.subject) in first]
+    return server, api_findings + findings

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 _DURATION: Final = f"{GROUP}/deadline-seconds"
 
 
-def _reason(_context: click.Context, _option: click.Parameter, text: str | None) -> JSON:
+def _parse_reason(_context: click.Context, _option: click.Parameter, text: str | None) -> JSON:
     """Converts ``--reason`` to a field of the maintenance's spec."""
     if text and len(text) > REASON_MAX:
         raise click.BadParameter(f"it has {len(text)} characters; shorten it to {REASON_MAX}")
@@ -63,7 +63,7 @@ def _reason(_context: click.Context, _option: click.Parameter, text: str | None)
 
 _REASON: Final = click.option(
     "--reason",
-    callback=_reason,
+    callback=_parse_reason,
     metavar="TEXT",
     help="Record why the devices are out of service. The reason appears in 'kubectl get "
     "devicemaintenances -o wide' and in the Events of evicted pods.",
@@ -153,7 +153,7 @@ def drain(
       # Drain all devices of a node, but let their pods finish
       dra drain --node node-1 --no-evict
     """
-    client = _begin(devices, node, driver, connection)
+    client = _check_flags_and_connect(devices, node, driver, connection)
     with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
         spec = reason | ({"evict": False} if wait else {})
@@ -161,11 +161,11 @@ def drain(
             spec["maxTerminating"] = max_terminating
         parts = assign(selectors, name, existing)
         if dry_run == "client":
-            _describe(client, parts, existing, selected, evicts=not wait)
+            _client_dry_run(client, parts, existing, selected, evicts=not wait)
             _print_forecast(client, selected, waits=wait, has_deadline=deadline is not None)
             return 0
         if dry_run:
-            status = _preview(client, selectors, spec | _deadline(deadline, None), timeout)
+            status = _server_dry_run(client, selectors, spec | _deadline(deadline, None), timeout)
             if status == 0:
                 _print_forecast(client, selected, waits=wait, has_deadline=deadline is not None)
             return status
@@ -176,7 +176,10 @@ def drain(
             return 1
         for part in parts:
             _apply(client, part, parts, spec, deadline)
-        return follow(client, parts, timeout) or _tell_of_cards(client, selectors)
+        status = follow(client, parts, timeout)
+        if status == 0:
+            _report_cards_in_use(client, selectors)
+        return status
 
 
 @click.command(cls=help_pages.Command)
@@ -213,15 +216,15 @@ def cordon(
       # Cordon all devices of one driver on a node
       dra cordon --node node-1 --driver gpu.example.com
     """
-    client = _begin(devices, node, driver, connection)
+    client = _check_flags_and_connect(devices, node, driver, connection)
     with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
         parts = assign(selectors, name, existing)
         if dry_run == "client":
-            _describe(client, parts, existing, selected, evicts=False)
+            _client_dry_run(client, parts, existing, selected, evicts=False)
             return 0
         if dry_run:
-            return _preview(client, selectors, reason | {"evict": False}, None)
+            return _server_dry_run(client, selectors, reason | {"evict": False}, None)
         for part in parts:
             drains = part in _draining(existing)
             if drains:
@@ -244,7 +247,7 @@ def _draining(existing: Sequence[Maintenance]) -> set[str]:
     return {item.name for item in existing if item.evict and not item.dry_run}
 
 
-def _begin(
+def _check_flags_and_connect(
     devices: Sequence[str], node: str, driver: str, connection: Mapping[str, object]
 ) -> ApiClient:
     refuse_empty_flags()
@@ -263,18 +266,19 @@ def _select(
     require_rules(client)
     existing = read_maintenances(client)  # fails if the operator is not installed
     snapshot = read_devices(client)
-    known = NamedDevices(snapshot, node, driver)
+    lookup = NamedDevices(snapshot, node, driver)
     # A card that is drained already may be in another slot now, or not be published.
     stored = [s for m in existing if not m.policy for s in m.selectors if driver in ("", s.driver)]
     by_uuid = [name for name in names for s in stored if is_card_of(Selector(uuid=s.uuid), name)]
-    held, others = stored_cards(by_uuid, node, stored)
-    others += [name for name in names if name not in by_uuid]
-    selectors = sorted(
-        held.union(known.selectors(others) if others or not held else ()), key=astuple
-    )
-    if not (known.all or held):
-        raise known.unknown_flags()
-    selected = known.selected(selectors)
+    drained_cards, other_names = stored_cards(by_uuid, node, stored)
+    other_names += [name for name in names if name not in by_uuid]
+    new_selectors = []
+    if other_names or not drained_cards:
+        new_selectors = lookup.selectors(other_names)
+    selectors = sorted(drained_cards.union(new_selectors), key=astuple)
+    if not (lookup.all or drained_cards):
+        raise lookup.unknown_flags()
+    selected = lookup.selected(selectors)
     for warning in drain_warnings.about_schedulers(client, snapshot, selected):
         _warn(warning)
     for warning in drain_warnings.about_autoscaler(client, snapshot, selected):
@@ -286,21 +290,24 @@ def _spec(selectors: Sequence[Selector]) -> JSON:
     return {"devices": [item.to_json() for item in selectors], "dryRun": False}
 
 
-def _tell_of_cards(client: ApiClient, selectors: Sequence[Selector]) -> int:
+def _report_cards_in_use(client: ApiClient, selectors: Sequence[Selector]) -> None:
     """Names the cards that are still in use through partitions that the drain did not name."""
-    if named := [item for item in selectors if item.device]:
-        snapshot = read_devices(client)
-        known, used = NamedDevices(snapshot, "", ""), set(snapshot.devices.allocated())
-        card_of, drained = known.cards(known.selected(named)), known.selected(selectors)
-        for card in dict.fromkeys(card_of[d] for d in sorted(drained) if d in card_of):
-            if others := sorted(card.devices & used - drained):
-                names = card.uuid or card.address or " ".join(map(str, sorted(card.devices)))
-                where = f" --node {card.node}" if card.node else ""
-                terminal.line(
-                    f"The card is still in use, as {listed(d.device for d in others)}; to drain "
-                    f"all of it, run: dra drain {names}{where}"
-                )
-    return 0
+    by_name = [selector for selector in selectors if selector.device]
+    if not by_name:
+        return
+    snapshot = read_devices(client)
+    lookup = NamedDevices(snapshot, "", "")
+    used = set(snapshot.devices.allocated())
+    card_of = lookup.cards(lookup.selected(by_name))
+    drained = lookup.selected(selectors)
+    for card in dict.fromkeys(card_of[d] for d in sorted(drained) if d in card_of):
+        if still_used := sorted(card.devices & (used - drained)):
+            names = card.uuid or card.address or " ".join(map(str, sorted(card.devices)))
+            node_flag = f" --node {card.node}" if card.node else ""
+            terminal.line(
+                f"The card is still in use, as {listed(d.device for d in still_used)}; to drain "
+                f"all of it, run: dra drain {names}{node_flag}"
+            )
 
 
 def _is_confirmed(client: ApiClient, devices: set[DeviceId]) -> bool:
@@ -319,7 +326,9 @@ def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int 
     """Create or change the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
     metadata: JSON = {"name": name}
     deadline = _deadline(seconds, None)
-    annotated = {"annotations": question() | ({_DURATION: str(seconds)} if deadline else {})}
+    annotated = {"annotations": question()}
+    if deadline:
+        annotated["annotations"][_DURATION] = str(seconds)
     first = next(iter(parts))
     if name != first:
         annotated["annotations"][PART_OF] = first
@@ -329,14 +338,16 @@ def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int 
             "metadata": metadata | annotated,
             "spec": _spec(parts[name]) | spec | deadline,
         }
-        stored, verb = client.request("POST", PATH, None, body), "created"
+        stored = client.request("POST", PATH, None, body)
+        verb = "created"
     except ApiConflict:
-        path, merge = f"{PATH}/{name}", "application/merge-patch+json"
-        # Without spec.devices, from which another command may just have removed an item.
+        path = f"{PATH}/{name}"
+        # The patch omits spec.devices, from which another command may just have removed an item.
         changes = {"evict": None, "dryRun": False} | spec
         changes |= _deadline(seconds, client.request("GET", path))
         body = {"metadata": annotated, "spec": changes}
-        stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
+        stored = client.request("PATCH", path, None, body, content="application/merge-patch+json")
+        verb = "configured"
     terminal.line(f"devicemaintenance/{name} {verb}")
     if moment := stored["spec"].get("deadline"):
         _warn(f"from {moment} on, pods may be deleted despite PodDisruptionBudgets")
@@ -350,14 +361,15 @@ def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
     if seconds is None:
         return {}
     moment = times.add_seconds(datetime.now(UTC), seconds)
-    if stored and (before := Maintenance.read(stored).deadline):
+    before = Maintenance.read(stored).deadline if stored else None
+    if stored and before:
         duration = (stored["metadata"].get("annotations") or {}).get(_DURATION)
         if duration == str(seconds) or (duration is None and before <= moment):
             return {}
     return {"deadline": moment.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
-def _preview(
+def _server_dry_run(
     client: ApiClient, selectors: Sequence[Selector], spec: JSON, timeout: int | None
 ) -> int:
     """Follows a temporary maintenance with ``dryRun``, and returns the exit status."""
@@ -370,7 +382,7 @@ def _preview(
         client.request("DELETE", f"{PATH}/{name}")
 
 
-def _describe(
+def _client_dry_run(
     client: ApiClient,
     parts: Parts,
     existing: Sequence[Maintenance],

@@ -84,8 +84,9 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
         yield f"{len(stuck)} of {counted(len(outcomes), 'evicted pod')} would find no device:"
     for number, outcome in enumerate(stuck):
         yield f"  {workloads.title(outcome.workload)}"
-        for reason in outcome.reasons if number < 3 else ():
-            yield from explanations.lines(reason, 2)
+        if number < 3:
+            for reason in outcome.reasons:
+                yield from explanations.lines(reason, 2)
     bare = [pod for pod in evicted if not is_recreated(pod)]
     if bare:
         yield f"This assumes that you recreate {counted(len(bare), 'pod')} without a controller."

@@ -14,7 +14,7 @@ Parts = Mapping[str, Sequence[Selector]]
 
 
 def assign(
-    selectors: Sequence[Selector], given: str | None, existing: Sequence[Maintenance]
+    selectors: Sequence[Selector], requested_name: str | None, existing: Sequence[Maintenance]
 ) -> Parts:
     """Assigns the selectors of a drain to DeviceMaintenances.
 
@@ -25,7 +25,7 @@ def assign(
     devices.
     """
     by_name = {item.name: item for item in existing}
-    name = given or _name_for(selectors, by_name)
+    name = requested_name or _name_for(selectors, by_name)
     stored = by_name.get(name)
     if stored is None or set(stored.selectors) == set(selectors):
         return {name: selectors}
@@ -35,8 +35,8 @@ def assign(
             "use another --name, or return devices with dra undrain"
         )
     rest = [item for item in selectors if item not in stored.selectors]
-    further = _with_digest(given, rest) if given else None
-    return {name: stored.selectors, **assign(rest, further, existing)}
+    next_name = _with_digest(requested_name, rest) if requested_name else None
+    return {name: stored.selectors, **assign(rest, next_name, existing)}
 
 
 def is_part_of(maintenance: Maintenance, name: str) -> bool:
@@ -75,8 +75,8 @@ def _may_have_shrunk(maintenance: Maintenance) -> bool:
 
 def _default_name(selectors: Sequence[Selector]) -> str:
     first = selectors[0]
-    own = first.device or first.uuid[:12] or first.address
-    return _with_digest(f"{first.node or first.pool or first.driver}-{own}", selectors)
+    device = first.device or first.uuid[:12] or first.address
+    return _with_digest(f"{first.node or first.pool or first.driver}-{device}", selectors)
 
 
 def _with_digest(words: str, selectors: Sequence[Selector]) -> str:

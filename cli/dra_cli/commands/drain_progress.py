@@ -22,10 +22,14 @@ from dra_core.wire import JSON
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: Seconds between requests, and from an answer to the next question.
-_POLL, _ASK = 0.5, 2.0
-#: Seconds without an answer after which the command says so, and after which it gives up.
-_SILENT, _NO_OPERATOR = 5.0, 30.0
+#: Seconds between requests.
+_POLL = 0.5
+#: Seconds from an answer to the next question.
+_ASK = 2.0
+#: Seconds without an answer after which the command warns.
+_SILENT = 5.0
+#: Seconds without an answer after which the command gives up.
+_NO_OPERATOR = 30.0
 
 
 def question() -> dict[str, str]:
@@ -45,23 +49,23 @@ def follow(
 
     Raises ApiNotFound once a device has left its maintenance.
     """
-    # The first comes last, since its undrain has status 1 while another part is left.
+    # The first part comes last, since its undrain has status 1 while another part is left.
     commands = "; ".join(f"dra undrain --name {name}" for name in reversed(list(parts)))
-    stays = "" if dry_run else f"stays in effect until you run: {commands}"
+    reminder = "" if dry_run else f"stays in effect until you run: {commands}"
     try:
         phases = _print_progress(client, parts, timeout, going_on)
     except KeyboardInterrupt:
-        if stays:
-            terminal.notice(f"interrupted; the drain goes on, and {stays}")
+        if reminder:
+            terminal.notice(f"interrupted; the drain goes on, and {reminder}")
         raise
-    if not phases and stays:
+    if not phases and reminder:
         if _is_untouched(client, parts):
             terminal.notice(
                 "timed out: no operator responded. The devices are still in service, and will be "
                 f"taken out when one starts. To cancel that, run: {commands}"
             )
         else:
-            terminal.notice(f"timed out; the drain {stays}")
+            terminal.notice(f"timed out; the drain {reminder}")
     return int(not phases or Phase.REFUSED in phases)
 
 
@@ -75,30 +79,34 @@ def _print_progress(
     client: ApiClient, parts: Parts, timeout: int | None, going_on: Collection[Phase]
 ) -> set[Phase]:
     """Polls and prints the status. Returns the final phases, or an empty set after a timeout."""
-    started = waiting = answered = time.monotonic()
+    started = silent_since = asked_at = time.monotonic()
     printed: list[str] = []
     warned = False
     while True:
-        found, now = _read_parts(client, parts), time.monotonic()
-        statuses = [_answer(item) for item in found]
-        if not found and printed:  # the API server is down, which says nothing of the operator
-            waiting = now
-        elif found and all(statuses):
+        maintenances = _read_parts(client, parts)
+        now = time.monotonic()
+        statuses = [_current_status(item) for item in maintenances]
+        if not maintenances and printed:
+            # The API server is down, which says nothing about the operator.
+            silent_since = now
+        elif maintenances and all(statuses):
             lines = _describe(statuses)
             terminal.lines(line for line in lines if line not in printed)
-            printed, waiting, warned = lines, now, False
+            printed = lines
+            silent_since = now
+            warned = False
             phases = {Phase(status["phase"]) for status in statuses}
             if phases.isdisjoint(going_on):
                 return phases
-            if now >= answered + _ASK and "answered" in statuses[0]:
-                answered = now
+            if now >= asked_at + _ASK and "answered" in statuses[0]:
+                asked_at = now
                 for name in parts:
                     _ask(client, name)
-        late = now - started >= (timeout or math.inf) or now - waiting >= _NO_OPERATOR
-        if not warned and (now - waiting >= _SILENT or (late and not printed)):
+        timed_out = now - started >= (timeout or math.inf) or now - silent_since >= _NO_OPERATOR
+        if not warned and (now - silent_since >= _SILENT or (timed_out and not printed)):
             warned = True
-            _warn_of_silence(parts, found)
-        if late:
+            _warn_of_silence(parts, maintenances)
+        if timed_out:
             return set()
         time.sleep(_POLL)
 
@@ -112,8 +120,8 @@ def _describe(statuses: Sequence[JSON]) -> list[str]:
     return lines + [f"  {text}" for status in statuses for text in status["details"]]
 
 
-def _warn_of_silence(parts: Parts, found: Sequence[Maintenance]) -> None:
-    with_status = {item.name for item in found if item.status}
+def _warn_of_silence(parts: Parts, maintenances: Sequence[Maintenance]) -> None:
+    with_status = {item.name for item in maintenances if item.status}
     for name in parts:
         state = "has no status, so no device is tainted yet"
         if name in with_status:
@@ -126,30 +134,32 @@ def _warn_of_silence(parts: Parts, found: Sequence[Maintenance]) -> None:
 
 def _read_parts(client: ApiClient, parts: Parts) -> list[Maintenance]:
     """Reads the drain's maintenances. Returns an empty list while the API server is down."""
-    found = []
+    maintenances = []
     for name, items in parts.items():
         try:
             maintenance = _read(client, name)
         except ApiNotFound as error:
             rest = "; that of the other devices goes on" if len(parts) > 1 else ""
-            raise ApiNotFound(f"{error}, which ends the drain of {_named(items)}{rest}") from error
+            raise ApiNotFound(
+                f"{error}, which ends the drain of {_device_names(items)}{rest}"
+            ) from error
         if maintenance is None:
             return []
         if returned := [item for item in items if item not in maintenance.selectors]:
             raise ApiNotFound(
-                f"somebody has returned {_named(returned)} to service; the drain of the other "
-                f"devices goes on, as DeviceMaintenance {name}"
+                f"somebody has returned {_device_names(returned)} to service; the drain of the "
+                f"other devices goes on, as DeviceMaintenance {name}"
             )
-        found.append(maintenance)
-    return found
+        maintenances.append(maintenance)
+    return maintenances
 
 
-def _named(items: Iterable[Selector]) -> str:
+def _device_names(selectors: Iterable[Selector]) -> str:
     names = []
-    for item in items:
-        place = item.node or item.pool or item.driver
-        own = item.device or item.uuid or item.address
-        names.append("/".join(filter(None, (place, own))))
+    for selector in selectors:
+        place = selector.node or selector.pool or selector.driver
+        device = selector.device or selector.uuid or selector.address
+        names.append("/".join(filter(None, (place, device))))
     return listed(names, DEVICES_MAX)
 
 
@@ -183,10 +193,10 @@ class Liveness:
     def _has_answered(self) -> bool:
         """Returns whether no question is known to be open. After an answer, asks the next one."""
         try:
-            found = _read(self._client, self._name)
+            maintenance = _read(self._client, self._name)
         except (ApiForbidden, ApiNotFound):
             return True
-        if found and not _answer(found):
+        if maintenance and not _current_status(maintenance):
             return False
         _ask(self._client, self._name)
         return True
@@ -201,14 +211,17 @@ def _read(client: ApiClient, name: str) -> Maintenance | None:
         return None
 
 
-def _answer(found: Maintenance) -> JSON:
+def _current_status(maintenance: Maintenance) -> JSON:
     """Returns the status if it is up to date. Operators of earlier releases write no answer."""
-    status = found.status
-    is_current = status.get("observedGeneration") == found.generation
-    return dict(status) if is_current and status.get("answered", found.asked) == found.asked else {}
+    status = maintenance.status
+    is_current = status.get("observedGeneration") == maintenance.generation
+    if is_current and status.get("answered", maintenance.asked) == maintenance.asked:
+        return dict(status)
+    return {}
 
 
 def _ask(client: ApiClient, name: str) -> None:
-    body, merge = {"metadata": {"annotations": question()}}, "application/merge-patch+json"
+    body = {"metadata": {"annotations": question()}}
+    merge = "application/merge-patch+json"
     with contextlib.suppress(ApiForbidden, ApiNotFound, ApiUnavailable):
         client.request("PATCH", f"{PATH}/{name}", None, body, content=merge)

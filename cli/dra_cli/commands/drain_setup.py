@@ -63,12 +63,12 @@ def dry_run_option(text: str) -> _Decorator:
         type=click.Choice(_DRY_RUNS),
         default="none",
         callback=lambda _context, _option, value: "" if value == "none" else value,
-        shell_complete=_after_dry_run,
+        shell_complete=_complete_dry_run,
         help=text,
     )
 
 
-def _after_dry_run(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+def _complete_dry_run(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Completes the value of ``--dry-run`` or the device after it, since click asks for both."""
     if not context.params.get("dry_run"):
         return [value for value in _DRY_RUNS if value.startswith(incomplete)]
@@ -90,8 +90,8 @@ def refuse_empty_flags() -> None:
     context = click.get_current_context()
     for flag in context.command.params:
         name = str(flag.name)
-        given = context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT
-        if name in _NOT_EMPTY and given and not context.params[name].strip():
+        is_set = context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT
+        if name in _NOT_EMPTY and is_set and not context.params[name].strip():
             raise click.UsageError(f"{flag.opts[0]} is empty; give it a value, or leave it out")
 
 

@@ -36,24 +36,24 @@ _WORKLOADS: Final = (*workloads.KINDS, *custom_workloads.BY_NAME)
 _WITH_TEMPLATE: Final = ("Pod", *workloads.KINDS)
 
 
-def _kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+def _complete_kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     return [kind for kind in ("pod", "claim", "deployment", "job") if kind.startswith(incomplete)]
 
 
-def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    given = context.params
+def _complete_names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    params = context.params
     try:
-        client, default = connect(given)
-        kind = subjects.kind_of(given["what"])
-        found = cluster.names(client, kind, given.get("namespace") or default) if kind else []
+        client, default = connect(params)
+        kind = subjects.kind_of(params["what"])
+        names = cluster.names(client, kind, params.get("namespace") or default) if kind else []
     except (DraError, LookupError):
         return []
-    return [name for name in found if name.startswith(incomplete)]
+    return [name for name in names if name.startswith(incomplete)]
 
 
 @click.command(cls=help_pages.Command)
-@click.argument("what", required=False, metavar="[KIND|KIND/NAME]", shell_complete=_kinds)
-@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=_names)
+@click.argument("what", required=False, metavar="[KIND|KIND/NAME]", shell_complete=_complete_kinds)
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=_complete_names)
 @click.option(
     "-n",
     "--namespace",
@@ -120,32 +120,35 @@ def explain(
     snapshot = ClusterSnapshot(whole=not files, now=datetime.now(UTC))
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:
-        client, default = _read(files, connection, namespace or "", named, snapshot)
+        client, default_namespace = _read(files, connection, namespace or "", named, snapshot)
         gated_fields.set_server_gates(snapshot, client, kubernetes_version, feature_gates)
         with cluster.valid("the claims"):
             gated_fields.drop_from_claims(snapshot, terminal.notice)
         named = [cluster.resolved(item, client, snapshot) for item in named]
-        named = [replace(item, namespace=item.namespace or default) for item in named]
-        scope = "" if all_namespaces else default
-        owner_namespace = default if client else namespace or "default"
-        found = [_look_up(item, owner_namespace, client, snapshot) for item in named]
+        named = [replace(item, namespace=item.namespace or default_namespace) for item in named]
+        scope = "" if all_namespaces else default_namespace
+        owner_namespace = default_namespace if client else namespace or "default"
+        objects = [_look_up(item, owner_namespace, client, snapshot) for item in named]
         if client:
-            spaces = set(map(namespace_of, found)) or {scope}
-            space = min(spaces) if len(spaces) == 1 else ""
-            nodes = _nodes_if_running(found)
-            cluster.from_server(client, snapshot, space, terminal.notice, only_nodes=nodes)
+            namespaces = set(map(namespace_of, objects)) or {scope}
+            namespace_to_read = min(namespaces) if len(namespaces) == 1 else ""
+            nodes = _nodes_if_running(objects)
+            cluster.from_server(
+                client, snapshot, namespace_to_read, terminal.notice, only_nodes=nodes
+            )
         else:
-            found = found or _manifests(snapshot)
+            objects = objects or _workloads_in_files(snapshot)
         set_scheduler(snapshot, kubernetes_version, feature_gates)
         with cluster.valid(", ".join(map(str, named)) or "the pods"):
-            pods = _pods(found, scope, labels, snapshot)
+            pods = _waiting_pods(objects, scope, labels, snapshot)
             if client:
-                cluster.read_about(client, snapshot, [*pods, *found], terminal.notice)
-                snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *found]))
+                cluster.read_about(client, snapshot, [*pods, *objects], terminal.notice)
+                snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *objects]))
             with terminal.progress("explaining"):
-                results = [_explain(item, snapshot) for item in found]
-                results = results or [_list(pods, scope, snapshot)]
-            named_pods = [workloads.template_of(i) for i in found if i["kind"] in _WITH_TEMPLATE]
+                results = [_explain(item, snapshot) for item in objects]
+                if not results:
+                    results = [_explain_waiting_pods(pods, scope, snapshot)]
+            named_pods = [workloads.template_of(i) for i in objects if i["kind"] in _WITH_TEMPLATE]
             _print(results, [*pods, *named_pods], output)
     except DraError as error:
         terminal.notice(connection_error(error))
@@ -203,21 +206,25 @@ def _nodes_if_running(items: Sequence[JSON]) -> list[str]:
     return sorted(set(map(node_of, items)))
 
 
-def _manifests(snapshot: ClusterSnapshot) -> list[JSON]:
+def _workloads_in_files(snapshot: ClusterSnapshot) -> list[JSON]:
     """Returns the workloads with devices, if the files have no pods to list."""
-    kinds = () if snapshot.knows("Pod") else workloads.KINDS
-    found = [item for kind in kinds for item in snapshot.objects.get(kind, {}).values()]
-    for kind, items in snapshot.objects.items() if kinds else ():
+    if snapshot.knows("Pod"):
+        return []
+    kinds = workloads.KINDS
+    candidates = [item for kind in kinds for item in snapshot.objects.get(kind, {}).values()]
+    for kind, items in snapshot.objects.items():
         if kind not in kinds and any(map(has_pod_spec, items.values())):
             terminal.notice(f"the pods of a {kind} are explained only once they exist")
     with cluster.valid("the workloads"):
-        return [item for item in found if workloads.uses_devices(workloads.new_pod(item))]
+        return [item for item in candidates if workloads.uses_devices(workloads.new_pod(item))]
 
 
-def _pods(found: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnapshot) -> list[JSON]:
+def _waiting_pods(
+    objects: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnapshot
+) -> list[JSON]:
     """Returns the pending pods of the named workloads or, if nothing is named, those to list."""
-    if found:
-        owners = (item for item in found if item["kind"] in _WORKLOADS)
+    if objects:
+        owners = (item for item in objects if item["kind"] in _WORKLOADS)
         pods = [pod for item in owners for pod in workloads.pods_of(item, snapshot)]
         return list(filter(workloads.is_held_up, pods))
     return [
@@ -252,21 +259,21 @@ def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
     return explain_claim(item, snapshot, explain_one)
 
 
-def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Finding:
+def _explain_waiting_pods(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Finding:
     if not snapshot.knows("Pod"):
         raise InvalidValue(
             "not allowed to list Pods; name one: dra explain pod NAME"
             if snapshot.whole
             else "the files contain no Pods; name an object, such as claim/NAME"
         )
-    found = explain_waiting(pods, snapshot)
-    return replace(found, text=f"{found.text} in namespace {scope}") if scope else found
+    summary = explain_waiting(pods, snapshot)
+    return replace(summary, text=f"{summary.text} in namespace {scope}") if scope else summary
 
 
 def _print(results: Sequence[Finding], pods: Sequence[JSON], output: str) -> None:
     if output != "text":
         whole = Finding(Code.PODS, counted(len(results), "object"), details=tuple(results))
-        terminal.data(explanations.to_json(whole if results[1:] else results[0]), output)
+        terminal.data(explanations.to_json(whole if len(results) > 1 else results[0]), output)
         return
     for result in results:
         terminal.lines([*explanations.lines(result), *explanations.how_to_apply(result, pods)])

@@ -128,24 +128,27 @@ def list_devices(
       # Check which devices your own sets match
       dra host list -f sets.yaml
     """
-    found, specs = sets.read(file), CdiSpecs(folders)
+    config = sets.read(file)
+    specs = CdiSpecs(folders)
     rows = [("DEVICE", "SHARES", "NODES", "MODEL")]
     machine = Machine(dev, sysfs)
-    known = history.History(plugin_dir / history.FILE, machine, specs).known()
-    present = devices.find(machine, found.sets, specs, known)
+    stored_names = history.History(plugin_dir / history.FILE, machine, specs).known()
+    present = devices.find(machine, config.sets, specs, stored_names)
     offer = offers.offer(present)
     for device in offer.devices:
-        paths = containers.paths(device, found.sets)
+        paths = containers.paths(device, config.sets)
         shares = device.device_set.shares
         model = device.hardware.model or device.hardware.driver
         rows.append((device.name, str(shares or "unlimited"), device.cdi or " ".join(paths), model))
-    terminal.lines(terminal.table(rows[no_headers:]))
-    for name, text in offers.without_devices(machine, found.sets, present).items():
+    terminal.lines(terminal.table(rows[1:] if no_headers else rows))
+    for name, text in offers.without_devices(machine, config.sets, present).items():
         terminal.line(f"{name}: {text}", err=True)
-    _print_problems(found.notes)
-    _print_problems(offer.notes | containers.shared_paths(offer.devices, found.sets))
-    problems = {**offer.problems, **found.problems}
-    return _print_problems({**problems, **(specs.problems() if found.use_cdi else {})})
+    _print_problems(config.notes)
+    _print_problems(offer.notes | containers.shared_paths(offer.devices, config.sets))
+    problems = {**offer.problems, **config.problems}
+    if config.use_cdi:
+        problems.update(specs.problems())
+    return _print_problems(problems)
 
 
 @host.command()
@@ -172,18 +175,18 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
       # Also print classes for pods that request squat.ai/SET
       dra host classes -f sets.yaml --domain squat.ai
     """
-    found = sets.read(file)
-    names = {item.name: item.resource_name for item in found.sets if item.resource_name}
-    wanted = dict.fromkeys([sets.DOMAIN, found.domain, *domains])
-    printed = [
-        _device_class(name, check_dns_subdomain("domain", domain), names.get(name, ""))
-        for domain in wanted
-        for name in dict.fromkeys(item.name for item in found.sets)
-        if domain == sets.DOMAIN or name not in names
+    config = sets.read(file)
+    resource_names = {item.name: item.resource_name for item in config.sets if item.resource_name}
+    all_domains = dict.fromkeys([sets.DOMAIN, config.domain, *domains])
+    device_classes = [
+        _device_class(name, check_dns_subdomain("domain", domain), resource_names.get(name, ""))
+        for domain in all_domains
+        for name in dict.fromkeys(item.name for item in config.sets)
+        if domain == sets.DOMAIN or name not in resource_names
     ]
-    terminal.text(yaml.safe_dump_all(printed, sort_keys=False, width=1000))
-    _print_problems(found.notes)
-    return _print_problems(found.problems)
+    terminal.text(yaml.safe_dump_all(device_classes, sort_keys=False, width=1000))
+    _print_problems(config.notes)
+    return _print_problems(config.problems)
 
 
 @host.command("convert")

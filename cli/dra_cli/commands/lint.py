@@ -108,7 +108,8 @@ def lint(
     if not names:
         raise click.UsageError("specify a file or folder, or - for standard input")
     server = target_server(kubernetes_version, feature_gates)
-    shapes, enabled = dict(map(_parameters, profiles)), _enabled(runtime_config)
+    shapes = dict(map(_parameter_shape, profiles))
+    enabled = _enabled_versions(runtime_config)
     target = Target(server, repository.schema_of, shapes, enabled, namespace)
     unreadable: list[str] = []
 
@@ -116,28 +117,28 @@ def lint(
         unreadable.append(str(error))
         terminal.notice(str(error))
 
-    read = repository.read(names, note, exclude)
-    documents = read.documents
-    for reason, left_out in read.left_out.items():
+    loaded = repository.read(names, note, exclude)
+    documents = loaded.documents
+    for reason, left_out in loaded.left_out.items():
         terminal.notice(f"{listed(left_out, 1)}: {reason}")
-    if read.is_empty and not unreadable:
+    if loaded.is_empty and not unreadable:
         where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
         note(InvalidValue(f"{where}: no objects to check"))
     with terminal.progress(f"checking {counted(len(documents), 'object')}"):
-        found, unresolved = variables.find_around(
+        raw_findings, unresolved = variables.find_around(
             [document.data for document in documents],
-            lambda data: find(data, read.sources, target, time.process_time),
+            lambda data: find(data, loaded.sources, target, time.process_time),
         )
-        unrelated = set(filter(read.is_unrelated, {finding.index for finding in found}))
-        found = [finding for finding in found if finding.index not in unrelated]
+        unrelated = set(filter(loaded.is_unrelated, {finding.index for finding in raw_findings}))
+        raw_findings = [finding for finding in raw_findings if finding.index not in unrelated]
         with_sets = [n for n, item in enumerate(documents) if device_sets.text_of(item)]
         for index in with_sets:
-            found += device_sets.findings(index, documents[index])
-        findings = [placed(finding, documents) for finding in found]
-        for file, duplicates in read.duplicates.items():
+            raw_findings += device_sets.findings(index, documents[index])
+        findings = [placed(finding, documents) for finding in raw_findings]
+        for file, duplicates in loaded.duplicates.items():
             findings += [of_duplicate(file, duplicate) for duplicate in duplicates]
-        having = {finding.index for finding in found}.union(with_sets)
-        checked = sum(n in having or is_checked(item.data) for n, item in enumerate(documents))
+        examined = {finding.index for finding in raw_findings}.union(with_sets)
+        checked = sum(n in examined or is_checked(item.data) for n, item in enumerate(documents))
     if unrelated:
         skipped = listed(sorted({documents[index].place.file for index in unrelated}), 1)
         terminal.notice(f"{skipped}: workloads without claims are skipped; name a file to check it")
@@ -145,33 +146,37 @@ def lint(
         terminal.notice(
             f"{documents[index].source}: values with the variable {name} are not checked"
         )
-    left_out = [file for files in read.left_out.values() for file in files]
+    left_out = [file for files in loaded.left_out.values() for file in files]
     report = Report(server, findings, checked, len(documents) - checked, unreadable, left_out)
     show(report, output)
     if documents:
         terminal.line(report.summary, err=True)
     failing = {"error", "warning"} if strict else {"error"}
-    return 2 if unreadable else int(any(finding.level in failing for finding in findings))
+    has_failed = any(finding.level in failing for finding in findings)
+    return 2 if unreadable else int(has_failed)
 
 
-def _enabled(settings: Sequence[str]) -> set[str]:
+def _enabled_versions(settings: Sequence[str]) -> set[str]:
     """Returns the versions of resource.k8s.io that ``--runtime-config`` enables."""
-    known, enabled = {version for found in VERSIONS.values() for version in found}, set[str]()
+    all_versions = {version for versions in VERSIONS.values() for version in versions}
+    enabled: set[str] = set()
     for setting in settings:
         name, _, value = setting.partition("=")
         group, _, version = name.partition("/")
         if not version or value not in ("", "true", "false"):
             raise InvalidValue(f"--runtime-config {setting!r} is not like {GROUP}/v1beta2=true")
-        named = {v for v in known if version in (v, "all") or (group == "api" and version in v)}
+        named = {
+            v for v in all_versions if version in (v, "all") or (group == "api" and version in v)
+        }
         if group in (GROUP, "api"):
             enabled = enabled - named if value == "false" else enabled | named
     return enabled
 
 
-def _parameters(given: str) -> tuple[str, Shape]:
+def _parameter_shape(flag_value: str) -> tuple[str, Shape]:
     """Returns the driver name and the shape of the opaque parameters for one ``--profile``."""
     from dra_driver.process.config import Profiles, config_of  # noqa: PLC0415 - slow, rarely needed
 
-    name, _, driver = given.partition("=")
+    name, _, driver = flag_value.partition("=")
     profile = Profiles().get(name)
     return driver or profile.DRIVER_NAME, shape_of(config_of(name, profile))

@@ -63,7 +63,7 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
     if "." not in driver:
         raise InvalidValue(f"--driver-name {driver!r} has no domain; use e.g. {driver}.example.com")
     folder = directory or Path(name)
-    words = {
+    placeholders = {
         "NAME": name,
         "DRIVER": driver,
         "PACKAGE": f"{name.replace('-', '_')}_driver",
@@ -72,7 +72,7 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
         "VERSION": __version__,
         "ORIGIN": install_origin.origin(),
     }
-    files = _project(words)
+    files = _render_project(placeholders)
     if source_files.is_available():  # otherwise the project's Makefile fetches it
         files |= {f"dragoman/{path}": content for path, content in source_files.files().items()}
     new_folder.write(folder, files, option="--directory")
@@ -90,7 +90,7 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
             "",
             "To use another environment, for example after uv tool install, see README.md.",
             "",
-            *_about_origin(words["ORIGIN"]),
+            *_about_origin(placeholders["ORIGIN"]),
         ]
     )
 
@@ -111,12 +111,14 @@ def _about_origin(origin: str) -> list[str]:
     ]
 
 
-def _project(words: dict[str, str]) -> dict[str, bytes]:
+def _render_project(placeholders: dict[str, str]) -> dict[str, bytes]:
     """Fills in the templates, and returns the content of each file by its path."""
     files = {}
     for template in sorted(_TEMPLATES.rglob("*.in")):
         path = template.relative_to(_TEMPLATES).as_posix().removesuffix(".in")
-        path = path.replace("dot-", ".").replace("package/", f"{words['PACKAGE']}/")
-        text = re.sub(r"@([A-Z]+)@", lambda found: words[found[1]], template.read_text("utf-8"))
+        path = path.replace("dot-", ".").replace("package/", f"{placeholders['PACKAGE']}/")
+        text = re.sub(
+            r"@([A-Z]+)@", lambda match: placeholders[match[1]], template.read_text("utf-8")
+        )
         files[path] = text.encode()
     return files

@@ -141,7 +141,7 @@ def start(
             if running.mode is Mode.TEST_ONLY and not test_only:
                 terminal.notice("it only tests the card; for a reset, run this again afterwards")
             return _follow(client, running.name, timeout)
-        _check(target, test_only=test_only, ignore_dry_run=ignore_dry_run)
+        _check_policy(target, test_only=test_only, ignore_dry_run=ignore_dry_run)
         effects = list(_effects(client, target, test_only=test_only))
         for text in effects:
             terminal.notice(text)
@@ -155,7 +155,7 @@ def start(
         return _follow(client, name, timeout)
 
 
-def _check(target: Target, *, test_only: bool, ignore_dry_run: bool) -> None:
+def _check_policy(target: Target, *, test_only: bool, ignore_dry_run: bool) -> None:
     """Raises InvalidValue if the policy does not allow a repair with these flags."""
     policy = f"DeviceRepairPolicy {target.policy.name}"
     if test_only and not target.spec.test:

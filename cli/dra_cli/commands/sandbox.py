@@ -144,23 +144,23 @@ def down(name: str) -> int:
     """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
 
-    found = Sandbox.find(name)
-    if found is None:
+    running = Sandbox.find(name)
+    if running is None:
         terminal.line(f"sandbox {name!r} is not running")
         return 0
-    with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as left:
-        found.stop()
-    for warning in left:
+    with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
+        running.stop()
+    for warning in caught:
         terminal.notice(str(warning.message))
-    if not left:
+    if not caught:
         terminal.line(f"sandbox {name!r} stopped")
-    if os.environ.get("KUBECONFIG") == str(found.kubeconfig):
+    if os.environ.get("KUBECONFIG") == str(running.kubeconfig):
         variables = " ".join(_VARIABLES)
         terminal.notice(
             "this shell still points at the stopped sandbox; open a new one, or run: unset "
             f"{variables}"
         )
-    return 1 if left else 0
+    return 1 if caught else 0
 
 
 @sandbox.command()
@@ -179,28 +179,28 @@ def status(name: str) -> int:
     """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
 
-    found = Sandbox.find(name)
-    if found is None:
+    running = Sandbox.find(name)
+    if running is None:
         start = "dra sandbox up"
         if name != "main":
             start += f" --name {name}"
         # As a comment, because a shell may evaluate this output.
         terminal.line(f"# sandbox {name!r} is not running; start it with: {start}")
         return 1
-    _print_settings(found)
-    for program, pid in found.programs().items():
+    _print_settings(running)
+    for program, pid in running.programs().items():
         terminal.line(f"# {program}: process {pid}")
     return 0
 
 
-def _print_settings(found: Sandbox) -> None:
+def _print_settings(running: Sandbox) -> None:
     """Prints the shell commands that point programs at the sandbox and its first node."""
-    node = found.nodes[0]
-    folders = found.node(node)
+    node = running.nodes[0]
+    folders = running.node(node)
     terminal.line(
-        f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}"
+        f"# Kubernetes {running.version} API at {running.url}, nodes {', '.join(running.nodes)}"
     )
-    values = (found.kubeconfig, node, folders.kubelet_root, folders.cdi)
+    values = (running.kubeconfig, node, folders.kubelet_root, folders.cdi)
     for name, value in zip(_VARIABLES, values, strict=True):
         _print_export(name, value)
 
@@ -223,8 +223,8 @@ def print_settings_after_failure(words: Sequence[str]) -> None:
     try:
         from dra_sandbox.sandbox import Sandbox, kubeconfig_of  # noqa: PLC0415
 
-        if found := Sandbox.find(name):
-            _print_settings(found)
+        if running := Sandbox.find(name):
+            _print_settings(running)
         else:
             _print_export("KUBECONFIG", kubeconfig_of(name))
     except Exception:  # noqa: BLE001 - an invalid name, a foreign folder, a broken installation
@@ -275,8 +275,8 @@ def demo(
 
     unknown = sorted(set(without) - set(shown.COMPONENTS))
     if unknown:
-        known = ", ".join(shown.COMPONENTS)
-        raise InvalidValue(f"--without {unknown[0]!r}: unknown component; choose from {known}")
+        components = ", ".join(shown.COMPONENTS)
+        raise InvalidValue(f"--without {unknown[0]!r}: unknown component; choose from {components}")
     try:
         shown.run(
             keep=keep,

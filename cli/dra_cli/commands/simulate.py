@@ -132,18 +132,18 @@ def simulate(
 
     with cluster.valid("the objects"):
         documents = list(manifests.without_gated_fields(documents, snapshot, notice))
-        given = manifests.apply(documents, snapshot, get, pending=not without)
-        for text in () if snapshot.whole else _unknown(snapshot, is_new=bool(given.wanted)):
+        applied = manifests.apply(documents, snapshot, get, pending=not without)
+        for text in _missing_input_notices(snapshot, is_new=bool(applied.wanted)):
             notice(text)
-        for finding in given.refused:
+        for finding in applied.refused:
             terminal.notice(finding.text)
-        if given.hooks:
-            notice(f"hooks of Helm are left out: {listed(given.hooks, 10)}")
-        outcomes = _run(given, snapshot, without, replicas, notice)
-    fits = all(outcome.fits for outcome in outcomes) and not given.refused
+        if applied.hooks:
+            notice(f"hooks of Helm are left out: {listed(applied.hooks, 10)}")
+        outcomes = _run(applied, snapshot, without, replicas, notice)
+    fits = all(outcome.fits for outcome in outcomes) and not applied.refused
     if output != "text":
         terminal.data(
-            {"fits": fits} | simulations.to_json(outcomes, given.refused, notices), output
+            {"fits": fits} | simulations.to_json(outcomes, applied.refused, notices), output
         )
     else:
         terminal.lines(list(simulations.lines(outcomes)) or ["no pod would lose a device"])
@@ -151,21 +151,21 @@ def simulate(
 
 
 def _run(
-    given: manifests.Manifests,
+    applied: manifests.Manifests,
     snapshot: ClusterSnapshot,
     without: Sequence[str],
-    count: int | None,
+    replicas: int | None,
     notice: Notice,
 ) -> list[Outcome]:
     """Removes the nodes and devices of ``--without``, applies new rules, and places the pods."""
-    wanted = given.wanted
-    if not wanted and not without and not given.rules:
+    wanted = applied.wanted
+    if not wanted and not without and not applied.rules:
         raise InvalidValue(
             "the files contain no workload, and no pod that lacks a node; for a chart or a "
             "HelmRelease, use the output of helm template"
         )
     simulation = Simulation(snapshot)
-    if count is not None:  # the replicas of a pod are new pods
+    if replicas is not None:  # the replicas of a pod are new pods
         wanted = [
             replace(item, up_to_date=frozenset()) if item.workload["kind"] == "Pod" else item
             for item in wanted
@@ -175,12 +175,12 @@ def _run(
             pods = "1 pod counts" if running == 1 else f"{running} pods count"
             terminal.notice(f"{workloads.title(item.workload)} runs already: {pods} as replaced")
     displaced = [pod for name in dict.fromkeys(without) for pod in _remove(name, simulation)]
-    for name in given.rules:
+    for name in applied.rules:
         displaced += simulation.enforce_rule(name)
     for text in sorted(simulation.assumptions):
         notice(text)
-    if count is not None:
-        wanted = [_scaled(item, count) for item in wanted]
+    if replicas is not None:
+        wanted = [_scaled(item, replicas) for item in wanted]
     with terminal.progress("simulating"):
         return simulation.run(wanted, displaced)
 
@@ -204,38 +204,45 @@ def _read(
 ) -> tuple[ClusterSnapshot, list[Document], ApiClient | None]:
     """Returns the cluster, the documents that are no snapshot, and the client if it is live."""
     by_file = [list(cluster.documents([name])) for name in files]
-    kinds = [[item.data.get("kind") for item in found] for found in by_file]
-    for name, own in zip(files, kinds, strict=True):
-        if not any(own):  # it may be meant as the cluster, which would then be the live one
+    kinds = [[item.data.get("kind") for item in file_documents] for file_documents in by_file]
+    for name, file_kinds in zip(files, kinds, strict=True):
+        if not any(file_kinds):
+            # If the file was meant as the cluster, the live one would be used by mistake.
             where = STANDARD_INPUT if name == "-" else name
             raise InvalidValue(f"{where}: contains no objects; write it again, or leave it out")
-    has_cluster = any(kind in manifests.OF_CLUSTER for own in kinds for kind in own)
+    has_cluster = any(kind in manifests.OF_CLUSTER for file_kinds in kinds for kind in file_kinds)
     snapshot = ClusterSnapshot(whole=not has_cluster, now=datetime.now(UTC))
     client, default = connect(connection) if snapshot.whole else (None, "")
     documents: list[Document] = []
-    for found, own in zip(by_file, kinds, strict=True):
-        if HEADER["kind"] in own:
-            cluster.add(found, snapshot)
+    for file_documents, file_kinds in zip(by_file, kinds, strict=True):
+        if HEADER["kind"] in file_kinds:
+            cluster.add(file_documents, snapshot)
         else:
-            documents += (cluster.in_namespace(item, namespace or default) for item in found)
+            documents += (
+                cluster.in_namespace(item, namespace or default) for item in file_documents
+            )
     if client is None:
         return snapshot, documents, None
     cluster.from_server(client, snapshot, "", notice, fallback=namespace or default)
     with cluster.valid("the objects"):
-        spaces = [namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)]
-    if spaces:
+        namespaces = [
+            namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)
+        ]
+    if namespaces:
         others = [*competing_pods.waiting(snapshot), *(snapshot.fleet().pods if moves_pods else ())]
-        spaces += (namespace_of(pod) for pod in others if volume_claims(pod))
-    snapshots.read_for_new_pods(client, snapshot, spaces or [""])
+        namespaces += (namespace_of(pod) for pod in others if volume_claims(pod))
+    snapshots.read_for_new_pods(client, snapshot, namespaces or [""])
     snapshots.read_driver_events(client, snapshot, rejections.REASONS)
     return snapshot, documents, client
 
 
-def _unknown(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
+def _missing_input_notices(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
     """Yields a notice for each thing that the files leave unknown.
 
     What the output of ``dra snapshot`` lacks for new pods is said in each answer instead.
     """
+    if snapshot.whole:
+        return
     yield from snapshot.devices.uncertain()
     yield from cluster.unknown_kinds(snapshot)
     kinds = [f"{kind}s" for kind in ("LimitRange", "ResourceQuota") if not snapshot.knows(kind)]
@@ -246,17 +253,18 @@ def _unknown(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
 def _remove(name: str, simulation: Simulation) -> list[JSON]:
     """Removes the node or device that ``--without`` names, and returns the displaced pods."""
     snapshot = simulation.cluster
-    kind, slash, rest = name.partition("/")
-    kind, name = (
-        (kind.rstrip("s"), rest) if slash and kind.rstrip("s") in ("node", "device") else ("", name)
-    )
+    prefix, slash, rest = name.partition("/")
+    kind = ""
+    if slash and prefix.rstrip("s") in ("node", "device"):
+        kind = prefix.rstrip("s")
+        name = rest
     if kind != "device" and name in (*snapshot.fleet().nodes, *snapshot.devices.node_names()):
         return simulation.remove_node(name)
     if kind == "node":
         raise InvalidValue(f"--without: there is no node {name!r}")
     noun = kind or "node or device"
-    known = NamedDevices(snapshot, "", "", noun)
+    lookup = NamedDevices(snapshot, "", "", noun)
     try:
-        return simulation.remove_devices(known.selected(known.selectors([name])))
+        return simulation.remove_devices(lookup.selected(lookup.selectors([name])))
     except InvalidValue as error:
         raise InvalidValue(f"--without: {error}") from error

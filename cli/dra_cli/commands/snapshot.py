@@ -133,55 +133,55 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         notices.append(text)
         terminal.notice(text)
 
-    found = ClusterSnapshot(whole=True, now=datetime.now(UTC))
-    cluster.from_server(client, found, "", notice, fallback=namespace)
-    every = list(_workloads(client, found))
-    owners = [item for item in every if workloads.uses_devices(workloads.new_pod(item))]
-    pods = found.objects.get("Pod", {})
+    state = ClusterSnapshot(whole=True, now=datetime.now(UTC))
+    cluster.from_server(client, state, "", notice, fallback=namespace)
+    all_workloads = list(_workloads(client, state))
+    owners = [item for item in all_workloads if workloads.uses_devices(workloads.new_pod(item))]
+    pods = state.objects.get("Pod", {})
     pending = {
         key: pod
         for key, pod in pods.items()
         if phase_of(pod) == "Pending" and workloads.uses_devices(pod)
     }
     for scope in ("", namespace):  # the user may be limited to one namespace
-        cluster.read_kueue_workloads(client, found, scope, notice)
-    cluster.read_about(client, found, [*pending.values(), *owners], notice)
-    snapshots.read_reports(client, found, notice)
-    snapshots.read_operator_leases(client, found, every)
-    snapshots.read_for_new_pods(client, found, [""])
-    failures = [event for item in owners for event in workloads.creation_failures(item, found)]
+        cluster.read_kueue_workloads(client, state, scope, notice)
+    cluster.read_about(client, state, [*pending.values(), *owners], notice)
+    snapshots.read_reports(client, state, notice)
+    snapshots.read_operator_leases(client, state, all_workloads)
+    snapshots.read_for_new_pods(client, state, [""])
+    failures = [event for item in owners for event in workloads.creation_failures(item, state)]
     spec = {
-        "time": times.text(found.now),
+        "time": times.text(state.now),
         "format": FORMAT,
         "dra": __version__,
-        "minor": found.minor,
+        "minor": state.minor,
         "kinds": [
-            k for k in _KINDS if k not in found.unlisted and (k != "Pod" or found.has_all_pods)
+            k for k in _KINDS if k not in state.unlisted and (k != "Pod" or state.has_all_pods)
         ],
         "allNamespaces": True,
-        "allClaims": found.has_all_claims,
-        "dropsExtendedResources": found.drops_extended_resources,
+        "allClaims": state.has_all_claims,
+        "dropsExtendedResources": state.drops_extended_resources,
         "server": asdict(api_facts.read(client, notice)),
         "notRead": notices,
     }
     yield HEADER | {"metadata": {"name": "snapshot"}, "spec": spec}
-    drivers = found.drivers()
-    devices = found.devices
+    drivers = state.drivers()
+    devices = state.devices
     slices = (item for pool in devices.pools() for item in devices.slices(pool.id))
-    for values in (found.classes.values(), slices, devices.rules.by_key.values()):
+    for values in (state.classes.values(), slices, devices.rules.by_key.values()):
         yield from (_reduced(wire.write(value)) for value in values)
-    for kind, items in found.objects.items():
+    for kind, items in state.objects.items():
         if kind in (*workloads.KINDS, "ControllerRevision"):
             continue
         for item in items.values():
-            about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
-            is_needed = about in pending or item.get("reason") in _KEPT_REASONS
+            involved = namespace_of(item), (item.get("involvedObject") or {}).get("name")
+            is_needed = involved in pending or item.get("reason") in _KEPT_REASONS
             if kind == "Pod":
                 yield workloads.reduced_pod(item) | _driver_mark(item, drivers)
             elif kind != "Event" or is_needed or item in failures:
                 yield _reduced(item)
-    for item in every:
-        reduced = _reduced_workload(item, found)
+    for item in all_workloads:
+        reduced = _reduced_workload(item, state)
         workloads.template_of(reduced).update(_driver_mark(workloads.template_of(item), drivers))
         yield reduced
 
@@ -193,26 +193,26 @@ def _driver_mark(pod: JSON, drivers: set[str]) -> JSON:
     return {driver_pods.MARK: sorted(driver_pods.named_drivers(pod, drivers))}
 
 
-def _workloads(client: ApiClient, found: ClusterSnapshot) -> Iterator[JSON]:
+def _workloads(client: ApiClient, state: ClusterSnapshot) -> Iterator[JSON]:
     """Yields the workloads that the user may list, and adds the revisions of Deployments."""
     for kind in workloads.KINDS:
         with contextlib.suppress(ApiForbidden, ApiNotFound):
             for item in snapshots.list_objects(client, cluster.path(kind), kind):
                 if kind == "ReplicaSet" and item["metadata"].get("ownerReferences"):
-                    found.add([item])
+                    state.add([item])
                 elif kind in revisions.UPDATED or workloads.uses_devices(workloads.new_pod(item)):
                     yield item
-            found.listed.add((kind, ""))
+            state.listed.add((kind, ""))
 
 
-def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
+def _reduced_workload(item: JSON, state: ClusterSnapshot) -> JSON:
     """Returns what a snapshot keeps of a workload, with summaries in place of omitted fields."""
     reduced = workloads.reduced_workload(item)
     if item["kind"] in revisions.UPDATED:
-        reduced[revisions.CURRENT] = revisions.stated_revision(item, found)
-        reduced[pod_templates.SUMMARY] = pod_templates.summary(item, found)
+        reduced[revisions.CURRENT] = revisions.stated_revision(item, state)
+        reduced[pod_templates.SUMMARY] = pod_templates.summary(item, state)
         reduced[reapplying.SUMMARY] = reapplying.summary(item)
-    if found.knows("Lease") and (lease := installed_programs.operator_lease(item)):
+    if state.knows("Lease") and (lease := installed_programs.operator_lease(item)):
         reduced[installed_programs.LEASE_MARK] = list(lease)
     return reduced
 
@@ -220,28 +220,28 @@ def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
 def _reduced(item: JSON) -> JSON:
     """Returns the fields of an object that a snapshot keeps."""
     kind = item["kind"]
-    found = only(item, ("apiVersion", "kind")) | {"metadata": reduced_metadata(item)}
+    reduced = only(item, ("apiVersion", "kind")) | {"metadata": reduced_metadata(item)}
     if annotations := only(item["metadata"].get("annotations"), _ANNOTATIONS.get(kind, ())):
-        found["metadata"]["annotations"] = annotations
+        reduced["metadata"]["annotations"] = annotations
     if kind in (volumes.CLAIM, volumes.VOLUME):
-        return found | volumes.reduced(item)
+        return reduced | volumes.reduced(item)
     if kind in _FIELDS:
-        return found | only(item, _FIELDS[kind])
+        return reduced | only(item, _FIELDS[kind])
     if kind in _PARTS:
         of_spec, of_status = _PARTS[kind]
-        found["metadata"] |= only(item["metadata"], ["generation", "finalizers"])
-        found["spec"] = only(item.get("spec"), of_spec)
-        return found | {"status": only(item.get("status"), of_status)}
+        reduced["metadata"] |= only(item["metadata"], ["generation", "finalizers"])
+        reduced["spec"] = only(item.get("spec"), of_spec)
+        return reduced | {"status": only(item.get("status"), of_status)}
     if kind == "Node":
         status = only(
             item.get("status"), ("allocatable", "capacity", "conditions", "declaredFeatures")
         )
         if version := only((item.get("status") or {}).get("nodeInfo"), ["kubeletVersion"]):
             status["nodeInfo"] = version
-        return found | {
+        return reduced | {
             "spec": only(item.get("spec"), ("taints", "unschedulable")),
             "status": status,
         }
     if kind == "ResourceClaimTemplate":
-        return found | {"spec": only(item["spec"], ["spec"])}
-    return found | only(item, ("spec", "status"))
+        return reduced | {"spec": only(item["spec"], ["spec"])}
+    return reduced | only(item, ("spec", "status"))

@@ -78,7 +78,7 @@ def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None, no_headers:
     for claim in _open(folder, cdi_dir, driver_name).claims():
         devices = ", ".join(f"{d.pool}/{d.device}".lstrip("/") for d in claim.devices)
         rows.append((claim.name or "(unknown)", claim.uid, claim.state.value, devices))
-    terminal.lines(terminal.table(rows[no_headers:]))
+    terminal.lines(terminal.table(rows[1:] if no_headers else rows))
 
 
 @state.command()
@@ -138,14 +138,14 @@ def repair(
     from dra_driver.claims.inspection import REPAIRS
 
     inspection = _open(folder, cdi_dir, driver_name)
-    known = {claim.uid: claim for claim in inspection.claims()}
+    claims = {claim.uid: claim for claim in inspection.claims()}
     for uid in forgotten:
-        if uid not in known:
+        if uid not in claims:
             raise InvalidValue(f"--forget {uid}: no such claim; see dra state inspect {folder}")
-    actions = {uid: REPAIRS[claim.state] for uid, claim in known.items() if claim.state in REPAIRS}
+    actions = {uid: REPAIRS[claim.state] for uid, claim in claims.items() if claim.state in REPAIRS}
     actions |= {ClaimUID(uid): "delete all files" for uid in forgotten}
     for uid, action in actions.items():
-        terminal.line(f"{_title(known[uid])}: {action}")
+        terminal.line(f"{_title(claims[uid])}: {action}")
         if not yes:
             continue
         if uid not in forgotten:

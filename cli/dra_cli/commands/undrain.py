@@ -92,7 +92,7 @@ def undrain(
             _report_other_taints(holdings.with_names(in_service, node, driver), holdings)
         if not selectors:
             return 0
-        return _return(client, selectors, holdings, dry_run=bool(dry_run))
+        return _return_to_service(client, selectors, holdings, dry_run=bool(dry_run))
 
 
 uncordon = help_pages.Command(
@@ -117,7 +117,7 @@ def _read(client: ApiClient) -> Holdings:
     return Holdings(list_maintenances(client), read_devices(client))
 
 
-def _with_name(name: str, holdings: Holdings) -> set[str]:
+def _maintenances_named(name: str, holdings: Holdings) -> set[str]:
     """Returns the maintenance of this name and, for a repair, the others that end with it."""
     return {
         item.name
@@ -128,16 +128,16 @@ def _with_name(name: str, holdings: Holdings) -> set[str]:
 
 def _end_by_name(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> int:
     """Deletes the maintenances that ``--name`` means, and returns the exit status."""
-    ended = _with_name(name, holdings)
-    # These are only listed: a separate cordon of a device can use the same maintenance.
+    ended = _maintenances_named(name, holdings)
+    # Further parts of the drain are reported, not deleted: a separate cordon can share them.
     parts = {item.name for item in holdings.maintenances.values() if is_part_of(item, name)}
     wanted = holdings.held_by(ended | parts)
     if not (ended or wanted):
         names = ", ".join(holdings.maintenances) or "none"
         raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
-    for one in sorted(ended):
-        _end(client, one, holdings, dry_run=dry_run)
-    leaving = {one: holdings.held[one] for one in ended}
+    for maintenance in sorted(ended):
+        _end(client, maintenance, holdings, dry_run=dry_run)
+    leaving = {maintenance: holdings.held[maintenance] for maintenance in ended}
     return _finish(client, wanted, set(), leaving, holdings, dry_run=dry_run)
 
 
@@ -148,7 +148,7 @@ def _end(client: ApiClient, name: str, holdings: Holdings, *, dry_run: bool) -> 
         terminal.notice(f"{owner} will create DeviceMaintenance {name} again; remove it there too")
 
 
-def _return(
+def _return_to_service(
     client: ApiClient, selectors: set[Selector], holdings: Holdings, *, dry_run: bool
 ) -> int:
     """Removes the selectors from their maintenances, and returns the exit status."""
@@ -156,16 +156,16 @@ def _return(
     holders = _holders(wanted, selectors, holdings)
     # What another command has returned keeps its rules for a moment.
     leaving = {name: holdings.released(name, ()) & wanted for name in holders}
-    for item in holdings.maintenances.values():
-        if item.policy or selectors.isdisjoint(item.selectors):
+    for maintenance in holdings.maintenances.values():
+        if maintenance.policy or selectors.isdisjoint(maintenance.selectors):
             continue
-        if selectors.issuperset(item.selectors):
-            _end(client, item.name, holdings, dry_run=dry_run)
-        elif item.dry_run or holdings.owners[item.name]:
+        if selectors.issuperset(maintenance.selectors):
+            _end(client, maintenance.name, holdings, dry_run=dry_run)
+        elif maintenance.dry_run or holdings.owners[maintenance.name]:
             continue
         else:
-            remove_items(client, item, selectors, dry_run=dry_run)
-        leaving[item.name] = holdings.released(item.name, selectors)
+            remove_items(client, maintenance, selectors, dry_run=dry_run)
+        leaving[maintenance.name] = holdings.released(maintenance.name, selectors)
     if not leaving:
         terminal.line("none of the devices is under maintenance")
         _report_other_taints(wanted, holdings)
@@ -204,7 +204,7 @@ def _finish(
     for name in sorted(others):
         holder = holdings.maintenances[name]
         advice = _advice_for_items(holder, wanted, selectors, holdings)
-        terminal.notice(advice or _advice(holder, wanted, others, holdings))
+        terminal.notice(advice or _advice_to_end(holder, wanted, others, holdings))
     return int(bool(others))
 
 
@@ -220,13 +220,15 @@ def _holders(devices: set[DeviceId], selectors: set[Selector], holdings: Holding
 
     An unpublished card can be held too, which only its selector shows.
     """
-    found = {name for name, held in holdings.held.items() if not held.isdisjoint(devices)}
-    for item in holdings.maintenances.values():
-        if item.dry_run or selectors.isdisjoint(item.selectors):
+    holders = {name for name, held in holdings.held.items() if not held.isdisjoint(devices)}
+    for maintenance in holdings.maintenances.values():
+        if maintenance.dry_run or selectors.isdisjoint(maintenance.selectors):
             continue
-        if item.policy or (holdings.owners[item.name] and not selectors.issuperset(item.selectors)):
-            found.add(item.name)
-    return found
+        if maintenance.policy or (
+            holdings.owners[maintenance.name] and not selectors.issuperset(maintenance.selectors)
+        ):
+            holders.add(maintenance.name)
+    return holders
 
 
 def _advice_for_items(
@@ -279,13 +281,13 @@ def _command_for(item: Selector) -> str:
     return " ".join(["dra undrain", *words])
 
 
-def _advice(
+def _advice_to_end(
     holder: Maintenance, wanted: set[DeviceId], ending: set[str], holdings: Holdings
 ) -> str:
     """Says how to end a maintenance, and which other devices return once ``ending`` are gone."""
-    own = _with_name(holder.name, holdings)
-    held = holdings.held_by(own)
-    further = held - wanted - holdings.held_by(holdings.held.keys() - ending - own)
+    related = _maintenances_named(holder.name, holdings)
+    held = holdings.held_by(related)
+    further = held - wanted - holdings.held_by(holdings.held.keys() - ending - related)
     what = _still_holds(holder, _listed(held & wanted))
     if holder.policy:
         what = f"a repair keeps the card out ({holder.reason})"

@@ -35,18 +35,20 @@ def wait_untainted(client: ApiClient, leaving: Mapping[str, Collection[DeviceId]
     ``leaving`` has the devices by the name of their maintenance.
     """
     for stored in _read(client, leaving).values():
-        if stored and (text := _describe_finalizers(stored)):
+        text = _describe_finalizers(stored) if stored else ""
+        if text:
             terminal.notice(text)
     fewest = math.inf
     progressed_at = time.monotonic()
-    while left := [name for d, name in read_taints(client) if d in leaving.get(name, ())]:
-        if len(left) < fewest:
-            fewest = len(left)
+    while remaining := [name for d, name in read_taints(client) if d in leaving.get(name, ())]:
+        if len(remaining) < fewest:
+            fewest = len(remaining)
             progressed_at = time.monotonic()
         stalled = time.monotonic() - progressed_at
         if stalled >= _NO_OPERATOR:
-            owners = _read(client, left).values()
-            if stalled >= _NO_COLLECTOR or all(o and not is_deleting(o) for o in owners):
+            owners = _read(client, remaining).values()
+            awaits_operator = all(owner and not is_deleting(owner) for owner in owners)
+            if stalled >= _NO_COLLECTOR or awaits_operator:
                 for text in dict.fromkeys(map(_why_tainted, owners)):
                     terminal.notice(text)
                 return False

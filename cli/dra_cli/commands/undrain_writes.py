@@ -24,7 +24,7 @@ def delete(client: ApiClient, maintenance: Maintenance, *, dry_run: bool) -> Non
         options = {"preconditions": {"uid": maintenance.uid}}
         with contextlib.suppress(ApiNotFound, ApiConflict):
             client.request("DELETE", f"{PATH}/{maintenance.name}", None, options)
-    _tell(maintenance, "deleted", dry_run=dry_run)
+    _print_result(maintenance, "deleted", dry_run=dry_run)
 
 
 def remove_items(
@@ -37,7 +37,7 @@ def remove_items(
         except ApiConflict:
             continue
         except ApiNotFound:
-            _tell(maintenance, "is deleted already", dry_run=dry_run)
+            _print_result(maintenance, "is deleted already", dry_run=dry_run)
         return
     raise ApiConflict(f"DeviceMaintenance {maintenance.name} keeps changing; try again")
 
@@ -54,7 +54,7 @@ def _try_to_remove(
         return
     if not dry_run:
         _write_items(client, stored["metadata"], rest)
-    _tell(maintenance, f"configured, {counted(len(rest), 'item')} left", dry_run=dry_run)
+    _print_result(maintenance, f"configured, {counted(len(rest), 'item')} left", dry_run=dry_run)
 
 
 def _write_items(client: ApiClient, metadata: JSON, items: list[JSON]) -> None:
@@ -74,5 +74,5 @@ def _write_items(client: ApiClient, metadata: JSON, items: list[JSON]) -> None:
         ) from error
 
 
-def _tell(maintenance: Maintenance, what: str, *, dry_run: bool) -> None:
+def _print_result(maintenance: Maintenance, what: str, *, dry_run: bool) -> None:
     terminal.line(f"devicemaintenance/{maintenance.name} {what}{' (dry run)' if dry_run else ''}")

@@ -33,15 +33,15 @@ def stuck(view: View) -> Iterator[Finding]:
         if not view.lasts([created_at(pod)]):
             continue
         subject = f"Pod {namespace}/{name}"
-        own_attempts = attempts.get(pod["metadata"].get("uid"), [])
+        pod_attempts = attempts.get(pod["metadata"].get("uid"), [])
         claims = list(_allocated_claims(pod, view.cluster))
-        if problems := list(_lasting_problems(claims, own_attempts, view)):
+        if problems := list(_lasting_problems(claims, pod_attempts, view)):
             text = f"waits for its devices to be attached: {listed(problems)}"
             yield Finding(Code.ATTACHMENT_STUCK, subject, text)
             continue
         if any(result.binding_conditions for claim in claims for result in claim.results or ()):
             continue  # the conditions are met by now, or the wait is still short
-        wait = attempts_until(view.cluster.now, own_attempts)
+        wait = attempts_until(view.cluster.now, pod_attempts)
         if wait.count > 1 and view.lasts([wait.first]):
             text = (
                 f"its devices were allocated {wait.count} times since {times.text(wait.first)}, "

@@ -21,7 +21,7 @@ def beside_host_profile(view: View) -> Iterator[Finding]:
     nodes = _nodes_with_host_slices(view.cluster)
     if not nodes:
         return
-    if evidence := _trace_of_autoscaler(view):
+    if evidence := _evidence_of_autoscaler(view):
         text = (
             f"seems to run ({evidence}), and the host profile has ResourceSlices on "
             f"{listed(sorted(nodes))}. From version 1.35, the autoscaler measures such a node by "
@@ -44,7 +44,7 @@ def _nodes_with_host_slices(cluster: ClusterSnapshot) -> set[str]:
     return {item.spec.node_name for item in slices if item.spec.node_name}
 
 
-def _trace_of_autoscaler(view: View) -> str:
+def _evidence_of_autoscaler(view: View) -> str:
     """Returns what shows that the autoscaler runs, or "". A managed cluster hides its pod."""
     for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
         if installed_programs.is_cluster_autoscaler(pod) and not has_ended(pod):

@@ -47,7 +47,8 @@ _CDI_ADVICE = (
 def unused(view: View) -> Iterator[Finding]:
     """Reports allocated claims that no pod uses, and claims that are stuck in deletion."""
     for (namespace, name), claim in view.cluster.objects.get("ResourceClaim", {}).items():
-        metadata, status = claim["metadata"], claim.get("status") or {}
+        metadata = claim["metadata"]
+        status = claim.get("status") or {}
         subject = f"ResourceClaim {namespace}/{name}"
         groups = view.cluster.groups_of_claim(f"{namespace}/{name}")
         names = (user["name"] for user in _users(view, namespace, status))
@@ -75,24 +76,24 @@ def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
 
 def gone(view: View) -> Iterator[Finding]:
     """Reports allocated devices that are no longer published. Skips incomplete pools."""
-    known = {device.id for device in view.devices()}
+    published = {device.id for device in view.devices()}
     pools = {pool.id: pool for pool in view.cluster.devices.pools()}
-    found: dict[tuple[str, str], list[str]] = defaultdict(list)
+    unpublished: dict[tuple[str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view):
         pool = result.driver, result.pool
-        if result.device_id not in known and not (pool in pools and pools[pool].problems):
-            found[pool].append(f"{result.device} of claim {claim}")
-    hidden = _hidden_pools(view) if found.keys() - pools.keys() else set()
+        if result.device_id not in published and not (pool in pools and pools[pool].problems):
+            unpublished[pool].append(f"{result.device} of claim {claim}")
+    hidden = _hidden_pools(view) if unpublished.keys() - pools.keys() else set()
     paused = repair_phases.paused_nodes(view.cluster)
     for repair in repair_phases.out_of_service(view.cluster):
         if repair.node in paused:
-            found.pop(repair.device.pool_id, None)
-    for (driver, name), devices in found.items():
+            unpublished.pop(repair.device.pool_id, None)
+    for (driver, name), devices in unpublished.items():
         if name in paused:  # a pool is mostly named after its node
             continue
         # Some drivers take a device out of the pool while a pod has it, and the pool with the last.
-        is_meant = (driver, name) in pools or (driver, name) in hidden
-        code = Code.DEVICE_UNLISTED if is_meant else Code.DEVICE_GONE
+        may_be_intended = (driver, name) in pools or (driver, name) in hidden
+        code = Code.DEVICE_UNLISTED if may_be_intended else Code.DEVICE_GONE
         text = f"devices in use are not published any more: {listed(devices)}"
         yield Finding(code, f"pool {name} of driver {driver}", text)
 
@@ -113,28 +114,32 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
 
     A pool is left out if its driver is known not to run on the node of the same name.
     """
-    found = {
+    network_pools = {
         result.device_id[:2] for result, _ in _allocated(view) if _NETWORK.search(result.driver)
     }
     for claim in view.cluster.objects.get("ResourceClaim", {}).values():
         entries = (claim.get("status") or {}).get("devices") or ()
-        found.update((item["driver"], item["pool"]) for item in entries if item.get("networkData"))
-    runs: dict[tuple[str, str], bool] = defaultdict(bool)
+        network_pools.update(
+            (item["driver"], item["pool"]) for item in entries if item.get("networkData")
+        )
+    driver_runs: dict[tuple[str, str], bool] = defaultdict(bool)
     for installation in components.installations(view):
         for pod, driver in itertools.product(installation.pods, installation.drivers):
-            runs[driver, pod["spec"]["nodeName"]] |= driver_pods.is_running(pod)
-    return {pool for pool in found if runs.get(pool, True)}
+            driver_runs[driver, pod["spec"]["nodeName"]] |= driver_pods.is_running(pod)
+    return {pool for pool in network_pools if driver_runs.get(pool, True)}
 
 
 def removed(view: View) -> Iterator[Finding]:
     """Reports devices in use that an attribute marks as removed, where no taint can do so."""
     marked = {d.id for d in view.devices() if d.device.attributes.get(REMOVED_ATTRIBUTE) is True}
     marked -= pod_interfaces(view.cluster)
-    found: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for result, claim in _allocated(view) if marked else ():
+    if not marked:
+        return
+    devices_by_pool: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for result, claim in _allocated(view):
         if result.device_id in marked:
-            found[result.driver, result.pool].append(f"{result.device} of claim {claim}")
-    for (driver, pool), devices in found.items():
+            devices_by_pool[result.driver, result.pool].append(f"{result.device} of claim {claim}")
+    for (driver, pool), devices in devices_by_pool.items():
         text = f"devices in use were removed, and no taint can evict their pods: {listed(devices)}"
         yield Finding(Code.DEVICE_REMOVED, f"pool {pool} of driver {driver}", text)
 
@@ -166,11 +171,16 @@ def no_longer_offered(view: View) -> Iterator[Finding]:
 
 def tainted(view: View) -> Iterator[Finding]:
     """Reports devices in use whose claims do not tolerate a taint, and names its source."""
-    taints_of = view.cluster.devices.taints_of
-    taints = {device.id: own for device in view.devices() if (own := list(taints_of(device)))}
-    found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    taints = {}
+    for device in view.devices():
+        if device_taints := list(view.cluster.devices.taints_of(device)):
+            taints[device.id] = device_taints
+    if not taints:
+        return
+    # Both are keyed by driver, pool and taint.
+    devices_by_taint: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     sources: dict[tuple[str, str, str], dict[str, str]] = defaultdict(dict)
-    for result, claim in _allocated(view) if taints else ():
+    for result, claim in _allocated(view):
         for taint, rule in taints.get(result.device_id, ()):
             if rule.startswith(HELD_RULE_PREFIX):
                 continue  # the device is tainted because it is in use
@@ -180,10 +190,10 @@ def tainted(view: View) -> Iterator[Finding]:
             needs_reboot = taint.key == reboots.LOST_TAINT  # that has a finding of its own
             if taint.known_effect is not Effect.NONE and not tolerated and not needs_reboot:
                 key = result.driver, result.pool, f"{taint.key}:{taint.effect}"
-                found[key].append(f"{result.device} of claim {claim}")
+                devices_by_taint[key].append(f"{result.device} of claim {claim}")
                 source, advice = _source_and_advice(taint, rule)
                 sources[key][source] = advice
-    for (driver, pool, name), devices in found.items():
+    for (driver, pool, name), devices in devices_by_taint.items():
         advice_by_source = sources[driver, pool, name]
         origin = listed(sorted(advice_by_source))
         text = f"devices in use have the taint {name}: {listed(devices)}; it comes from {origin}"
@@ -233,17 +243,22 @@ def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:
 
 def preparation(view: View) -> Iterator[Finding]:
     """Reports scheduled pods that are pending because their devices could not be prepared."""
-    latest: dict[tuple[str, str], tuple[str, JSON]] = {}
+    latest_events: dict[tuple[str, str], tuple[str, JSON]] = {}
     for event in view.cluster.objects.get("Event", {}).values():
-        about = event.get("involvedObject") or {}
+        involved = event.get("involvedObject") or {}
         if event.get("reason") == "FailedPrepareDynamicResources":
-            key = str(about.get("namespace")), str(about.get("name"))
+            key = str(involved.get("namespace")), str(involved.get("name"))
             time = str(event.get("lastTimestamp") or event.get("eventTime") or "")
-            if key not in latest or time >= latest[key][0]:
-                latest[key] = time, event
-    for (namespace, name), (_, event) in latest.items():
+            if key not in latest_events or time >= latest_events[key][0]:
+                latest_events[key] = time, event
+    for (namespace, name), (_, event) in latest_events.items():
         pod = view.cluster.find("Pod", namespace, name)
-        if pod and _waits(pod) and _is_about(event, pod) and view.lasts([_scheduled(pod)]):
+        if (
+            pod
+            and _awaits_preparation(pod)
+            and _is_about(event, pod)
+            and view.lasts([_scheduled_at(pod)])
+        ):
             where = f"its devices are not prepared on {pod['spec'].get('nodeName')}"
             text = f"{where}: {event.get('message')}"
             advice = _CDI_ADVICE if _UNRESOLVABLE in text else ""
@@ -258,7 +273,7 @@ def unresolved_cdi_devices(view: View) -> Iterator[Finding]:
         if _UNRESOLVABLE not in message or has_ended(pod):
             continue
         has_claims = pod["spec"].get("resourceClaims") or extended_claim_status(pod)
-        if has_claims and view.lasts([_scheduled(pod)]):
+        if has_claims and view.lasts([_scheduled_at(pod)]):
             text = f"the container runtime on {node_of(pod)} does not find its devices: {message}"
             yield Finding(Code.CDI_IGNORED, f"Pod {namespace}/{name}", text, _CDI_ADVICE)
 
@@ -299,11 +314,11 @@ def _is_about(event: JSON, pod: JSON) -> bool:
     return event["involvedObject"].get("uid") in (None, "", uid)
 
 
-def _waits(pod: JSON) -> bool:
+def _awaits_preparation(pod: JSON) -> bool:
     return phase_of(pod) == "Pending" and not has_condition(pod, "PodReadyToStartContainers")
 
 
-def _scheduled(pod: JSON) -> str | None:
+def _scheduled_at(pod: JSON) -> str | None:
     """Returns when the pod was scheduled or, if that is not recorded, when it was created."""
-    found: str | None = condition_of(pod, "PodScheduled").get("lastTransitionTime")
-    return found or pod["metadata"].get("creationTimestamp")
+    scheduled_at: str | None = condition_of(pod, "PodScheduled").get("lastTransitionTime")
+    return scheduled_at or pod["metadata"].get("creationTimestamp")

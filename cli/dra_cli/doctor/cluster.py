@@ -39,7 +39,7 @@ class Check:
     """A cluster check, and the input that it needs."""
 
     find: Callable[[View], Iterator[Finding]]
-    #: What is not known without the check.
+    #: What is checked, for the message that the check was skipped.
     about: str
     #: The kinds that it needs besides devices and claims. Without one of them it is left out.
     needs: tuple[str, ...] = ()
@@ -106,26 +106,33 @@ def left_out(view: View) -> Iterator[str]:
         if missing := [f"{kind}s" for kind in check.needs if not view.cluster.knows(kind)]:
             yield f"{why} {' and '.join(missing)}, so not checked: {check.about}"
     header = view.cluster.header
-    if header and (newer := [c.about for c in CHECKS if c.since > header.get("format", 1)]):
+    if not header:
+        return
+    newer = [check.about for check in CHECKS if check.since > header.get("format", 1)]
+    if newer:
         yield f"the snapshot is from an earlier version of dra, so not checked: {'; '.join(newer)}"
 
 
 def examine_api(server: ApiFacts) -> Iterator[Finding]:
     """Reports a missing v1 API, disabled feature gates that default to on, and clock skew."""
     if "v1" not in server.versions:
-        known = ", ".join(server.versions) or "no version"
-        text = f"serves {known} of resource.k8s.io, not v1"
+        served = ", ".join(server.versions) or "no version"
+        text = f"serves {served} of resource.k8s.io, not v1"
         yield Finding(Code.API_VERSION, "API server", text)
     defaults = GATES.get(min(server.minor, max(GATES)), {})
-    for gate, on in (server.gates or {}).items():
-        if not on and defaults.get(gate) and gate in (*gated_fields(), "DRADeviceTaintRules"):
+    for gate, is_enabled in (server.gates or {}).items():
+        if (
+            not is_enabled
+            and defaults.get(gate)
+            and gate in (*gated_fields(), "DRADeviceTaintRules")
+        ):
             fields = ", ".join(dropped_fields(server).get(gate, ())) or "none"
             text = f"feature gate {gate} is off, though its default is on; dropped fields: {fields}"
             yield Finding(Code.GATE_OFF, "API server", text)
-    for node, ahead in server.clocks.items():
-        if abs(ahead) > _CLOCK_TOLERANCE:
+    for node, skew in server.clocks.items():
+        if abs(skew) > _CLOCK_TOLERANCE:
             text = (
-                f"its clock is {abs(ahead):.0f} s {'ahead of' if ahead > 0 else 'behind'} the API "
+                f"its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} the API "
                 "server, so taints that its drivers add may evict pods at the wrong time"
             )
             yield Finding(Code.NODE_CLOCK, f"Node {node}", text)

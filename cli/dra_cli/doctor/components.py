@@ -42,18 +42,21 @@ def installations(view: View) -> list[Installation]:
     for pod in view.cluster.objects.get("Pod", {}).values():
         if driver_pods.is_driver(pod) and node_of(pod):
             groups[driver_pods.installation_of(pod)].append(pod)
-    known = view.cluster.drivers()
-    named = {subject: driver_pods.named_drivers(pods[0], known) for subject, pods in groups.items()}
-    others = frozenset(known.difference(*named.values()))
-    return [Installation(key, pods, named[key] or others) for key, pods in groups.items()]
+    all_drivers = view.cluster.drivers()
+    named = {
+        subject: driver_pods.named_drivers(pods[0], all_drivers) for subject, pods in groups.items()
+    }
+    unmatched = frozenset(all_drivers.difference(*named.values()))
+    return [Installation(key, pods, named[key] or unmatched) for key, pods in groups.items()]
 
 
-def _in_use(view: View) -> set[tuple[str, str]]:
+def _pools_in_use(view: View) -> set[tuple[str, str]]:
     """Returns the pools of which claims have devices."""
-    statuses = (
-        c.get("status") or {} for c in view.cluster.objects.get("ResourceClaim", {}).values()
-    )
-    return {d[:2] for status in statuses for d, _ in in_use(status.get("allocation") or {})}
+    pools: set[tuple[str, str]] = set()
+    for claim in view.cluster.objects.get("ResourceClaim", {}).values():
+        allocation = (claim.get("status") or {}).get("allocation") or {}
+        pools.update(device.pool_id for device, _ in in_use(allocation))
+    return pools
 
 
 def empty_drivers(view: View) -> Iterator[Finding]:
@@ -71,48 +74,61 @@ def empty_drivers(view: View) -> Iterator[Finding]:
         if nodes := sorted(node for name, node in unwritable if name == driver):
             advice = f"free some space on {listed(nodes)}, or make the driver's folders writable"
         yield Finding(Code.DEVICES_REJECTED, f"driver {driver}", text, advice)
-    used = {driver for driver, _ in _in_use(view)}
-    for driver, own in pools.items():
-        if driver in used | rejected.keys() or any(pool.devices or pool.problems for pool in own):
+    used = {driver for driver, _ in _pools_in_use(view)}
+    for driver, driver_pools in pools.items():
+        if driver in used or driver in rejected:
             continue
-        if view.lasts(item.metadata.creation_timestamp for pool in own for item in pool.slices):
-            text = f"publishes no device in any of its pools: {listed(p.id[1] for p in own)}"
+        if any(pool.devices or pool.problems for pool in driver_pools):
+            continue
+        slices = (item for pool in driver_pools for item in pool.slices)
+        if view.lasts(item.metadata.creation_timestamp for item in slices):
+            pool_names = listed(pool.id[1] for pool in driver_pools)
+            text = f"publishes no device in any of its pools: {pool_names}"
             yield Finding(Code.DRIVER_EMPTY, f"driver {driver}", text)
 
 
 def silent_drivers(view: View) -> Iterator[Finding]:
     """Reports drivers that run on a node, and have no slice for it."""
     # A pool is mostly named after its node, and may vanish while all its devices are in use.
-    heard: set[tuple[str, str | None]] = set(_in_use(view))
-    heard.update(registration.unregistered(view.cluster))  # they have a finding of their own
-    heard.update(rejections.unwritable(view.cluster))  # so have these
+    accounted_for: set[tuple[str, str | None]] = set(_pools_in_use(view))
+    # Drivers that are not registered, or cannot write their files, have findings of their own.
+    accounted_for.update(registration.unregistered(view.cluster))
+    accounted_for.update(rejections.unwritable(view.cluster))
     for pool in view.cluster.devices.pools():
-        heard.update((pool.id[0], s.spec.node_name) for s in view.cluster.devices.slices(pool.id))
-    for found in installations(view):
-        nodes = sorted(
-            node
-            for pod in found.pods
-            for node in [pod["spec"]["nodeName"]]
-            if not driver_pods.failure(pod)
-            and view.lasts(
-                [pod["status"].get("startTime"), pod["metadata"].get("creationTimestamp")]
-            )
-            and not any((d, node) in heard or (d, None) in heard for d in found.drivers)
-        )
+        driver, _ = pool.id
+        for resource_slice in view.cluster.devices.slices(pool.id):
+            accounted_for.add((driver, resource_slice.spec.node_name))
+    for installation in installations(view):
+        nodes = []
+        for pod in installation.pods:
+            node = pod["spec"]["nodeName"]
+            if driver_pods.failure(pod):
+                continue
+            started = [pod["status"].get("startTime"), pod["metadata"].get("creationTimestamp")]
+            if not view.lasts(started):
+                continue
+            if not any(
+                (driver, node) in accounted_for or (driver, None) in accounted_for
+                for driver in installation.drivers
+            ):
+                nodes.append(node)
+        nodes.sort()
         if nodes:
             text = f"a DRA driver runs, but publishes no ResourceSlice for {listed(nodes)}"
-            yield Finding(Code.DRIVER_SILENT, found.subject, text)
+            yield Finding(Code.DRIVER_SILENT, installation.subject, text)
 
 
 def operator(view: View) -> Iterator[Finding]:
     """Reports objects that the operator has not seen, or on which it has stopped working."""
     stopped = _stopped_at(view)
     for kind in ("DeviceMaintenance", "DeviceRepairPolicy"):
-        for (_, name), item in view.cluster.objects.get(kind, {}).items():
-            metadata, status = item["metadata"], item.get("status") or {}
+        for (_, name), resource in view.cluster.objects.get(kind, {}).items():
+            metadata = resource["metadata"]
+            status = resource.get("status") or {}
             generation = metadata.get("generation", 0)
             is_seen = status and status.get("observedGeneration", generation) >= generation
-            if (deleted := metadata.get("deletionTimestamp")) and view.lasts([deleted]):
+            deleted = metadata.get("deletionTimestamp")
+            if deleted and view.lasts([deleted]):
                 text = f"was deleted at {deleted}, but no operator has cleaned up"
                 if finalizers := metadata.get("finalizers"):
                     text += f": it waits for the owner of the finalizer {listed(finalizers)}"
@@ -143,7 +159,8 @@ def _stopped_at(view: View) -> str:
 
 def policies(view: View) -> Iterator[Finding]:
     """Reports DeviceRepairPolicies that are not ready."""
-    for (_, name), item in view.cluster.objects.get("DeviceRepairPolicy", {}).items():
-        if (ready := condition_of(item, "Ready")).get("status") == "False":
+    for (_, name), policy in view.cluster.objects.get("DeviceRepairPolicy", {}).items():
+        ready = condition_of(policy, "Ready")
+        if ready.get("status") == "False":
             text = f"is not ready: {ready.get('message')}"
             yield Finding(Code.POLICY_NOT_READY, f"DeviceRepairPolicy {name}", text)

@@ -23,16 +23,19 @@ def fewer_than_equals(view: View) -> Iterator[Finding]:
     for driver, model, node in _cards(view):
         if (driver, node) not in offering:  # it publishes only the cards in use
             continue
-        found = view.cluster.find("Node", "default", node) or {}
-        labels = (found.get("metadata") or {}).get("labels") or {}
+        node_object = view.cluster.find("Node", "default", node) or {}
+        labels = (node_object.get("metadata") or {}).get("labels") or {}
         counts[driver, model, labels.get(_INSTANCE_TYPE, "")][node] += 1
-    for (driver, model, kind), nodes in sorted(counts.items()):
-        equals, usual = max((many, count) for count, many in Counter(nodes.values()).items())
+    for (driver, model, instance_type), nodes in sorted(counts.items()):
+        # The most frequent number of cards is the usual one. In a tie, the higher number wins.
+        frequencies = Counter(nodes.values())
+        peer_count, usual = max((frequency, count) for count, frequency in frequencies.items())
+        of_type = f" of type {instance_type}" if instance_type else ""
         for node in sorted(node for node, count in nodes.items() if count < usual):
             text = (
                 f"publishes {counted(nodes[node], 'card')} of model {model} through {driver}, but "
-                f"{counted(equals, 'other node')}{f' of type {kind}' if kind else ''} "
-                f"{'has' if equals == 1 else 'have'} {usual}"
+                f"{counted(peer_count, 'other node')}{of_type} "
+                f"{'has' if peer_count == 1 else 'have'} {usual}"
             )
             yield Finding(Code.CARDS_MISSING, f"Node {node}", text)
 
@@ -48,12 +51,17 @@ def _cards(view: View) -> Iterator[tuple[str, str, str]]:
     layouts: defaultdict[tuple[str, str | None], list[str]] = defaultdict(list)
     for pool in pools:
         layouts[pool.id[0], pool.devices[0].slice.node_name] += (d.id.device for d in pool.devices)
-    variety = Counter(
-        driver for driver, _ in {(k[0], tuple(sorted(v))) for k, v in layouts.items()}
-    )
-    for pool in (pool for pool in pools if variety[pool.id[0]] > 1):
-        devices = {} if pool.problems else {device.id: device for device in pool.devices}
-        for card in set(cards({name: device.traits for name, device in devices.items()}).values()):
-            whole = max((devices[name] for name in sorted(card.devices)), key=lambda d: d.size)
-            if card.node and (card.uuids or card.addresses) and (model := model_of(whole)):
-                yield pool.id[0], model, card.node
+    distinct_layouts = {(driver, tuple(sorted(names))) for (driver, _), names in layouts.items()}
+    layout_counts = Counter(driver for driver, _ in distinct_layouts)
+    for pool in pools:
+        driver, _ = pool.id
+        if layout_counts[driver] <= 1 or pool.problems:
+            continue
+        devices = {device.id: device for device in pool.devices}
+        card_by_device = cards({name: device.traits for name, device in devices.items()})
+        for card in set(card_by_device.values()):
+            largest = max((devices[name] for name in sorted(card.devices)), key=lambda d: d.size)
+            if not card.node or not (card.uuids or card.addresses):
+                continue
+            if model := model_of(largest):
+                yield driver, model, card.node

@@ -25,22 +25,22 @@ def awaited(view: View) -> Iterator[Finding]:
     These are the nodes that ``dra explain`` blames, except new ones and those that a repair has
     paused.
     """
-    waiting: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for alike in _waiting_pods(view):
-        names = ["/".join(key_of(item.pod)) for item in alike]
+    pods_by_lack: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for group in _groups_of_waiting_pods(view):
+        names = ["/".join(key_of(claims.pod)) for claims in group]
         with contextlib.suppress(InvalidValue):
-            idle = idle_nodes.find(alike[0].waiting, alike[0].context(view.cluster), troubled=())
-            for what, nodes in idle.lacking.items():
+            idle = idle_nodes.find(group[0].waiting, group[0].context(view.cluster), troubled=())
+            for lack, nodes in idle.lacking.items():
                 for node in nodes:
-                    waiting[node, what] += names
+                    pods_by_lack[node, lack] += names
     paused = set(repair_phases.paused_nodes(view.cluster))
-    for (node, what), pods in sorted(waiting.items()):
+    for (node, lack), pods in sorted(pods_by_lack.items()):
         if node not in paused and view.lasts([created_at(view.cluster.fleet().nodes[node])]):
-            text = f"has {what}, but seems meant for pods that wait for one: {listed(sorted(pods))}"
+            text = f"has {lack}, but seems meant for pods that wait for one: {listed(sorted(pods))}"
             yield Finding(Code.DEVICES_MISSING, f"Node {node}", text)
 
 
-def _waiting_pods(view: View) -> list[list[PodClaims]]:
+def _groups_of_waiting_pods(view: View) -> list[list[PodClaims]]:
     """Groups the waiting pods that look for the same kinds of devices on the same nodes."""
     groups: dict[str, list[PodClaims]] = defaultdict(list)
     for pod in view.cluster.objects.get("Pod", {}).values():
@@ -48,11 +48,11 @@ def _waiting_pods(view: View) -> list[list[PodClaims]]:
         if is_waiting and view.lasts([created_at(pod)]):
             with contextlib.suppress(InvalidValue):  # dra explain names a malformed claim
                 claims = pod_claims(without_size(pod), view.cluster)
-                groups[_wishes(claims)].append(claims)
+                groups[_grouping_key(claims)].append(claims)
     return list(groups.values())
 
 
-def _wishes(claims: PodClaims) -> str:
+def _grouping_key(claims: PodClaims) -> str:
     """Returns a key made of a pod's device classes, selectors, placement and resource names."""
     kinds = [
         (option.device_class_name, option.selectors)
@@ -60,5 +60,5 @@ def _wishes(claims: PodClaims) -> str:
         for request in claim.spec.devices.requests
         for option in ([request.exactly] if request.exactly else request.first_available)
     ]
-    where = workloads.only(claims.pod["spec"], ("nodeSelector", "affinity", "tolerations"))
-    return str([kinds, where, sorted(requests(claims.pod))])
+    placement = workloads.only(claims.pod["spec"], ("nodeSelector", "affinity", "tolerations"))
+    return str([kinds, placement, sorted(requests(claims.pod))])

@@ -53,9 +53,9 @@ def examine(node: NodeFolders) -> Iterator[Finding]:
     for folder in node.cdi:
         if folder.exists and folder.error:
             yield Finding(Code.CDI_FOLDER, str(folder.path), folder.error)
-    yield from _sockets(node)
-    yield from _cdi(node.cdi_files)
-    yield from _records(node)
+    yield from _check_sockets(node)
+    yield from _check_cdi_files(node.cdi_files)
+    yield from _check_checkpoints(node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,17 +70,17 @@ class Containerd:
     unread: tuple[PurePath, ...]
 
 
-def examine_containerd(found: Containerd) -> Iterator[Finding]:
+def examine_containerd(config: Containerd) -> Iterator[Finding]:
     """Reports settings that make containerd ignore CDI files."""
-    if not found.cdi_enabled:
+    if not config.cdi_enabled:
         text = "CDI is disabled, so containers start without their devices"
-        yield Finding(Code.CDI_IGNORED, str(found.path), text)
-    for folder in found.unread:
+        yield Finding(Code.CDI_IGNORED, str(config.path), text)
+    for folder in config.unread:
         text = f"{folder} has CDI files, but is not among cdi_spec_dirs"
-        yield Finding(Code.CDI_IGNORED, str(found.path), text)
+        yield Finding(Code.CDI_IGNORED, str(config.path), text)
 
 
-def _sockets(node: NodeFolders) -> Iterator[Finding]:
+def _check_sockets(node: NodeFolders) -> Iterator[Finding]:
     """Reports sockets that no process serves, and running drivers without a registration socket."""
     served = [path for path, is_served in node.sockets.items() if is_served]
     for path in node.sockets:
@@ -98,22 +98,24 @@ def _sockets(node: NodeFolders) -> Iterator[Finding]:
             yield Finding(Code.NOT_REGISTERED, str(path), text)
 
 
-def _cdi(files: Mapping[PurePath, Any]) -> Iterator[Finding]:
+def _check_cdi_files(files: Mapping[PurePath, Any]) -> Iterator[Finding]:
     """Reports invalid CDI files, and CDI devices that several files in one folder define."""
-    having: dict[tuple[PurePath, str], list[str]] = defaultdict(list)
+    files_by_device: dict[tuple[PurePath, str], list[str]] = defaultdict(list)
     for path, content in files.items():
         try:
             for device in _devices(content):
-                having[path.parent, device].append(path.name)
+                files_by_device[path.parent, device].append(path.name)
         except (DraError, AttributeError, LookupError, TypeError) as error:
             text = f"container runtimes ignore this CDI file: {error}"
             yield Finding(Code.CDI_INVALID, str(path), text)
     conflicts: dict[tuple[PurePath, str], list[str]] = defaultdict(list)
-    for (folder, device), found in having.items():
-        if len(found) > 1:
-            conflicts[folder, listed(sorted(found))].append(device)
-    for (folder, both), devices in conflicts.items():
-        text = f"{both} define the same devices, so runtimes cannot use them: {listed(devices)}"
+    for (folder, device), defining_files in files_by_device.items():
+        if len(defining_files) > 1:
+            conflicts[folder, listed(sorted(defining_files))].append(device)
+    for (folder, file_names), devices in conflicts.items():
+        text = (
+            f"{file_names} define the same devices, so runtimes cannot use them: {listed(devices)}"
+        )
         yield Finding(Code.CDI_CONFLICT, str(folder), text)
 
 
@@ -132,7 +134,7 @@ def _devices(content: Any) -> list[str]:
     return [f"{kind}={device}" for device in devices]
 
 
-def _records(node: NodeFolders) -> Iterator[Finding]:
+def _check_checkpoints(node: NodeFolders) -> Iterator[Finding]:
     """Reports claim checkpoints that are damaged, or that the kubelet has forgotten."""
     for path, content in node.records.items():
         if path.suffix == ".damaged":

@@ -57,13 +57,15 @@ def hardware(view: View) -> Iterator[Finding]:
     for published in view.devices():
         if node := published.node_selection[0]:
             on_node[node].append(published)
-    found: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
-    for node, own in on_node.items():
-        for published in own if len({item.id.driver for item in own}) > 1 else ():
+    devices_by_identity: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    for node, node_devices in on_node.items():
+        if len({device.id.driver for device in node_devices}) <= 1:
+            continue
+        for published in node_devices:
             for name in identities(published.device):
-                found[node, name].setdefault(published.id.driver, str(published.id))
+                devices_by_identity[node, name].setdefault(published.id.driver, str(published.id))
     overlaps: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for (node, name), devices in found.items():
+    for (node, name), devices in devices_by_identity.items():
         if len(devices) > 1:
             what = f"PCI device {name}" if ":" in name else f"UUID {name}"
             overlaps[node, listed(devices.values())].append(what)
@@ -76,46 +78,52 @@ def nodes(view: View) -> Iterator[Finding]:
     """Reports nodes that have ResourceSlices, but do not exist or are not ready."""
     drivers: dict[str, set[str]] = defaultdict(set)
     for pool in view.cluster.devices.pools():
-        for item in pool.slices:
-            if item.spec.node_name:
-                drivers[item.spec.node_name].add(item.spec.driver)
-    for name, found in drivers.items():
-        node, those = view.cluster.find("Node", "default", name), listed(sorted(found))
+        for resource_slice in pool.slices:
+            if resource_slice.spec.node_name:
+                drivers[resource_slice.spec.node_name].add(resource_slice.spec.driver)
+    for name, node_drivers in drivers.items():
+        node = view.cluster.find("Node", "default", name)
+        driver_names = listed(sorted(node_drivers))
         if node is None:
-            text = f"does not exist, but has ResourceSlices of {those}"
+            text = f"does not exist, but has ResourceSlices of {driver_names}"
             yield Finding(Code.NODE_MISSING, f"Node {name}", text)
             continue
         for condition in (node.get("status") or {}).get("conditions") or []:
             ready = condition["type"] != "Ready" or condition["status"] == "True"
             if not ready and view.lasts([condition.get("lastTransitionTime")]):
-                text = f"is not ready, so new pods cannot use the devices published by {those}"
+                text = (
+                    f"is not ready, so new pods cannot use the devices published by {driver_names}"
+                )
                 yield Finding(Code.NODE_NOT_READY, f"Node {name}", text)
 
 
 def device_plugins(view: View) -> Iterator[Finding]:
     """Reports nodes on which a device plugin and a DRA driver may offer the same devices."""
-    backed = {
-        item.spec.extended_resource_name: item
-        for item in view.cluster.classes.values()
-        if item.spec.extended_resource_name
+    class_by_resource = {
+        device_class.spec.extended_resource_name: device_class
+        for device_class in view.cluster.classes.values()
+        if device_class.spec.extended_resource_name
     }
     for node in view.cluster.nodes():
-        allocatable, certain = allocatable_of(node), set()
-        for resource in allocatable.keys() & backed.keys():
+        allocatable = allocatable_of(node)
+        reported = set()
+        for resource in allocatable.keys() & class_by_resource.keys():
             if stored_quantity(allocatable[resource]).nanos <= 0:
                 continue
-            found = [
+            devices = [
                 str(device.id)
                 for pool in view.cluster.devices.pools_for(node)
                 for device in pool.devices
-                if _selects(backed[resource], device)
+                if _selects(class_by_resource[resource], device)
             ]
-            if found:
-                text = f"both a device plugin and DRA provide {resource}: {listed(found)}"
+            if devices:
+                text = f"both a device plugin and DRA provide {resource}: {listed(devices)}"
                 yield Finding(Code.DEVICE_PLUGIN, f"Node {node['metadata']['name']}", text)
-                certain.add(resource)
-        for driver in _drivers_on(node, view) if any("/" in name for name in allocatable) else ():
-            for resource in set(node_problems.plugin_resources(node, driver)) - certain:
+                reported.add(resource)
+        if not any("/" in name for name in allocatable):
+            continue  # the node has no extended resources
+        for driver in _drivers_on(node, view):
+            for resource in set(node_problems.plugin_resources(node, driver)) - reported:
                 yield _beside_driver(node["metadata"]["name"], driver, resource, view)
 
 
@@ -137,14 +145,18 @@ def _beside_driver(node: str, driver: str, resource: str, view: View) -> Finding
         f"a device plugin offers {resource} and driver {driver} publishes devices; if these are "
         "the same, two pods can get one device"
     )
-    text += f"; those that the plugin gave to {listed(users)} appear free" if users else ""
+    if users:
+        text += f"; those that the plugin gave to {listed(users)} appear free"
     return Finding(Code.PLUGIN_BESIDE_DRIVER, f"Node {node}", text)
 
 
 def old_kubelets(view: View) -> Iterator[Finding]:
     """Reports nodes with devices whose kubelet is too old for DRA."""
     for node in view.cluster.nodes():
-        if (version := node_problems.old_kubelet(node)) and (drivers := _drivers_on(node, view)):
+        version = node_problems.old_kubelet(node)
+        if not version:
+            continue
+        if drivers := _drivers_on(node, view):
             text = f"its kubelet is {version}, so pods may not get the devices of {listed(drivers)}"
             yield Finding(Code.KUBELET_OLD, f"Node {node['metadata']['name']}", text)
 
@@ -168,14 +180,18 @@ def classes(view: View) -> Iterator[Finding]:
     """Reports DeviceClasses whose selectors fail on a device, or select none."""
     devices = list(view.devices())
     for name, device_class in view.cluster.classes.items():
-        subject, selected = f"DeviceClass {name}", 0
+        subject = f"DeviceClass {name}"
+        selected = 0
         for device in devices:
             try:
                 selected += _is_selected(device_class, device)
             except CelError as error:
                 text = f"its selector fails on {device.id}, so no claim of the class gets a device"
                 yield Finding(
-                    Code.CLASS_FAILS, subject, f"{text}: {error}", _guard(device_class, device)
+                    Code.CLASS_FAILS,
+                    subject,
+                    f"{text}: {error}",
+                    _missing_field_advice(device_class, device),
                 )
                 break
         else:
@@ -184,7 +200,7 @@ def classes(view: View) -> Iterator[Finding]:
                 yield Finding(Code.CLASS_EMPTY, subject, text)
 
 
-def _guard(device_class: DeviceClass, device: PublishedDevice) -> str:
+def _missing_field_advice(device_class: DeviceClass, device: PublishedDevice) -> str:
     """Suggests ``has()`` if a selector reads a field that a device of its driver lacks.
 
     The usual advice, to check the driver first, would not help then.
@@ -192,11 +208,11 @@ def _guard(device_class: DeviceClass, device: PublishedDevice) -> str:
     with contextlib.suppress(CelError):
         for selector in device_class.spec.selectors:
             expression = selector.expression or ""
-            for named in compile_selector(expression).referenced_fields:
-                known = device.candidate.input.identifiers(named.map).get(named.domain, ())
-                is_meant = "device.driver" in expression or named.domain == device.id.driver
-                if is_meant and named.identifier not in known:
-                    return f"check for the field before it is used: has({named}) && …"
+            for field in compile_selector(expression).referenced_fields:
+                identifiers = device.candidate.input.identifiers(field.map).get(field.domain, ())
+                is_meant = "device.driver" in expression or field.domain == device.id.driver
+                if is_meant and field.identifier not in identifiers:
+                    return f"check for the field before it is used: has({field}) && …"
     return ""
 
 
@@ -206,16 +222,19 @@ def taint_rules(view: View) -> Iterator[Finding]:
     rules = view.cluster.devices.rules
     selected = Counter(name for device in devices for name in rules.selecting(device))
     for name, rule in rules.by_key.items():
-        subject, taint = f"DeviceTaintRule {name}", rule.spec.taint
+        subject = f"DeviceTaintRule {name}"
+        taint = rule.spec.taint
         if taint.key == TAINT_KEY and name.startswith(RULE_PREFIX):
-            continue  # it holds its device until that is published again
+            continue  # a drain's rule stays until its device is published again
         if name.startswith(PROBE_RULE_PREFIX) and taint.known_effect is Effect.NONE:
-            continue  # it is meant to select nothing, and the operator deletes it
+            continue  # a probe rule is meant to select nothing, and the operator deletes it
         if not selected[name]:
             text = "selects no published device"
-            originals = ((d, d._replace(device=original_name(d.device))) for d in devices)
-            if copy := next((d for d, whole in originals if name in rules.selecting(whole)), None):
-                text += f"; it misses copies such as {copy.device}, which dra drain selects"
+            for device in devices:
+                original = device._replace(device=original_name(device.device))
+                if name in rules.selecting(original):
+                    text += f"; it misses copies such as {device.device}, which dra drain selects"
+                    break
             yield Finding(Code.RULE_WITHOUT_DEVICES, subject, text)
         elif 1 < len(devices) == selected[name] and taint.known_effect is not Effect.NONE:
             text = f"taints all {len(devices)} devices of the cluster with {taint.effect}"

@@ -35,7 +35,7 @@ def unregistered(cluster: ClusterSnapshot) -> dict[tuple[str, str], str]:
         return {}
     pods = {pod["metadata"].get("uid"): pod for pod in cluster.objects.get("Pod", {}).values()}
     offering = rejections.offering_nodes(cluster)
-    found = {}
+    messages = {}
     for event in sorted(events, key=lambda event: str(event.get("eventTime"))):
         driver = str(event.get("reportingComponent"))
         node = str((event.get("involvedObject") or {}).get("name"))
@@ -46,8 +46,8 @@ def unregistered(cluster: ClusterSnapshot) -> dict[tuple[str, str], str]:
         else:
             persists = (driver, node) not in offering
         if persists:
-            found[driver, node] = str(event.get("message"))
-    return found
+            messages[driver, node] = str(event.get("message"))
+    return messages
 
 
 def _is_unready(pod: JSON | None) -> bool:

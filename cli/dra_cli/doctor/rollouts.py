@@ -39,7 +39,8 @@ def _lacking_pods(workload: JSON, view: View) -> Iterator[Finding]:
     if not view.lasts([failure.get("lastTransitionTime")]):
         return
     are_scheduled = all(map(node_of, workloads.pods_of(workload, view.cluster)))
-    if are_scheduled and (hang := stalled_rollouts.hanging(workload, view.cluster)):
+    hang = stalled_rollouts.hanging(workload, view.cluster) if are_scheduled else None
+    if hang:
         yield _hang_finding(workload, hang)
     elif failure.get("status") == "True":
         text = f"its controller cannot create pods: {quotas.in_short(str(failure.get('message')))}"

@@ -38,13 +38,14 @@ def failing_pods(view: View) -> Iterator[Finding]:
         if not node_of(pod) and paused.intersection(pinned_nodes(pod)):
             continue
         # Each restart renews the times in the status, so only the age of the pod counts.
-        if (why := driver_pods.failure(pod)) and view.lasts([created_at(pod)]):
+        failure = driver_pods.failure(pod)
+        if failure and view.lasts([created_at(pod)]):
             kind, namespace, name = workloads.owner_of(pod) or ("Pod", *key_of(pod))
-            failing[f"{kind} {namespace}/{name}", why].append(pod)
-    for (subject, why), pods in failing.items():
+            failing[f"{kind} {namespace}/{name}", failure].append(pod)
+    for (subject, failure), pods in failing.items():
         nodes = sorted({node_of(pod) or min(pinned_nodes(pod), default="any node") for pod in pods})
         namespace, name = key_of(pods[0])
-        text = f"the DRA driver does not run on {listed(nodes)}: pod {name}: {why}"
+        text = f"the DRA driver does not run on {listed(nodes)}: pod {name}: {failure}"
         if set(nodes).isdisjoint(view.cluster.devices.node_names()):
             text += "; no devices are published there"
         advice = f"see the pod's log, and: kubectl -n {namespace} describe pod {name}"
@@ -53,19 +54,19 @@ def failing_pods(view: View) -> Iterator[Finding]:
 
 def missing_pods(view: View) -> Iterator[Finding]:
     """Reports the DaemonSets of drivers that select no node, or cannot create their pods."""
-    for (namespace, name), item in view.cluster.objects.get("DaemonSet", {}).items():
-        is_installed = item["metadata"].get("uid") and not is_deleting(item)
-        if not is_installed or not driver_pods.is_driver(item["spec"]["template"]):
+    for (namespace, name), daemon_set in view.cluster.objects.get("DaemonSet", {}).items():
+        is_installed = daemon_set["metadata"].get("uid") and not is_deleting(daemon_set)
+        if not is_installed or not driver_pods.is_driver(daemon_set["spec"]["template"]):
             continue
-        if not view.lasts([created_at(item)]):
+        if not view.lasts([created_at(daemon_set)]):
             continue
         subject = f"DaemonSet {namespace}/{name}"
-        pods = workloads.pods_of(item, view.cluster)
-        wanted = workloads.daemon_nodes(item, view.cluster) or set()
+        pods = workloads.pods_of(daemon_set, view.cluster)
+        wanted = workloads.daemon_nodes(daemon_set, view.cluster) or set()
         served = {node for pod in pods for node in (node_of(pod), *pinned_nodes(pod))}
         nodes = view.cluster.fleet().nodes
         lacking = sorted(node for node in wanted - served if view.lasts([created_at(nodes[node])]))
-        if lacking and not _has_all_pods(item):
+        if lacking and not _has_all_pods(daemon_set):
             text = f"the DRA driver has no pod on {listed(lacking)}"
             advice = f"see its Events: kubectl -n {namespace} describe daemonset {name}"
             yield Finding(Code.DRIVER_DOWN, subject, text, advice)
@@ -88,17 +89,18 @@ def _has_all_pods(daemon_set: JSON) -> bool:
 def awaited(view: View) -> Iterator[Finding]:
     """Reports drivers without any ResourceSlice for whose devices pods wait."""
     publishing = {pool.id[0] for pool in view.cluster.devices.pools()}
-    absent = {}
+    absent_driver_by_class = {}
     for name, device_class in view.cluster.classes.items():
         for selector in device_class.spec.selectors:
-            named = _DRIVER.fullmatch(selector.expression or "")
-            if named and named[1] not in publishing:
-                absent[name] = named[1]
+            match = _DRIVER.fullmatch(selector.expression or "")
+            if match and match[1] not in publishing:
+                absent_driver_by_class[name] = match[1]
     waiting: dict[str, set[str]] = defaultdict(set)
-    for key, pod in view.cluster.objects.get("Pod", {}).items() if absent else ():
+    all_pods = view.cluster.objects.get("Pod", {}) if absent_driver_by_class else {}
+    for key, pod in all_pods.items():
         if is_pending(pod) and not node_of(pod) and view.lasts([created_at(pod)]):
-            for name in absent.keys() & _needed_classes(pod, view):
-                waiting[absent[name]].add("/".join(key))
+            for name in absent_driver_by_class.keys() & _needed_classes(pod, view):
+                waiting[absent_driver_by_class[name]].add("/".join(key))
     in_use = {device.driver for device in view.cluster.devices.allocated()}
     # Some drivers hide the devices in use. One that sends Events runs, and has its own finding.
     running = in_use | rejections.by_driver(view.cluster).keys()

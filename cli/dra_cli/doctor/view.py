@@ -47,8 +47,8 @@ class View:
 
     def lasts(self, since: Iterable[str | datetime | None]) -> bool:
         """Returns whether a problem is old enough to report: no time in ``since`` is too recent."""
-        known = (times.parse(item) if isinstance(item, str) else item for item in since if item)
-        return all(time <= self.before for time in known)
+        moments = (times.parse(item) if isinstance(item, str) else item for item in since if item)
+        return all(time <= self.before for time in moments)
 
 
 def writes(metadata: Mapping[str, Any]) -> Iterator[str | None]:
