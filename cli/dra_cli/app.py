@@ -91,6 +91,7 @@ def _starts_sandbox(words: Sequence[str]) -> bool:
 
 
 def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one for each error
+    """Runs a command line, prints any expected error, and returns the exit status."""
     try:
         result = cli.main(words, prog_name=PROGRAM, standalone_mode=False)
     except click.UsageError as error:

@@ -82,6 +82,7 @@ def notice(message: str) -> None:
 
 
 def data(value: Any, output: str) -> None:
+    """Prints a value as YAML if ``output`` is "yaml", and otherwise as JSON."""
     _write(serialized(value, output))
 
 
@@ -102,6 +103,7 @@ def csv_line(cells: Iterable[str]) -> str:
 
 
 def table(rows: Sequence[Sequence[str]]) -> Iterator[Line]:
+    """Returns the rows as lines with aligned columns."""
     if not is_terminal(sys.stdout) and all(map(_is_simple, map("".join, rows))):
         form = "  ".join(f"%-{max(map(len, column))}s" for column in zip(*rows, strict=True))
         return ((form % tuple(row)).rstrip(" ") for row in rows)
@@ -114,6 +116,7 @@ def widths(rows: Sequence[Sequence[str]]) -> list[int]:
 
 
 def aligned(cells: Sequence[str], columns: Sequence[int]) -> Line:
+    """Pads the cells of one row to the widths in ``columns``."""
     parts: list[str] = []
     for cell, column in zip(cells, columns, strict=False):
         parts += [cell, " " * (max(0, column - _width(cell)) + 2)]
@@ -131,6 +134,7 @@ def _is_simple(cell: str) -> bool:
 
 
 def _width(cell: str) -> int:
+    """Returns how many terminal columns the text takes."""
     cell = plain(cell)
     if cell.isascii():
         return len(cell)
@@ -139,6 +143,7 @@ def _width(cell: str) -> int:
 
 
 def _rendered(item: Line, *, colors: bool) -> str:
+    """Escapes a line's control characters. Then colors it, or else escapes CI commands in it."""
     parts = [item] if isinstance(item, str) else item
     if colors:
         return "".join(

@@ -56,6 +56,7 @@ def _clocks(client: ApiClient, notice: Notice) -> dict[str, float]:
 
 
 def read_gates(client: ApiClient, notice: Notice) -> dict[str, bool] | None:
+    """Returns the DRA feature gates from the API server's metrics, or None if unknown."""
     try:
         found = dict(_GATE.findall(client.text("/metrics")))
     except ApiError as error:

@@ -36,13 +36,17 @@ def _table() -> Any:
 
 
 def problems(item: Mapping[str, Any], api: str, minor: int) -> Iterator[tuple[str, str]]:
-    """Yields field and message. In a newer version, only what looks misspelt counts as unknown."""
+    """Yields the path and a message for each unknown field or value of the wrong type.
+
+    For a version newer than the recorded one, only fields that look misspelt count as unknown.
+    """
     group, _, version = api.rpartition("/")
     if name := _table()["kinds"].get(f"{group}/{version}/{item['kind']}"):
         yield from _problems({"ref": name}, dict(item), "", is_newer=minor > MINOR)
 
 
 def _problems(entry: Any, value: Any, path: str, *, is_newer: bool) -> Iterator[tuple[str, str]]:
+    """Checks a value against ``entry``, which is its recorded type."""
     kind = entry.get("type", "object")
     if value is None or kind not in _TYPES:
         yield from _of_quantity(value, path) if kind == "quantity" else ()

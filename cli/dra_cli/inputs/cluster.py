@@ -56,12 +56,13 @@ class Subject:
 
 
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Adds ``-f`` and the connection flags, for commands that read files or a cluster."""
     files = options.files("Read all objects from this file or directory instead of a cluster.")
     return files(server_options(command))
 
 
 def resolved(subject: Subject, client: ApiClient | None, cluster: ClusterSnapshot) -> Subject:
-    """Decides between the two meanings of a name. Raises ApiError."""
+    """Decides whether a name such as ``jobset/a`` means a pod or a workload. Raises ApiError."""
     pod = subject.as_pod
     if pod is None:
         return subject
@@ -75,7 +76,7 @@ def resolved(subject: Subject, client: ApiClient | None, cluster: ClusterSnapsho
 
 
 def get(client: ApiClient, subject: Subject) -> JSON:
-    """Raises ApiError."""
+    """Reads the subject from the API server. Raises ApiError."""
     if subject.kind in custom_workloads.BY_NAME:
         return custom_workloads.known_by_labels(subject.kind, subject.namespace, subject.name)
     try:
@@ -95,9 +96,10 @@ def from_server(
     *,
     only_nodes: Sequence[str] = (),
 ) -> None:
-    """Adds what decides about the pods of a namespace, or of all if it is "". Raises ApiError.
+    """Reads the objects that affect the scheduling of a namespace's pods. Raises ApiError.
 
-    If the user may not read all namespaces, only that one or ``fallback`` is read.
+    A ``namespace`` of "" means all. If the user may not read all namespaces, only that one or
+    ``fallback`` is read.
     """
     own = namespace or fallback
     snapshots.read(client, cluster, own, notice, all_pods=True, only_nodes=only_nodes)
@@ -129,7 +131,10 @@ def stored(client: ApiClient, cluster: ClusterSnapshot, item: JSON) -> JSON | No
 def read_about(
     client: ApiClient, cluster: ClusterSnapshot, items: Sequence[JSON], notice: Notice
 ) -> None:
-    """Adds what others have said about these pods and workloads. Raises ApiError."""
+    """Reads the Events, revisions, owners and Kueue Workloads of these pods and workloads.
+
+    Raises ApiError.
+    """
     pods = [item for item in items if item["kind"] == "Pod"]
     if any("/" in name for pod in pods for name in requests(pod)):
         stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
@@ -198,6 +203,7 @@ def names(client: ApiClient, kind: str, namespace: str) -> list[str]:
 
 
 def path(kind: str, namespace: str = "") -> str:
+    """Returns the API path of a kind, in one namespace or in all."""
     scope = f"/namespaces/{namespace}" if namespace else ""
     return f"{_ROOTS.get(kind, RESOURCES)}{scope}/{kind.lower()}s"
 
@@ -233,14 +239,17 @@ def in_namespace(document: Document, namespace: str) -> Document:
 
 
 def add(found: Iterable[Document], cluster: ClusterSnapshot) -> None:
-    """Raises InvalidValue."""
+    """Adds the documents' objects to ``cluster``. Raises InvalidValue."""
     for document in found:
         with valid(document.source):
             cluster.add([_with_name(dict(document.data), cluster)])
 
 
 def _with_name(item: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Raises InvalidObject for an object that could not be told from others of its kind."""
+    """Returns the object with a name, which is generated if it has ``generateName``.
+
+    Raises InvalidObject for an object that could not be told from others of its kind.
+    """
     kind, metadata = str(item.get("kind")), item.get("metadata") or {}
     if metadata.get("name"):
         return item

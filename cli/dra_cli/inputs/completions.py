@@ -52,6 +52,7 @@ def _read(context: click.Context) -> ClusterSnapshot:
 
 
 def _known(context: click.Context, snapshot: ClusterSnapshot) -> NamedDevices:
+    """Returns the devices of the ``--node`` and ``--driver`` that were typed so far."""
     given = context.params
     return NamedDevices(snapshot, given.get("node") or "", given.get("driver") or "")
 
@@ -59,7 +60,7 @@ def _known(context: click.Context, snapshot: ClusterSnapshot) -> NamedDevices:
 def _device_names(
     found: Collection[DeviceId], context: click.Context, incomplete: str
 ) -> list[str]:
-    """Offers each device once: by its shortest name that begins so, and that no other has."""
+    """Offers each device once, by its shortest unique name that starts with ``incomplete``."""
     shown = {device._replace(device=original_name(device.device)) for device in found}
     forms = [[device.device, f"{device.pool}/{device.device}", str(device)] for device in shown]
     counts = Counter(name for names in forms for name in names)

@@ -107,6 +107,7 @@ def connection_error(error: DraError) -> str:
 
 
 def _role_for(error: DraError, path: str) -> str:
+    """Names the role that would allow a forbidden request."""
     if "/devicemaintenances" in path:
         return "a role with this permission (docs/operate/maintenance.md)"
     is_list = str(error).startswith("GET") and path.endswith("/devicerepairs")
@@ -116,6 +117,7 @@ def _role_for(error: DraError, path: str) -> str:
 
 
 def _advice(error: DraError) -> str:
+    """Returns the next step after a failed request, as the end of a message, or ""."""
     status, path = (error.status, error.path) if isinstance(error, ApiError) else (0, "")
     # Only the server's message tells that it was --as that it refused.
     if status == HTTPStatus.FORBIDDEN and "impersonate" not in str(error):

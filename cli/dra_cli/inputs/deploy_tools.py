@@ -13,7 +13,7 @@ def spec_managers(stored: JSON, field: str) -> list[JSON]:
 
 
 def owner_of(stored: JSON, field: str) -> str:
-    """Returns a text such as "Helm (release fans)", or "".
+    """Names the tool that manages a field of ``spec``, as in "Helm (release fans)", or "".
 
     Only the field's managers decide: a copy of an object has its labels and annotations too.
     """

@@ -15,6 +15,8 @@ from dra_core.errors import InvalidValue
 
 @dataclass(frozen=True, slots=True)
 class Filters:
+    """A predicate that is true for the devices that match all names and flags."""
+
     driver: str | None
     pool: str | None
     node: str | None
@@ -58,6 +60,7 @@ class Filters:
             yield f"none of {len(found)} devices matches the flags"
 
     def _given(self) -> Iterator[tuple[str, str]]:
+        """Yields the name and value of each name-matching flag that the user has set."""
         for flag in ("driver", "pool", "node", "namespace"):
             if (name := getattr(self, flag)) is not None:
                 yield flag, name
@@ -76,6 +79,7 @@ def selectors_of(class_name: str | None, snapshot: ClusterSnapshot) -> list[str]
 
 
 def _names(found: ListedDevice, flag: str) -> list[str]:
+    """Returns the values of a flag such as ``--node`` that would match the device."""
     if flag == "namespace":
         return [claim.partition("/")[0] for claim in found.claims]
     name = (

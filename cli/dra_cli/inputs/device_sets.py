@@ -27,6 +27,7 @@ def text_of(document: Document) -> str:
 
 
 def findings(index: int, document: Document) -> Iterator[Finding]:
+    """Yields an error for each device set in the document that the driver would reject."""
     if not (text := text_of(document)):
         return
     from dra_driver.profiles.host import sets  # noqa: PLC0415 - slow, rarely needed

@@ -44,7 +44,7 @@ class WatchedSnapshot(ClusterSnapshot):
 
 
 class _Contact:
-    """Tells once that the server is lost, and once that all readers have it again."""
+    """Prints one notice when the API server is lost, and one when all watches have it again."""
 
     def __init__(self, notice: Notice) -> None:
         self._notice = notice

@@ -23,6 +23,8 @@ _INT64: Final = 2**63
 
 @dataclass(frozen=True, slots=True)
 class InputDevice:
+    """A device, and in ``input`` the form in which CEL expressions see it."""
+
     driver: str
     pool: str
     device: Device
@@ -89,6 +91,7 @@ def from_data(data: object) -> InputDevice:
 
 
 def _amount(value: object) -> Mapping[str, Any]:
+    """Returns a capacity as ``{"value": …}``, with a float converted to a string."""
     found = value if isinstance(value, Mapping) else {"value": value}
     amount = found.get("value")
     return {**found, "value": repr(amount)} if isinstance(amount, float) else found

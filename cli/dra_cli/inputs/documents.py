@@ -106,6 +106,7 @@ def _excluded(path: Path, patterns: Sequence[str]) -> bool:
 def _file(
     path: Path, report: ErrorHandler, warn: DuplicateHandler, *, mixed: bool = False
 ) -> Iterator[Document]:
+    """Yields a file's objects. With ``mixed``, documents that are not objects are ignored."""
     name = os.fsencode(path).decode(errors="backslashreplace")
     try:
         with terminal.progress(f"reading {name}"), path.open("rb") as file:

@@ -36,12 +36,13 @@ def risks(client: ApiClient, devices: Collection[DeviceId]) -> list[str]:
 
 
 def users(client: ApiClient, devices: Collection[DeviceId]) -> list[Pod]:
-    """Raises ApiError."""
+    """Returns the pods that use any of the devices and can be evicted. Raises ApiError."""
     used = _devices_by_pod(client)
     return sorted((pod for pod, own in used.items() if not own.isdisjoint(devices)), key=str)
 
 
 def _devices_by_pod(client: ApiClient) -> dict[Pod, set[DeviceId]]:
+    """Returns the devices that each evictable pod uses, except through admin access."""
     listed = list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim")
     claims = {(claim.namespace, claim.name): claim for claim in map(reduced.claim, listed)}
     pods = filter(reduced.has_claims, list_objects(client, f"{CORE}/pods", "Pod"))

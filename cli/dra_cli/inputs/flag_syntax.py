@@ -41,7 +41,10 @@ class OptionalValue(click.Option):
 
 
 def for_click(command: click.Command, arguments: Sequence[str]) -> list[str]:
-    """What follows the flags stays as it is: it can be the command line of another program."""
+    """Rewrites flags from kubectl's syntax to click's.
+
+    What follows the flags stays as it is: it can be the command line of another program.
+    """
     flags_come_first = command.context_settings.get("allow_interspersed_args") is False
     options = [item for item in command.params if isinstance(item, click.Option)]
     implied = {o.opts[0]: o.implied for o in options if isinstance(o, OptionalValue)}

@@ -86,7 +86,10 @@ def drop_from_claims(cluster: ClusterSnapshot, notice: Notice) -> None:
 
 
 def _needed_gates(manifest: Mapping[str, Any], server: Server) -> list[str]:
-    """Returns no gates for a malformed manifest, so that its errors are still reported."""
+    """Returns the feature gates that the fields of a claim, template or class need.
+
+    A malformed manifest needs none, so that its errors are still reported.
+    """
     if manifest.get("kind") not in (*_CLAIM_KINDS, "DeviceClass"):
         return []
     try:

@@ -49,6 +49,7 @@ def _object(kind: str, namespace: str, name: str, spec: JSON) -> JSON:
 
 
 def stand_ins(workload: JSON, snapshot: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields a caveat for each template of the workload that a controller has yet to create."""
     for name in dict.fromkeys(e["resourceClaimTemplateName"] for e in _template_entries(workload)):
         template = snapshot.find(_TEMPLATE, namespace_of(workload), name) or {}
         if maker := template.get(_MAKER):
@@ -92,7 +93,10 @@ def with_group_claims(workload: JSON, snapshot: ClusterSnapshot) -> tuple[JSON, 
 def _claim_of_group(
     namespace: str, group: str, entry: str, snapshot: ClusterSnapshot
 ) -> str | None:
-    """Snapshots have no annotations, so the claim is known by its owner and its generated name."""
+    """Returns the name of a PodGroup's existing claim for an entry of ``resourceClaims``.
+
+    Snapshots have no annotations, so the claim is known by its owner and its generated name.
+    """
     for (space, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
         is_named_so = space == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
         if is_named_so and workloads.owner_of(claim) == ("PodGroup", namespace, group):
@@ -101,6 +105,7 @@ def _claim_of_group(
 
 
 def _add_claim(namespace: str, group: str, entry: JSON, snapshot: ClusterSnapshot) -> str | None:
+    """Adds a PodGroup's claim from its template. Returns its name, or None without a template."""
     template = snapshot.find(_TEMPLATE, namespace, entry["resourceClaimTemplateName"])
     if template is None:
         return None

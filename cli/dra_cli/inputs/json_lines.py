@@ -14,9 +14,9 @@ from dra_service.manifests.yaml_values import reject_constant, replace_surrogate
 
 
 def read(name: str, limit: int) -> Iterator[tuple[int, bytes]]:
-    """Yields the lines of a file or of ``-`` that are not empty, with their numbers.
+    """Yields the non-empty lines of a file or of ``-``, with their numbers.
 
-    A line of more than ``limit`` bytes is cut after one more.
+    A line longer than ``limit`` bytes is cut to ``limit + 1``, so that :func:`parse` rejects it.
     """
     if name == "-":
         yield from _lines(standard_input(), limit)
@@ -40,6 +40,7 @@ def _lines(file: BinaryIO, limit: int) -> Iterator[tuple[int, bytes]]:
 
 
 def parse(line: bytes, limit: int) -> dict[str, Any]:
+    """Returns the JSON object on a line. Raises InvalidValue."""
     if len(line) > limit:
         raise InvalidValue(f"the line is longer than {limit // 2**20} MiB")
     try:
@@ -60,7 +61,7 @@ def parse(line: bytes, limit: int) -> dict[str, Any]:
 
 
 def write(result: dict[str, Any]) -> None:
-    """Flushes the line, so that another program can wait for it."""
+    """Writes one JSON line and flushes it, so that another program can wait for it."""
     # ASCII, since some programs treat characters such as U+2028 as the end of a line.
     sys.stdout.buffer.write(terminal.serialized(result, "json", indent=None).encode())
     sys.stdout.buffer.flush()

@@ -1,4 +1,10 @@
-"""Sorts the manifests of ``dra simulate``: what to place, and what the API server would refuse."""
+"""Applies the manifests of ``dra simulate`` to a snapshot, as ``kubectl apply`` would.
+
+The result has the workloads to place, and the objects that the API server would refuse.
+
+A *new* object has no UID or status. An *export* was read from a cluster, and a *dump* is a file of
+exports. ``stored`` is the cluster's object with the name of a manifest.
+"""
 
 from __future__ import annotations
 
@@ -130,7 +136,7 @@ def without_gated_fields(
 
 
 def _is_hook(item: Mapping[str, Any]) -> bool:
-    """Helm does not update a hook: it deletes it, and creates it again."""
+    """Returns whether a new object is a Helm hook, which Helm recreates instead of updating."""
     return _is_new(item) and _HOOK in ((item.get("metadata") or {}).get("annotations") or {})
 
 
@@ -148,7 +154,7 @@ def _is_hook_with_pods(item: Mapping[str, Any]) -> bool:
 
 
 def _onto_namespace(document: Document, snapshot: ClusterSnapshot) -> Document:
-    """Applying a Namespace keeps the labels and annotations that others have given it."""
+    """Merges a Namespace with the stored one, whose labels and annotations survive an apply."""
     stored = snapshot.find(*_key(document.data))
     if not stored or stored["kind"] != "Namespace":
         return document
@@ -171,7 +177,10 @@ def _exists(item: Mapping[str, Any], snapshot: ClusterSnapshot) -> bool:
 
 
 def _has_state(item: Mapping[str, Any]) -> bool:
-    """Tools such as ``kubectl create --dry-run`` write an empty status."""
+    """Returns whether the object has a status with content.
+
+    Tools such as ``kubectl create --dry-run`` write an empty status.
+    """
     status = item.get("status")
     return isinstance(status, Mapping) and any(status.values())
 
@@ -238,6 +247,7 @@ def _named(item: JSON) -> JSON:
 
 
 def _missing(item: JSON) -> Iterator[tuple[str, str]]:
+    """Yields the required fields that a pod or workload lacks."""
     inner = {"Pod": "", "CronJob": ".jobTemplate.spec.template.spec"}
     paths = [f"spec{inner.get(item['kind'], '.template.spec')}.containers"]
     paths += ["spec.selector"] if item.get("apiVersion") == "apps/v1" else []
@@ -248,12 +258,14 @@ def _missing(item: JSON) -> Iterator[tuple[str, str]]:
 
 
 def _claim_part(item: JSON) -> JSON:
+    """Reduces a claim or template to the spec of the claim, to compare two versions of it."""
     spec = item.get("spec") or {}
     spec = spec if item["kind"] == "ResourceClaim" else {"spec": spec.get("spec")}
     return item | {"metadata": {"name": "claim"}, "spec": spec}
 
 
 def _of_workload(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
+    """Yields the invalid fields of a workload, and its changes to immutable fields."""
     spec, kind = item["spec"], item["kind"]
     labels = ((spec.get("template") or {}).get("metadata") or {}).get("labels") or {}
     if (spec.get("replicas") or 0) < 0:
@@ -352,6 +364,7 @@ def _wanted(
     snapshot: ClusterSnapshot,
     get: Callable[[JSON], JSON | None],
 ) -> Wanted:
+    """Returns the simulation's input for one pod or workload of any kind."""
     if own := refused.get(_key(item)):
         return Wanted(item, stored, own)
     if custom := custom_workloads.kind_of(item):
@@ -387,6 +400,7 @@ def _in_parts(
     refused: Mapping[_Key, Sequence[Finding]],
     snapshot: ClusterSnapshot,
 ) -> Wanted:
+    """Returns the simulation's input for a kind such as JobSet, which has several sets of pods."""
     roles = list(custom_workloads.role_specs(item, kind))
     if (count := sum(role.groups * role.size for role in roles)) > REPLICAS_MAX:
         return _too_large(item, count)
@@ -418,6 +432,7 @@ def _pod_set(
     refused: Mapping[_Key, Sequence[Finding]],
     snapshot: ClusterSnapshot,
 ) -> Wanted:
+    """Returns the simulation's input for the pods of one template, with obstacles and caveats."""
     if (count := workloads.replicas(item)) > REPLICAS_MAX:
         return _too_large(item, count)
     entries = workloads.new_pod(item)["spec"].get("resourceClaims") or []
@@ -441,6 +456,7 @@ def _pod_set(
 
 
 def _unchecked_access(claims: Sequence[_Key], snapshot: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields a caveat if a new claim needs admin access, and its Namespace is unknown."""
     for key in () if snapshot.has_all("Namespace") else claims:
         found = snapshot.find(*key)
         if not found or not _is_new(found) or snapshot.find("Namespace", "default", key[1]):

@@ -27,9 +27,10 @@ _PCI: Final = re.compile(r"(?:([0-9a-f]{4,8}):)?([0-9a-f]{2}:[0-9a-f]{2}\.[0-7])
 
 
 class NamedDevices:
-    """The devices of ``node`` and ``driver``; an empty one stands for all.
+    """Looks up devices by the names that users type.
 
-    Errors call what was looked for ``noun``.
+    Only the devices of ``node`` and ``driver`` count; "" stands for all. ``noun`` is the word that
+    error messages use for what was looked for.
     """
 
     def __init__(
@@ -79,7 +80,10 @@ class NamedDevices:
         }
 
     def selected(self, selectors: Collection[Selector]) -> set[DeviceId]:
-        """A card or an expression selects only published devices."""
+        """Returns the devices that the selectors match.
+
+        A card or an expression selects only published devices.
+        """
         found: set[DeviceId] = set()
         for item in selectors:
             named = self.candidates(item)
@@ -97,7 +101,10 @@ class NamedDevices:
         return False
 
     def selectors(self, names: Sequence[str]) -> list[Selector]:
-        """A UUID or address selects a card. Raises InvalidValue for an unknown or ambiguous one."""
+        """Returns the selectors for the names or, without names, one for the node and driver.
+
+        A UUID or PCI address selects a card. Raises InvalidValue for an unknown or ambiguous name.
+        """
         found: set[Selector] = set()
         for name in names:
             own = self.find(name)
@@ -114,7 +121,7 @@ class NamedDevices:
         )
 
     def find(self, name: str) -> Collection[Selector]:
-        """Returns nothing for an unknown name. Raises InvalidValue for an ambiguous one."""
+        """Returns the selectors for one name, or none. Raises InvalidValue if it is ambiguous."""
         forms = {device: shown for device in self.all if (shown := _shown_as(device, name))}
         matches = sorted(set(forms.values()))
         if len(matches) > 1:
@@ -125,6 +132,7 @@ class NamedDevices:
         return [Selector(*device) for device in forms] or self._find_hardware(name)
 
     def unknown_name(self, name: str) -> InvalidValue:
+        """Returns the error for a name that no device has."""
         if not self.all and (self._node or self._driver):
             return InvalidValue(f"there is no {self._noun} {name!r}: {self.unknown_flags()}")
         where = f" on node {self._node}" if self._node else ""
@@ -141,7 +149,7 @@ class NamedDevices:
         return f"did you mean {close[0]!r}?" if close else "see dra devices"
 
     def unknown_flags(self) -> InvalidValue:
-        """The error for a node and a driver that have no device."""
+        """Returns the error for a ``--node`` and ``--driver`` that match no device."""
         for flag, name, known in (
             ("--node", self._node, set(filter(None, self._node_of.values()))),
             ("--driver", self._driver, {device.driver for device in self._node_of}),
@@ -165,6 +173,7 @@ class NamedDevices:
         return set().union(*places.values())
 
     def _select_card(self, device: PublishedDevice, text: str) -> list[Selector]:
+        """Selects the device's whole card, or only the device if ``text`` is a partition's UUID."""
         card = self.cards([device.id])[device.id]
         names_card = is_card_of(Selector(uuid=device.traits.uuid), text)
         if device.traits.uuid and not (names_card or _PCI.fullmatch(text.lower())):
@@ -179,7 +188,11 @@ def is_named(device: PublishedDevice, name: str) -> bool:
 
 
 def _shown_as(device: DeviceId, name: str) -> DeviceId | None:
-    """The table of dra devices shows a device and its copies under one name."""
+    """Returns the ID under which the device matches ``name``, or None.
+
+    The table of ``dra devices`` shows a shared device and its copies under one name, so a copy also
+    matches the name of its original.
+    """
     for shown in (device._replace(device=original_name(device.device)), device):
         if f"/{shown}".endswith(f"/{name}"):
             return shown
@@ -214,6 +227,7 @@ def tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
 
 
 def _normal(text: str) -> str:
+    """Returns a UUID or PCI address in one spelling, for comparisons."""
     address = _PCI.fullmatch(text.lower())
     return f"{int(address[1] or '0', 16)}:{address[2]}" if address else text.lower()
 

@@ -78,6 +78,7 @@ def _folder(path: Path) -> Folder:
 
 
 def _is_served(path: Path) -> bool:
+    """Returns whether a process listens on the Unix socket."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(_TIMEOUT)
         try:

@@ -58,6 +58,7 @@ def with_commas(_: click.Context, __: click.Parameter, given: Sequence[str]) -> 
 
 
 def _file_names(_: click.Context, __: click.Parameter, given: Sequence[str]) -> tuple[str, ...]:
+    """Splits the values of ``-f`` at commas, unless a file has the whole value as its name."""
     exists = os.path.lexists  # the name of a file can have a comma
     return tuple(part for value in given for part in ([value] if exists(value) else _parts(value)))
 

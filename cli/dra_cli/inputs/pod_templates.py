@@ -42,6 +42,8 @@ _KIND: Final = ("", "v1", "PodTemplate")
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
+    """The result of :func:`compare`. The defaults mean that no pod stays."""
+
     #: The revisions of the pods that stay.
     up_to_date: frozenset[str] = frozenset()
     is_unchanged: bool = False
@@ -55,14 +57,20 @@ def _types() -> Types:
 
 
 def as_stored(template: JSON) -> JSON:
-    """Raises InvalidValue for a value of the wrong type."""
+    """Returns a pod template as the API server would store it, with its defaults.
+
+    Raises InvalidValue for a value of the wrong type.
+    """
     with_defaults = _types().canonical(_KIND, {"template": _with_quantities(template, _bounded)})
     found: JSON = _types().stored(_KIND, with_defaults)["template"]
     return found
 
 
 def _digest(template: JSON, restarted_at: str | None = None) -> str:
-    """It is short, so that it does not confirm a guess at a secret in the template."""
+    """Returns a hash that is the same for templates that the API server stores alike.
+
+    It is short, so that it does not confirm a guess at a secret in the template.
+    """
     stored = as_stored(template)
     stored["metadata"].setdefault("labels", {}).pop("pod-template-hash", None)
     if restarted_at:
@@ -72,17 +80,19 @@ def _digest(template: JSON, restarted_at: str | None = None) -> str:
 
 
 def _thousandths(quantity: object) -> int:
-    """Quantities are equal if their values are, after rounding up."""
+    """Returns a quantity in thousandths, rounded up, so that equal values compare as equal."""
     return -(-stored_quantity(quantity).nanos // 10**6)
 
 
 def _bounded(quantity: object) -> str:
-    """An API server stores quantities that are too large to calculate with."""
+    """Caps a quantity, because an API server stores some that are too large to calculate with."""
     found = stored_quantity(quantity)
     return str(found) if abs(found.nanos) < 10**100 else "1e99"
 
 
 def _with_quantities(template: JSON, convert: Callable[[object], object]) -> Any:
+    """Returns a copy of the template in which ``convert`` was applied to each quantity."""
+
     def walk(schema: Schema | None, value: Any) -> Any:
         if schema is None or value is None:
             return value
@@ -119,6 +129,7 @@ def summary(stored: JSON, cluster: ClusterSnapshot) -> JSON:
 
 
 def _last_applied(stored: JSON) -> JSON | None:
+    """Returns the pod template in kubectl's last-applied annotation, if that is valid."""
     try:
         applied = json.loads(stored["metadata"]["annotations"][LAST_APPLIED])
         return as_stored(applied["spec"]["template"])
@@ -136,7 +147,10 @@ def _managers(stored: JSON) -> list[str]:
 
 
 def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Comparison:
-    """``stored`` is the workload of that name in the cluster, if it is known."""
+    """Returns whether applying ``item`` changes its pod template, and which pods stay.
+
+    ``stored`` is the workload of that name in the cluster, if it is known.
+    """
     pods = workloads.pods_of(item, cluster)
     kind = item["kind"]
     if not pods and (stored is None or kind not in revisions.UPDATED):
@@ -168,6 +182,7 @@ def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Compar
 
 
 def _without_revisions(item: JSON, pods: Sequence[JSON]) -> Comparison:
+    """Compares the template with the pods, for a kind that keeps no revisions."""
     template = workloads.template_of(item)
     if custom_workloads.POD_LABELS not in item:
         return Comparison(_alike(template, pods))
@@ -180,7 +195,7 @@ def _without_revisions(item: JSON, pods: Sequence[JSON]) -> Comparison:
 
 
 def _is_without_digest(stored: JSON, cluster: ClusterSnapshot) -> bool:
-    """The oldest snapshots have only a part of the template."""
+    """Returns whether the workload is from an old snapshot with only a part of its template."""
     is_reduced = bool(cluster.header) and not templates.images(stored["spec"]["template"])
     return is_reduced and templates.DIGEST not in stored
 
@@ -188,7 +203,10 @@ def _is_without_digest(stored: JSON, cluster: ClusterSnapshot) -> bool:
 def _with_summary(
     template: JSON, stored: JSON, others: Sequence[JSON], cluster: ClusterSnapshot
 ) -> Comparison | None:
-    """Returns None if nothing changes. ``others`` are the pods of earlier revisions."""
+    """Compares the template with the stored, last applied and earlier ones, by digest.
+
+    Returns None if nothing changes. ``old_pods`` are the pods of earlier revisions.
+    """
     known = stored.get(SUMMARY) or summary(stored, cluster)
     digest = _digest(template, known["restartedAt"])
     was_applied = digest == known.get("appliedDigest")
@@ -206,7 +224,10 @@ def _with_summary(
 
 
 def _without_last_applied(template: JSON, stored: JSON) -> Comparison:
-    """Helm and server-side apply also keep what others have added, but do not tell what that is."""
+    """Takes the template as changed, with a doubt if others may have added the differences.
+
+    Helm and server-side apply also keep what others have added, but do not tell what that is.
+    """
     if SUMMARY in stored:
         if len(stored[SUMMARY]["managers"]) > 1:
             return _taken_as_changed("several programs have set fields of it")
@@ -220,6 +241,7 @@ def _taken_as_changed(why: str) -> Comparison:
 
 
 def _with_pods(template: JSON, pods: Sequence[JSON]) -> Comparison:
+    """Compares the template with the pods, for a workload whose stored template is unknown."""
     alike = _alike(template, pods)
     if not alike:
         return Comparison()
@@ -233,7 +255,10 @@ def _with_pods(template: JSON, pods: Sequence[JSON]) -> Comparison:
 
 
 def _going_back(template: JSON, pods: Sequence[JSON]) -> Comparison:
-    """``pods`` are of earlier revisions, whose templates are not known."""
+    """Finds the pods that stay because the template goes back to theirs.
+
+    ``pods`` are of earlier revisions, whose templates are not known.
+    """
     alike = _alike(template, pods)
     if alike and not templates.images(pods[0]):
         doubt = "whether its pod template is that of its older pods; it is taken to be a new one"

@@ -48,6 +48,7 @@ def _has_applied_replicas(stored: JSON) -> bool:
 
 
 def _immutable_digests(workload: JSON) -> dict[str, str]:
+    """Returns digests of a StatefulSet's immutable fields, by field name."""
     if workload["kind"] != "StatefulSet":
         return {}
     spec = workload["spec"]
@@ -70,14 +71,20 @@ def _leaves_out_replicas(item: JSON, stored: JSON) -> bool:
 
 
 def with_replicas(item: JSON, stored: JSON) -> JSON:
-    """A number that somebody else has set stays, as under an autoscaler."""
+    """Returns the manifest with the number of replicas that it has once it is applied.
+
+    If the manifest has none, a number that somebody else has set stays, as under an autoscaler.
+    """
     if _leaves_out_replicas(item, stored) and not summary(stored).get("hasReplicas"):
         return workloads.scaled(item, workloads.replicas(stored))
     return item
 
 
 def caveats(item: JSON, stored: JSON) -> Iterator[Finding]:
-    """``item`` is the result of :func:`with_replicas`."""
+    """Yields the caveats that depend on how the workload is applied.
+
+    ``item`` is the result of :func:`with_replicas`.
+    """
     if _leaves_out_replicas(item, stored) and workloads.replicas(stored) != 1:
         text = (
             "whether it is applied in the same way as before; then it is scaled from "

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Target:
+    """The card to repair, the device by which it was named, and its policy."""
+
     card: Card
     device: DeviceId
     #: All that the policy drains with the device.
@@ -43,7 +45,7 @@ def find(  # noqa: PLR0917 - the words of the command line
     driver: str,
     policy_name: str,
 ) -> Target:
-    """Raises InvalidValue and ApiError."""
+    """Returns the card and policy that the arguments name. Raises InvalidValue or ApiError."""
     known = NamedDevices(snapshot, node, driver, noun="published card")
     named = known.selected(known.selectors([name]))
     cards = known.cards(named)
@@ -64,7 +66,10 @@ def find(  # noqa: PLR0917 - the words of the command line
 
 
 def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[PublishedDevice]) -> Policy:
-    """Of several that select the card, the one that holds it is meant."""
+    """Returns the policy that selects the card. Raises InvalidValue unless there is exactly one.
+
+    Among several, one that keeps the card out of service is preferred, and then a valid one.
+    """
     every = [Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")]
     found = [item for item in every if name in ("", item.name) and _selects(item, devices)]
     pool = dict.fromkeys(card.devices, card)
@@ -81,7 +86,7 @@ def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[Publishe
 
 
 def _selects(policy: Policy, devices: Sequence[PublishedDevice]) -> bool:
-    """One with a mistake may select anything."""
+    """Returns whether the policy selects one of the devices. An invalid policy may select any."""
     if policy.spec is None:
         return True
     for selector in policy.spec.selectors:
@@ -122,7 +127,7 @@ def stopped_pods(client: ApiClient, target: Target, *, only_driver: bool) -> lis
 
 
 def history(client: ApiClient, card: str | None, node: str, policy: str) -> list[DeviceRepair]:
-    """Returns the oldest first."""
+    """Returns the repairs that match the filters, oldest first."""
     found = [
         record
         for record in _records(client, "")

@@ -1,4 +1,4 @@
-"""Reads the manifests of a repository: each file once, without those that are no whole objects."""
+"""Reads the manifests for ``dra lint``: each file once, and without patches and templates."""
 
 from __future__ import annotations
 
@@ -31,6 +31,8 @@ _ABOUT_DRA: Final = re.compile(
 
 @dataclass(slots=True)
 class Repository:
+    """The documents that were read, with the source of each at the same index."""
+
     documents: list[Document] = field(default_factory=list)
     sources: list[Source] = field(default_factory=list)
     #: The files that were left out, by the reason.
@@ -63,6 +65,7 @@ class Repository:
 
 
 def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> Repository:
+    """Reads the named files and folders, and passes errors to ``report``."""
     found, seen = Repository(), set[str]()
     patches_of, is_chart = cache(_patches), cache(lambda path: os.path.lexists(path / "Chart.yaml"))
     patches: set[str] = set()
@@ -120,6 +123,7 @@ def _absolute(path: Path) -> Path:
 def _report_in_tree(
     found: Repository, report: ErrorHandler, path: Path, error: InvalidValue
 ) -> None:
+    """Reports an error in a folder's file, or skips the file if it is a template or unrelated."""
     is_named = os.path.realpath(path) in found.named
     is_template = isinstance(error, yaml_values.UnrenderedTemplate)
     if not is_named and (is_template or str(path) in found.left_out.get(_TEMPLATE, ())):

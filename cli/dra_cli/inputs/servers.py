@@ -19,6 +19,7 @@ _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 
 
 def server_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Adds the two flags for a command that applies an API server's rules."""
     version = click.option(
         "--kubernetes-version",
         default=f"1.{DEFAULT_MINOR}",
@@ -36,6 +37,7 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def sandbox_options(command: Callable[..., _T]) -> Callable[..., _T]:
+    """Adds the two flags for a command that starts a sandbox."""
     version = click.option(
         "--kubernetes-version",
         type=click.Choice(["1.36", "1.37"]),
@@ -65,6 +67,7 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
 
 
 def scheduler_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Adds the two flags for a command that simulates kube-scheduler."""
     version = click.option(
         "--kubernetes-version",
         metavar="VERSION",

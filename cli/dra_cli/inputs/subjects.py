@@ -41,7 +41,10 @@ _REQUIREMENT: Final = re.compile(
 
 
 def kind_of(word: str) -> str | None:
-    """Accepts what ``kubectl get -o name`` prints, too, such as ``deployment.apps``."""
+    """Returns the supported kind that a word such as ``deploy`` means, or None.
+
+    Accepts what ``kubectl get -o name`` prints, too, such as ``deployment.apps``.
+    """
     name, _, group = word.lower().partition(".")
     known = re.fullmatch(rf"(v\d\w*\.?)?({'|'.join(map(re.escape, _GROUPS))})?", group)
     return _KINDS.get(name) if known else None
@@ -74,7 +77,10 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
 
 
 def _kind_missing(words: Sequence[str]) -> str:
-    """Only a single name stands for a pod: the first of several could be a mistyped kind."""
+    """Returns the error message for several names without a kind.
+
+    Only a single name stands for a pod: the first of several could be a mistyped kind.
+    """
     if any("/" in word for word in words):
         named = [word if "/" in word else f"pod/{word}" for word in words]
         return (

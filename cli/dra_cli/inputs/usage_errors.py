@@ -1,4 +1,4 @@
-"""Adds the working form to the error for a command line that people often type by analogy."""
+"""Adds the correct command to the errors for common mistakes, such as ``dra get``."""
 
 from __future__ import annotations
 

@@ -43,7 +43,10 @@ def kind_of(obj: Mapping[str, Any]) -> str | None:
 
 
 def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) -> Iterator[Error]:
-    """``schema`` is the ``openAPIV3Schema`` in the CustomResourceDefinition of the kind."""
+    """Yields the errors for which the API server or the operator would reject the object.
+
+    ``schema`` is the ``openAPIV3Schema`` in the CustomResourceDefinition of the kind.
+    """
     for field, right in (("apiVersion", _API), ("kind", kind)):
         if obj.get(field) != right:
             yield field, Code.UNDECODABLE, f"{shorten(obj.get(field))} does not exist; use {right}"
@@ -67,7 +70,7 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
 
 
 def warnings(obj: Mapping[str, Any], kind: str) -> Iterator[Error]:
-    """For an object without errors."""
+    """Yields warnings about the taints that a valid DeviceRepairPolicy reacts to."""
     if kind == _REPAIR:
         from dra_core.repair import repair_policy, repair_sources  # noqa: PLC0415 - see above
 
@@ -78,7 +81,7 @@ def warnings(obj: Mapping[str, Any], kind: str) -> Iterator[Error]:
 
 
 def missing_templates(obj: Mapping[str, Any], known: Collection[str]) -> Iterator[Error]:
-    """For an object without errors. ``known`` has the names of the given PodTemplates."""
+    """Warns if a valid object names a PodTemplate that is not among ``templates``."""
     for step in ("repair", "test"):
         name = obj["spec"].get(step, {}).get("template")
         if name and name not in known:

@@ -46,6 +46,8 @@ class _Device:
 
 @dataclass(slots=True)
 class _Selector:
+    """A compiled selector, its position in its list, and its results so far."""
+
     index: int
     program: Program
     evaluated: list[_Device] = field(default_factory=list)
@@ -98,7 +100,10 @@ def _texts(selectors: _Selectors) -> tuple[str | None, ...]:
 def _selections(
     item: AnyObject, tree: Tree
 ) -> Iterator[tuple[str, str, _Selectors | str, _Selectors]]:
-    """Yields subject, path, the selectors of the class or else its name, and the own ones."""
+    """Yields each list of selectors in an object, with its subject, path and class.
+
+    The class is represented by its selectors or, if it is not given, by its name.
+    """
     if isinstance(item, DeviceClass):
         yield f"DeviceClass {item.metadata.name}", "spec", (), item.spec.selectors
     elif isinstance(item, Claim | ClaimTemplate):
@@ -116,6 +121,10 @@ def _judge(
     devices: Sequence[_Device],
     deadline: Callable[[], Deadline],
 ) -> Iterator[tuple[Code, int, str]]:
+    """Yields the code, selector index and message of each warning about ``to_check``.
+
+    ``of_class`` has the selectors of the DeviceClass or, if that is not given, its name.
+    """
     selectors = _compiled(own)
     if isinstance(before, str):
         domains = {named.domain for item in selectors for named in item.program.referenced_fields}
@@ -149,6 +158,7 @@ def _evaluate(
     devices: Sequence[_Device],
     deadline: Callable[[], Deadline],
 ) -> Iterator[tuple[Code, _Selector, str]]:
+    """Runs the selectors on the devices, and yields those that fail, time out or match none."""
     count = 0
     try:
         for device in devices:
@@ -199,6 +209,7 @@ def _failure(selector: _Selector) -> str:
 
 
 def _hints(selector: _Selector) -> str:
+    """Says which referenced fields some devices lack, and suggests similar names."""
     devices, parts = selector.evaluated, []
     for named in selector.program.referenced_fields:
         having = sum(_has(device, named) for device in devices)

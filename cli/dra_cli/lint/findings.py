@@ -141,6 +141,7 @@ def _in_namespace(obj: Mapping[str, Any], namespace: str) -> Mapping[str, Any]:
 
 
 def _pod_errors(obj: Mapping[str, Any], server: Server) -> Iterator[custom_resources.Error]:
+    """Yields the errors in the claim fields of an object's pod specs, and in its kind."""
     if wrong_name := pod_lint.misnamed(obj):
         yield wrong_name[0], Code.UNDECODABLE, wrong_name[1]
     for path, part in pod_lint.parts(obj):
@@ -152,10 +153,12 @@ def _pod_errors(obj: Mapping[str, Any], server: Server) -> Iterator[custom_resou
 
 
 def _moved(at: str, spec: str) -> str:
+    """Replaces the ``spec`` at the start of a field path by the real path of the pod spec."""
     return spec + at.removeprefix("spec") if at.startswith("spec") else at
 
 
 def _policies(data: Sequence[Mapping[str, Any]]) -> tuple[list[Finding], dict[str, Shape]]:
+    """Returns the errors in drivers' admission policies, and the shapes that they describe."""
     findings, shapes = [], {}
     for index, obj in enumerate(data):
         try:
@@ -175,6 +178,7 @@ def _warnings(
     clock: Callable[[], float],
     minor: int,
 ) -> Iterator[Finding]:
+    """Yields the warnings about decoded DRA objects, their selectors, and the claims of pods."""
     values, indices = list(by_index.values()), {id(v): index for index, v in by_index.items()}
     tree = Tree(values, [sources[index] for index in by_index], minor)
     found = list(rules.warnings(values, tree))
@@ -220,7 +224,10 @@ def _namespaces(data: Sequence[Mapping[str, Any]], sources: Sequence[Source]) ->
 
 
 def _allows_admin(obj: Mapping[str, Any], source: Source, namespaces: Nearest[bool]) -> bool | None:
-    """Returns None if the Namespace is not given. In a tree that is usual, and no news."""
+    """Returns whether the object's Namespace allows admin access, or None if it is not given.
+
+    For a file that was found in a folder, a missing Namespace is usual and counts as allowing it.
+    """
     name = _mapping(obj.get("metadata")).get("namespace") or ("" if source.in_tree else "default")
     _, found = namespaces.find(str(name), source)
     if found:
@@ -245,6 +252,7 @@ def _not_served(kind: str, version: str, target: Target) -> str:
 def _checked(
     index: int, obj: Mapping[str, Any], cluster: Target, *, admin: bool | None
 ) -> tuple[list[Finding], wire.AnyObject | None]:
+    """Validates an object of resource.k8s.io. Returns the findings, and its model if it decodes."""
     name, kind, target = _name(obj), str(obj.get("kind")), cluster.server
 
     def finding(level: str, field: str, kind: str, message: str) -> Finding:
@@ -305,6 +313,7 @@ def _dropped(kind: str, sent: JSON, kept: JSON, server: Server) -> Iterator[tupl
 
 
 def _value(data: JSON, kept: JSON) -> tuple[wire.AnyObject | None, str]:
+    """Decodes the object as sent or else as stored. Returns it, or None and the error."""
     try:
         return wire.read(data), ""
     except InvalidObject as error:

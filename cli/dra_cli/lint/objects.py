@@ -62,6 +62,7 @@ def warnings(objects: Sequence[AnyObject], tree: Tree | None = None) -> Iterator
 def _checks(
     objects: Sequence[AnyObject], tree: Tree
 ) -> Iterator[tuple[AnyObject, str, Iterator[Remark]]]:
+    """Yields each object to warn about, its name in messages, and the remarks about it."""
     slices = [o for o in objects if isinstance(o, ResourceSlice)]
     for state in (state for pool in tree.pools(slices) for state in pool_states(pool)):
         problems = (Remark(Code.INVALID_POOL, "spec.pool", problem) for problem in state.problems)
@@ -89,6 +90,7 @@ def subject(kind: str, namespace: str, name: str) -> str:
 
 
 def devices_of(item: Claim | ClaimTemplate) -> tuple[str, str, DeviceClaim]:
+    """Returns a claim's or template's name in messages, and the path and value of ``devices``."""
     namespace, name = item.metadata.namespace, item.metadata.name
     if isinstance(item, Claim):
         return subject("ResourceClaim", namespace, name), "spec.devices", item.spec.devices
@@ -212,6 +214,7 @@ def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterato
 
 
 def _reads_derived(where: str, request: ExactRequest, names: Collection[str]) -> Iterator[Remark]:
+    """Warns about selectors that read one of the derived attributes in ``names``."""
     for index, selector in enumerate(request.selectors):
         try:
             fields = compile_selector(selector.expression or "").referenced_fields
@@ -227,6 +230,7 @@ def _reads_derived(where: str, request: ExactRequest, names: Collection[str]) ->
 
 
 def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactRequest]]:
+    """Yields each exact request and subrequest, with its field path."""
     for index, request in enumerate(spec.requests):
         place = f"{where}.requests[{index}]"
         if request.exactly is not None:

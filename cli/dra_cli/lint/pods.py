@@ -31,13 +31,17 @@ def parts(obj: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 
 def has_pod_spec(obj: Mapping[str, Any]) -> bool:
-    """Slices are most of a dump, and opaque parameters may only look like a pod."""
+    """Returns whether the object contains a pod spec.
+
+    DRA objects are not searched: slices are most of a dump, and opaque parameters may only look
+    like a pod.
+    """
     is_of_dra = str(obj.get("apiVersion")).startswith("resource.k8s.io/")
     return not is_of_dra and any(_all_specs(obj, lambda _: True))
 
 
 def pod_specs(obj: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
-    """Returns them by their paths."""
+    """Returns the pod specs in an object, by their field paths."""
     return dict(_all_specs(obj, lambda _: True))
 
 
@@ -96,7 +100,10 @@ def uses_claims(obj: Mapping[str, Any]) -> bool:
 
 
 def is_workload_without_claims(obj: Mapping[str, Any]) -> bool:
-    """A misspelt or misplaced field for claims counts as a claim."""
+    """Returns whether the object is a pod or built-in workload that has no claims.
+
+    A misspelt or misplaced field for claims counts as a claim.
+    """
     is_workload = pods.shape_of(str(obj.get("apiVersion")), str(obj.get("kind"))) or misnamed(obj)
     return bool(is_workload) and not _has_claim_field(obj)
 
@@ -126,7 +133,10 @@ def _specs(path: str, value: object, wanted: _Test) -> Iterator[tuple[str, Mappi
 
 
 def _mentions_claims(spec: Mapping[str, Any]) -> bool:
-    """Other specs are left alone: a kind can have containers that are not those of Kubernetes."""
+    """Returns whether a pod spec or its containers have a field that looks like one for claims.
+
+    Other specs are left alone: a kind can have containers that are not those of Kubernetes.
+    """
     lists = (spec.get(field) for field in ("containers", "initContainers"))
     containers = [c for found in lists if isinstance(found, list) for c in found]
     places = [item for item in (spec, *containers) if isinstance(item, Mapping)]

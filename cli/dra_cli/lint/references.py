@@ -73,6 +73,7 @@ class References:
     def _unused(
         self, spec: Mapping[str, Any], claims: Mapping[str, Sequence[_Named]], source: Source
     ) -> Iterator[Remark]:
+        """Warns about claims and requests whose devices no container gets."""
         containers = containers_of({"spec": spec})
         used = {use.get("name") for c in containers for use in c["resources"].get("claims", ())}
         entries = spec.get("resourceClaims", ()) if containers else ()
@@ -120,7 +121,10 @@ class References:
     def _find(
         self, field: str, name: str, namespace: str, source: Source
     ) -> tuple[int, Sequence[_Named]]:
-        """An object without a namespace gets that of ``kubectl --namespace``, or of kustomize."""
+        """Returns the nearest claims or templates of this name, as :meth:`Nearest.find` does.
+
+        An object without a namespace gets that of ``kubectl --namespace``, or of kustomize.
+        """
         spaces = (namespace, "") if namespace else ("", None)
         found = (self._named.find((field, name, space), source) for space in spaces)
         return max(found, key=lambda pair: pair[0])
@@ -141,6 +145,10 @@ class References:
         return found, "" if found else self._missing(field, name, namespace, source, beside)
 
     def _missing(self, field: str, name: str, namespace: str, source: Source, beside: int) -> str:
+        """Returns the message for a name that was not found, or "" if it may exist elsewhere.
+
+        ``same_folder`` is the number of path parts that the pod's file shares with those beside it.
+        """
         near, found = self._named.find((field, name, None), source)
         if near >= beside:
             space = found[0].metadata.namespace
@@ -164,6 +172,7 @@ class References:
         claims: Mapping[str, Sequence[_Named]],
         source: Source,
     ) -> Iterator[Remark]:
+        """Warns if a container requests a node resource that its claim already needs."""
         requested = {*resources.get("requests", ()), *resources.get("limits", ())}
         for name in (used.get("name", "") for used in resources.get("claims", ())):
             needs = [self._needs(claim, source) for claim in claims.get(name, ())]
@@ -191,7 +200,7 @@ class References:
 
 
 def never_allocated(spec: Mapping[str, Any]) -> Iterator[Remark]:
-    """For the decoded spec of a pod that is created with a ``nodeName``."""
+    """Warns about each claim template in the decoded spec of a pod that sets ``nodeName``."""
     for entry in spec.get("resourceClaims", ()):
         if entry.get(_TEMPLATE):
             text = (

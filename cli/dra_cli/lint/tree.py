@@ -31,12 +31,12 @@ class Source:
 
     @property
     def group(self) -> tuple[str, ...] | None:
-        """Its folder; None for all named files, which are meant for one cluster."""
+        """Returns the file's folder, or None for named files, which are all for one cluster."""
         return self.path[:-1] if self.in_tree else None
 
 
 class Nearest(Generic[T]):
-    """Finds what has a key in the same file, or else below the closest folder that has any."""
+    """An index that prefers items in the same file, and then those below the closest folder."""
 
     def __init__(self) -> None:
         self._below: dict[tuple[Hashable, tuple[str, ...]], list[T]] = defaultdict(list)
@@ -46,7 +46,10 @@ class Nearest(Generic[T]):
             self._below[key, source.path[:length]].append(item)
 
     def find(self, key: Hashable, source: Source) -> tuple[int, Sequence[T]]:
-        """Also returns how many parts the paths have in common, or -1."""
+        """Returns how many path parts the nearest items share with ``source``, and those items.
+
+        The number is -1 if no item has the key.
+        """
         for length in range(len(source.path), -1, -1):
             if found := self._below.get((key, source.path[:length])):
                 return length, found
@@ -93,6 +96,8 @@ class Published:
 
 
 class Tree:
+    """Looks up the classes, slices and rules that apply to an object, by where its file is."""
+
     def __init__(
         self,
         objects: Sequence[AnyObject],
@@ -127,7 +132,10 @@ class Tree:
         return self._sources.get(id(item)) or Source()
 
     def device_class(self, name: str, source: Source) -> DeviceClass | None:
-        """Returns None if it is not given, or if equally near ones select different devices."""
+        """Returns the DeviceClass of this name that is nearest to the file.
+
+        Returns None if it is not given, or if equally near ones select different devices.
+        """
         _, found = self._classes.find(name, source)
         if id(found) not in self._agreed:
             same = all(item.spec.selectors == found[0].spec.selectors for item in found)

@@ -22,6 +22,7 @@ def meant(name: str, known: Collection[str]) -> str | None:
 
 
 def _is_typo(name: str, other: str) -> bool:
+    """Returns whether two names differ only in separators, or slightly in a single word."""
     words, others = re.split(r"[-._]", name), re.split(r"[-._]", other)
     if "".join(words) == "".join(others):
         return True

@@ -19,7 +19,10 @@ _Objects = Sequence[Mapping[str, Any]]
 def find_around(
     data: _Objects, find: Callable[[_Objects], list[Finding]]
 ) -> tuple[list[Finding], list[tuple[int, str]]]:
-    """Returns the findings that no variable causes, and index and name of the variables that do."""
+    """Runs ``find``, and drops the findings that a variable causes.
+
+    Returns the other findings, and the object's index and the name of each such variable.
+    """
     found = find(data)
     excused = [(item.index, _variable(item, data[item.index])) for item in found]
     filled = list(data)

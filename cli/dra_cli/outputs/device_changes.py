@@ -15,6 +15,8 @@ _REMOVED = "removed"
 
 
 class DeviceChanges:
+    """Remembers the last printed row of each device, to print only what changes."""
+
     def __init__(self, attributes: Sequence[str], output: str, *, headers: bool) -> None:
         self._attributes = attributes
         self._output = output

@@ -137,7 +137,7 @@ def totals_to_json(found: Sequence[Total], by: str) -> list[JSON]:
 
 
 def total_lines(found: Sequence[Total], by: str, output: str, *, headers: bool) -> Iterator[Line]:
-    """In a table without ``wide``, rare columns appear only if they have a number."""
+    """Returns the table or CSV for ``--by``. The default table omits rare columns of zeros."""
     rows = totals_to_json(found, by)
     columns = [
         name

@@ -28,7 +28,7 @@ def page(found: Sequence[ListedDevice], notices: Sequence[str], now: datetime) -
 
 
 def _cards_with_parts(found: Sequence[ListedDevice]) -> list[list[int]]:
-    """Returns the positions in ``found`` for each card with several devices, the largest first."""
+    """Returns the positions in ``devices`` for each card with several, the largest part first."""
     # An invalid pool can have two devices of one name.
     positions = {id(item): position for position, item in enumerate(found)}
     cards = []

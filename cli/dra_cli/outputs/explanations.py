@@ -19,7 +19,10 @@ def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
 
 
 def details(found: Sequence[Finding], depth: int, said: str = "") -> Iterator[str]:
-    """Leaves out the sentence that was ``said`` above, and requests that are not in the way."""
+    """Yields the indented lines of the findings.
+
+    Leaves out the sentence that was ``said`` above, and requests that are not in the way.
+    """
     is_blocked = bool(cause_of(found))
     for item in found:
         if item.text == said:
@@ -60,6 +63,7 @@ def _claim_sources(pod: Mapping[str, Any]) -> Iterator[tuple[object, str]]:
 
 
 def _commands(finding: Finding) -> Iterator[str]:
+    """Yields the command of the first suggested fix for each stalled rollout."""
     if finding.code is Code.ROLLOUT_HANGS:
         yield from (fix.facts["command"] for fix in finding.details[:1] if "command" in fix.facts)
     for detail in finding.details:
@@ -67,6 +71,7 @@ def _commands(finding: Finding) -> Iterator[str]:
 
 
 def _claim_instead(facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yields instructions for replacing an extended resource by a claim."""
     name = facts["template"]["metadata"]["name"]
     template = textwrap.indent(yaml.safe_dump(facts["template"], sort_keys=False), "    ")
     yield from ("", "apply this template:", "", *template.split("\n"))

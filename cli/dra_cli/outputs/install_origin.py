@@ -16,7 +16,7 @@ from urllib.request import url2pathname
 
 
 def origin() -> str:
-    """Returns "" if it is not known, as for a package from an index."""
+    """Returns the URL that dragoman was installed from, or "" if unknown, as for an index."""
     try:
         text = importlib.metadata.distribution("dragoman").read_text("direct_url.json")
         record = json.loads(text or "{}")
@@ -31,7 +31,10 @@ def origin() -> str:
 
 
 def _of_clone(folder: Path) -> str:
-    """A colleague can reach the remote of a clone, but not its folder."""
+    """Returns the URL of a git clone's remote and current commit, or "".
+
+    A colleague can reach the remote of a clone, but not its folder.
+    """
     if not (folder / ".git").exists():
         return ""
     try:
@@ -53,6 +56,7 @@ def _git(folder: Path, *arguments: str) -> str:
 
 
 def _public(url: str) -> str:
+    """Strips credentials from a URL. Raises ValueError if its path may contain one."""
     parts = urlsplit(url)
     if parts.netloc and "@" in parts.path:  # as in HELPER::https://TOKEN@HOST
         raise ValueError("the path may have a credential")

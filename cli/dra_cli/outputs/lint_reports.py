@@ -21,7 +21,7 @@ from dra_service.manifests.yaml_values import DuplicateKey
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A finding with its place."""
+    """A finding with its file and line."""
 
     level: str
     file: str
@@ -35,6 +35,7 @@ class Finding:
 
 
 def placed(found: findings.Finding, documents: Sequence[Document]) -> Finding:
+    """Adds the file and line to a finding."""
     document = documents[found.index]
     file, line = document.place.file, document.place.line(found.field)
     source = document.source if found.level == "error" or found.type == Code.DROPPED_FIELD else ""

@@ -33,7 +33,7 @@ def _write_file(path: Path, content: bytes) -> None:
 
 
 def _remove(folder: Path, names: set[str]) -> None:
-    """Leaves the folder empty, so that the command can be repeated."""
+    """Deletes what was written, so that the command can be repeated in the empty folder."""
     for name in names:
         with contextlib.suppress(OSError):
             if (folder / name).is_dir():

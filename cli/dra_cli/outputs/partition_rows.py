@@ -34,7 +34,10 @@ def arranged(found: Sequence[ListedDevice], *, fold: bool) -> Iterator[ListedDev
 
 
 def _folded(whole: ListedDevice, others: Sequence[ListedDevice]) -> list[ListedDevice]:
-    """A partition keeps its row if it is in use, or has other taints than its card."""
+    """Replaces the rows of a card's idle partitions by one note, if there are many.
+
+    A partition keeps its row if it is in use, or has other taints than its card.
+    """
 
     def is_plain(part: ListedDevice) -> bool:
         same = [*map(str, part.taints)] == [*map(str, whole.taints)]

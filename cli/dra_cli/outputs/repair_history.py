@@ -33,7 +33,7 @@ def summary(record: DeviceRepair) -> JSON:
 
 
 def by_card(records: Sequence[DeviceRepair]) -> list[JSON]:
-    """``records`` has the oldest first. Returns the worst card first."""
+    """Sums up each card's repairs, most faults first. ``records`` must have the oldest first."""
     cards: dict[tuple[str, ...], list[DeviceRepair]] = {}
     for record in records:
         if record.phase != Outcome.REFUSED:

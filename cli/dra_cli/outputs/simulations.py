@@ -20,7 +20,7 @@ _LISTED: Final = 20
 
 
 def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
-    """The verdict and its cause come first, then what could change them, then the details."""
+    """Yields each workload's verdict and cause, then what could change them, then the details."""
     for outcome in outcomes:
         cause = _cause(outcome)
         yield " ".join(f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}".split())
@@ -50,6 +50,7 @@ def _skipped(outcome: Outcome) -> str:
 
 
 def _verdict(outcome: Outcome, cause: str) -> str:
+    """Returns the text that follows the workload's name on its first line."""
     why = f": {cause}" if cause else ""
     if outcome.is_skipped:
         return f" {_skipped(outcome)}{why}"

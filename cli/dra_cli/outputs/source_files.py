@@ -27,7 +27,7 @@ _LINK: Final = re.compile(rb"\[(?P<text>[^\[\]]+)\]\((?P<path>[\w./-]+)(#[\w-]+)
 
 
 def is_available() -> bool:
-    """False in dragoman's container image, which has the programs alone."""
+    """Returns whether this installation has the files. The container image has only programs."""
     return _SHIPPED.is_dir() or (_CHECKOUT / "manifests" / "chart").is_dir()
 
 
@@ -64,6 +64,7 @@ def _without_dead_links(page: bytes, folder: str, present: Collection[str]) -> b
 
 
 def _locations() -> dict[str, Path]:
+    """Returns where each file is on this machine, by its path in the repository."""
     is_wheel = _SHIPPED.is_dir()
     root = _SHIPPED if is_wheel else _CHECKOUT
     project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))

@@ -24,7 +24,10 @@ _DEPTH_MAX: Final = 40
 
 
 def convert(text: str, dev: Path | None = None) -> Result:
-    """Raises InvalidValue if the text is not YAML, or has no configuration."""
+    """Converts every device plugin configuration in the text to device sets.
+
+    Raises InvalidValue if the text is not YAML, or has no configuration.
+    """
     result = Result()
     mappings = list(_mappings(yaml_text.load_all(text), result, set(), 0))
     generic_plugin.convert(mappings, result)
@@ -53,7 +56,7 @@ def _of_plugins(mappings: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _is_of_plugin(mapping: dict[str, Any]) -> bool:
-    """Goes by the image, or by the kubelet's folder for device plugins."""
+    """Returns whether a mapping has a device plugin's image, or the kubelet's folder for them."""
     texts = (mapping.get("image"), mapping.get("path"))
     return any(isinstance(text, str) and "device-plugin" in text for text in texts)
 

@@ -1,6 +1,7 @@
-"""akri: Configurations with udev rules, or the values of its chart.
+"""Converts the udev rules in akri's Configurations, or in its chart's values, to device sets.
 
-A rule is carried over whole or not at all, because without a condition it would match more.
+A rule is carried over whole or not at all, because without a condition it would match more. Here,
+*nodes* are device files, and a set's field ``give`` says which of a USB device's nodes a pod gets.
 """
 
 from __future__ import annotations
@@ -69,6 +70,7 @@ def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
 def _configurations(
     mappings: Sequence[dict[str, Any]],
 ) -> Iterator[tuple[str, dict[str, Any], dict[str, Any]]]:
+    """Yields the name, spec and discovery details of each configuration, with lower-case keys."""
     for mapping in mappings:
         if mapping.get("kind") == "Configuration" and "akri" in str(mapping.get("apiVersion")):
             spec = lowered(mapping.get("spec"))
@@ -82,6 +84,7 @@ def _configurations(
 
 
 def _add(name: str, spec: dict[str, Any], details: dict[str, Any], result: Result) -> None:
+    """Adds the set for one configuration, and notes what behaves differently."""
     resource = f"akri.sh/{name}"
     values: dict[str, Any] = {}
     for rule in details["udevrules"]:
@@ -118,7 +121,10 @@ def _add(name: str, spec: dict[str, Any], details: dict[str, Any], result: Resul
 
 
 def _conditions(rule: str) -> dict[str, str]:
-    """Returns the values by attribute, or else by key. Assignments do not select."""
+    """Returns the values that a udev rule matches, by attribute or else by key.
+
+    Assignments are ignored, because they select nothing.
+    """
     if _CONDITION.sub("", rule).strip():
         raise ValueError('it is not a list of KEY=="value"')
     found = {}
@@ -131,6 +137,7 @@ def _conditions(rule: str) -> dict[str, str]:
 
 
 def _rule(rule: str) -> dict[str, list[Any]]:
+    """Returns the fields of a set that selects what a udev rule does. Raises ValueError."""
     given = _conditions(rule)
     subsystem, kernel = given.pop("SUBSYSTEM", ""), given.pop("KERNEL", "")
     bus = given.pop("SUBSYSTEMS", "") or given.pop("ID_BUS", "")
@@ -161,6 +168,10 @@ def _node(name: str) -> str:
 
 
 def _patterns(given: dict[str, str], keys: dict[str, str]) -> list[dict[str, str]]:
+    """Returns a USB or PCI pattern for each combination of the conditions' alternatives.
+
+    ``keys`` maps udev's names to those of a set.
+    """
     if others := [key for key in given if key not in keys]:
         raise ValueError(
             f"sets cannot select by {', '.join(others)}; remove it if the rest is enough"
@@ -177,6 +188,7 @@ def _patterns(given: dict[str, str], keys: dict[str, str]) -> list[dict[str, str
 
 
 def _give(subsystem: str, kernel: str) -> dict[str, list[Any]]:
+    """Returns the set's field ``give`` for a rule's SUBSYSTEM and KERNEL."""
     if kernel:
         stems = [re.sub(r"(\[0-9\]|[*?])+$", "", name) for name in kernel.split("|")]
         if not all(stem in _GIVE_OF_NAME for stem in stems):

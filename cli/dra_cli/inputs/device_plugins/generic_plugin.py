@@ -1,4 +1,4 @@
-"""generic-device-plugin: its configuration file, or the arguments of its container."""
+"""Converts generic-device-plugin's configuration file or container arguments to device sets."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _OLD_DOMAIN: Final = "squat.ai"
 def _configured(
     mappings: Sequence[dict[str, Any]],
 ) -> tuple[list[tuple[object, object]], list[object]]:
-    """Returns the devices, each with the domain beside it; and the domains of containers."""
+    """Returns a pair (domain, device) for each device, and the domains that containers set."""
     found: list[tuple[object, object]] = []
     domains: list[object] = []
     for mapping in mappings:
@@ -40,6 +40,7 @@ def _configured(
 
 
 def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
+    """Adds the plugin's devices to ``result``. Those with one domain and name are merged."""
     found, domains = _configured(mappings)
     common = next(iter([*domains, *(own for own, _ in found if own)]), None)
     if found and any(own is None for own, _ in found) and not domains:
@@ -73,6 +74,7 @@ def _has_groups(mapping: dict[str, Any]) -> bool:
 
 
 def _flags(mapping: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields a container's long flags and their values, also from a script after ``-c``."""
     words = [str(w) for key in ("command", "args", "extraArgs") for w in _list(mapping.get(key))]
     if "-c" in words[:-1]:
         try:
@@ -86,14 +88,17 @@ def _flags(mapping: dict[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _variable(mapping: dict[str, Any]) -> object:
-    """The plugin also reads its flags from the environment."""
+    """Returns the variable DOMAIN, since the plugin also reads its flags from the environment."""
     env = mapping.get("env")
     named = {lowered(item).get("name"): lowered(item).get("value") for item in _list(env)}
     return (env if isinstance(env, dict) else named).get("DOMAIN")
 
 
 def _known(value: object, keys: Sequence[str], name: str, result: Result) -> dict[str, Any]:
-    """The plugin reads keys in any case, and ignores unknown ones."""
+    """Returns the non-empty fields that ``keys`` names, and notes any unknown ones.
+
+    The plugin reads keys in any case, and ignores unknown ones.
+    """
     given = lowered(value)
     for key in given.keys() - {key.lower() for key in keys}:
         result.note(name, f"the key {key!r} is dropped; the plugin ignores it, too")
@@ -101,6 +106,7 @@ def _known(value: object, keys: Sequence[str], name: str, result: Result) -> dic
 
 
 def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any]]:
+    """Yields the groups of a device that the driver accepts, and reports the others."""
     groups = _list(_known(device, generic_device_plugin.DEVICE_KEYS, name, result).get("groups"))
     if not (name and groups):
         result.leave_out(name or f"{device!r:.60}", "a device needs 'name' and 'groups'")
@@ -117,6 +123,7 @@ def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any
 
 
 def _paths(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
+    """Yields the entries of ``paths`` that are device files, without their default values."""
     for item in items:
         path = _known(item, generic_device_plugin.PATH_KEYS, name, result)
         path = {
@@ -136,6 +143,7 @@ def _paths(name: str, items: Sequence[object], result: Result) -> Iterator[dict[
 
 
 def _usb(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
+    """Yields the entries of ``usb`` that have a vendor and a product, with four-digit IDs."""
     if len(items) > 1:
         result.note(
             name, "each USB device is a device of its own; the plugin gives a pod all at once"
@@ -151,7 +159,10 @@ def _usb(name: str, items: Sequence[object], result: Result) -> Iterator[dict[st
 
 
 def _add(name: str, groups: list[dict[str, Any]], other_domain: str, result: Result) -> None:
-    """``other_domain`` is set for a second plugin of the file, which has a domain of its own."""
+    """Adds a device as a set if possible, and otherwise in the plugin's own format.
+
+    ``other_domain`` is set for a second plugin of the file, which has a domain of its own.
+    """
     if not groups:
         return
     values = _as_set(groups)

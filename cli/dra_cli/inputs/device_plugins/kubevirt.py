@@ -1,4 +1,4 @@
-"""KubeVirt: ``permittedHostDevices`` of a KubeVirt or HyperConverged object."""
+"""Converts ``permittedHostDevices`` of a KubeVirt or HyperConverged object to device sets."""
 
 from __future__ import annotations
 
@@ -40,6 +40,7 @@ def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
 
 
 def _entries(mappings: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields each permitted device's kind (pci, usb or mediated) and entry."""
     keys = {"pciHostDevices": "pci", "usb": "usb", "usbHostDevices": "usb"}
     for mapping in mappings:
         for key, kind in (keys | {"mediatedDevices": "mediated"}).items():
@@ -50,12 +51,13 @@ def _entries(mappings: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str
 
 
 def _pci(selector: str) -> list[dict[str, str]]:
-    """KubeVirt offers only functions that are bound to vfio-pci."""
+    """Converts VENDOR:DEVICE to a pattern. KubeVirt offers only functions bound to vfio-pci."""
     vendor, _, device = map(hexadecimal, selector.partition(":"))
     return [{"vendor": vendor, "device": device, "driver": "vfio-pci"}] if vendor and device else []
 
 
 def _usb(selectors: object) -> list[dict[str, str]]:
+    """Converts USB selectors to patterns. Returns none if any of them lacks an ID."""
     items = map(lowered, selectors if isinstance(selectors, list) else ())
     found = [
         {key: hexadecimal(item.get(key, "")) for key in ("vendor", "product")} for item in items

@@ -23,6 +23,7 @@ def report(mappings: Sequence[dict[str, Any]], result: Result) -> None:
 
 
 def _limits(mapping: dict[str, Any]) -> Iterator[str]:
+    """Describes each node selector, node name and required affinity in the mapping."""
     selector = parsed(mapping.get("nodeSelector"))
     if isinstance(selector, dict):
         labels = [f"{key}={value}" for key, value in selector.items() if key not in _SYSTEM]

@@ -15,7 +15,7 @@ from dra_driver.profiles.host import sets, yaml_text
 
 class _Dumper(yaml.SafeDumper):
     def text(self, value: str) -> yaml.ScalarNode:
-        """Helm would read 0403 and 1e91 as numbers, and y as true."""
+        """Quotes all but plain words: Helm would read 0403 and 1e91 as numbers, and y as true."""
         plain = re.fullmatch(r"(?![0-9a-fA-F]{4}$)[/A-Za-z][\w./-]+", value)
         return self.represent_scalar("tag:yaml.org,2002:str", value, None if plain else '"')
 
@@ -28,7 +28,10 @@ _Dumper.add_representer(str, _Dumper.text)
 
 @dataclass(slots=True)
 class Result:
-    """``devices`` are entries of generic-device-plugin that only its own format can express."""
+    """The converted sets, with notes on what differs or was left out.
+
+    ``devices`` are entries of generic-device-plugin that only its own format can express.
+    """
 
     sets: dict[str, dict[str, Any]] = field(default_factory=dict)
     devices: list[dict[str, Any]] = field(default_factory=list)
@@ -65,6 +68,7 @@ class Result:
             self.sets[name] = values
 
     def is_valid(self, subject: str, content: dict[str, Any]) -> bool:
+        """Returns whether the driver accepts ``content``, and records its problems otherwise."""
         try:
             problems = list(sets.parse(json.dumps(content, default=str)).problems.values())
         except InvalidValue as error:
@@ -77,6 +81,7 @@ class Result:
         return list(dict.fromkeys(" ".join(line.split()) for line in (*self.left_out, *self.notes)))
 
     def text(self) -> str:
+        """Returns the sets as YAML, with the remarks as comments above them."""
         content = {"domain": self.domain, "sets": self.sets, "devices": self.devices}
         given = {key: value for key, value in content.items() if value}
         flow = None if self.sets or self.devices else False

@@ -1,6 +1,7 @@
-"""smarter-device-manager: regular expressions, with a resource for each file that one matches.
+"""Converts the configuration of smarter-device-manager to device sets.
 
-A DeviceClass has one resource name, so each file needs a set of its own.
+That plugin offers a resource for each file that one of its regular expressions matches. A
+DeviceClass has one resource name, so each file needs a set of its own.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ _CHARACTERS: Final = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV
 def convert(
     mappings: Sequence[dict[str, Any]], result: Result, text: str, dev: Path | None
 ) -> None:
-    """``text`` is the whole input: pods in it tell which resources are in use."""
+    """Adds a set for each device file that is found or assumed to match an expression.
+
+    ``text`` is the whole input: pods in it tell which resources are in use.
+    """
     used = re.findall(rf"{_PREFIX}([\w.-]+)", text)
     for entry in filter(lambda entry: "devicematch" in entry, map(lowered, mappings)):
         pattern, count = str(entry["devicematch"]), entry.get("nummaxdevices")
@@ -76,6 +80,7 @@ def _expanded(pattern: str) -> Iterator[str]:
 
 
 def _choices(atom: str, repeat: str) -> Sequence[str]:
+    """Returns likely texts for one atom of a regular expression, given its quantifier."""
     if atom.startswith("("):
         found = list(itertools.islice(_expanded(atom[1:-1].removeprefix("?:")), _NAMES_MAX))
     elif atom == ".":
