@@ -47,9 +47,9 @@ def test_status_says_how_to_start_that_sandbox(name, flags, short_path, monkeypa
     assert capsys.readouterr().out.endswith(f"start it with: dra sandbox up{flags}\n")
 
 
-def test_without_its_extra_it_names_the_package_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_dependency_it_says_how_to_install_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "grpc", None)
-    with pytest.raises(SandboxFailed, match=r"'grpc' is missing.*'dragoman\[sandbox\]'"):
+    with pytest.raises(SandboxFailed, match=r"'grpc' is missing.*pip install \.$"):
         Sandbox.start("incomplete")
 
 

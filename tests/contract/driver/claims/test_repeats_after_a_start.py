@@ -16,7 +16,7 @@ pytestmark = pytest.mark.sandbox
 
 DAEMONS = """
 from dra_driver import api
-from dra_driver.claims import recovery
+from dra_driver.claims import recovery_loop
 from dra_testing.vendor_driver import VendorDriver
 
 class Daemons(VendorDriver):
@@ -31,7 +31,7 @@ class Daemons(VendorDriver):
             raise SystemExit(text)
         return super()._edits(claim, result)
 
-recovery.INTERVAL = recovery._LONGEST_PAUSE = 0.2
+recovery_loop.INTERVAL = recovery_loop._LONGEST_PAUSE = 0.2
 raise SystemExit(api.main(profiles={"vendor": Daemons}))
 """
 
