@@ -9,11 +9,11 @@ import sys
 def main() -> int:
     # In a large cluster, garbage collection takes a third of the time and frees nothing.
     command = sys.argv[1:2]
-    watches = any(word.startswith("-") and "w" in word for word in sys.argv)  # or may
-    if command in (["doctor"], ["explain"]) or (command == ["devices"] and not watches):
+    may_watch = any(word.startswith("-") and "w" in word for word in sys.argv)
+    if command in (["doctor"], ["explain"]) or (command == ["devices"] and not may_watch):
         gc.disable()
     elif command not in (["sandbox"], ["demo"]):
-        gc.set_threshold(1_000_000)  # it may run for long
+        gc.set_threshold(1_000_000)  # the command may run for long, so collect rarely
     try:
         from dra_cli.app import main as run  # noqa: PLC0415 - its imports may fail
 

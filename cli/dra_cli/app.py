@@ -76,7 +76,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         status = _run(words)
     finally:
-        # Here, because a mistyped flag fails before the command is called.
+        # This is handled here because a mistyped flag fails before the command is called.
         if status != 0 and _starts_sandbox(words):
             from dra_cli.commands import sandbox  # noqa: PLC0415 - commands are imported on use
 
@@ -144,7 +144,8 @@ class _Commands(help_pages.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name in _COMMANDS:
-            module = importlib.import_module(f"dra_cli.commands.{_COMMANDS[cmd_name][0]}")
+            module_name, _ = _COMMANDS[cmd_name]
+            module = importlib.import_module(f"dra_cli.commands.{module_name}")
             self.add_command(getattr(module, cmd_name.replace("-", "_")))
         return super().get_command(ctx, cmd_name)
 
@@ -167,7 +168,8 @@ class _Commands(help_pages.Group):
 
     def _summary(self, name: str) -> str:
         if name in _COMMANDS:
-            return _COMMANDS[name][1]
+            _, summary = _COMMANDS[name]
+            return summary
         return self.commands[name].get_short_help_str(limit=60).rstrip(".")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
@@ -183,7 +185,10 @@ class _Commands(help_pages.Group):
                 return super().parse_args(ctx, args)
             has_value = "=" in flag or (len(flag) > 2 and not flag.startswith("--"))
             is_last = at + 1 < len(args) and args[at + 1] in _COMMANDS and args[at + 2 :] == []
-            at += 1 if has_value or is_last or flag in _SWITCHES else 2
+            if has_value or is_last or flag in _SWITCHES:
+                at += 1
+            else:
+                at += 2  # the next word is the flag's value
         moved = [args[at], *args[:at], *args[at + 1 :]] if at < len(args) else args
         return super().parse_args(ctx, moved)
 
@@ -191,7 +196,8 @@ class _Commands(help_pages.Group):
         try:
             return super().invoke(ctx)
         except click.UsageError as error:
-            if error.ctx is None and (name := ctx.invoked_subcommand):  # as for a missing value
+            name = ctx.invoked_subcommand
+            if error.ctx is None and name:  # the error for a missing value has no context
                 error.ctx = click.Context(self.commands[name], ctx, name)
             raise
 
@@ -222,7 +228,8 @@ def cli(context: click.Context) -> None:
       # Try DRA without a cluster
       dra demo
     """
-    if (name := context.invoked_subcommand) in _NOT_ON.get(sys.platform, ()):
+    name = context.invoked_subcommand
+    if name in _NOT_ON.get(sys.platform, ()):
         raise click.ClickException(f"dra {name} needs Linux; run it in a container or in WSL")
 
 

@@ -31,8 +31,10 @@ _FORMULA: Final = re.compile(r"\s*[-+=@]")
 _NUMBER: Final = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?")
 #: Strings that every YAML parser reads as strings, or that PyYAML quotes by itself.
 _BARE: Final = re.compile(r"[A-Za-z/][A-Za-z0-9_./ -]+")
-#: Seconds after which progress is shown, and seconds between two steps of the same work.
-_PATIENCE, _GAP = 1.0, 0.25
+#: Seconds after which progress is shown.
+_PATIENCE = 1.0
+#: Steps count as the same work if at most this many seconds lie between them.
+_GAP = 0.25
 
 
 class Colored(str):
@@ -67,9 +69,9 @@ def line(text: Line, *, err: bool = False) -> None:
     lines([text], err=err)
 
 
-def lines(found: Iterable[Line], *, err: bool = False) -> None:
+def lines(texts: Iterable[Line], *, err: bool = False) -> None:
     colors = is_terminal(sys.stderr if err else sys.stdout) and not os.environ.get("NO_COLOR")
-    _write("".join(f"{_rendered(item, colors=colors)}\n" for item in found), err=err)
+    _write("".join(f"{_rendered(item, colors=colors)}\n" for item in texts), err=err)
 
 
 def text(block: str, *, err: bool = False) -> None:
@@ -96,8 +98,12 @@ def csv_line(cells: Iterable[str]) -> str:
     """Returns a row in which a spreadsheet finds no formula: such a cell begins with ``'``."""
 
     def cell(value: str) -> str:
-        value = plain(f"'{value}" if _FORMULA.match(value) and not _is_number(value) else value)
-        return '"' + value.replace('"', '""') + '"' if "," in value or '"' in value else value
+        if _FORMULA.match(value) and not _is_number(value):
+            value = f"'{value}"
+        value = plain(value)
+        if "," in value or '"' in value:
+            return '"' + value.replace('"', '""') + '"'
+        return value
 
     return ",".join(map(cell, cells))
 
@@ -105,8 +111,8 @@ def csv_line(cells: Iterable[str]) -> str:
 def table(rows: Sequence[Sequence[str]]) -> Iterator[Line]:
     """Returns the rows as lines with aligned columns."""
     if not is_terminal(sys.stdout) and all(map(_is_simple, map("".join, rows))):
-        form = "  ".join(f"%-{max(map(len, column))}s" for column in zip(*rows, strict=True))
-        return ((form % tuple(row)).rstrip(" ") for row in rows)
+        row_format = "  ".join(f"%-{max(map(len, column))}s" for column in zip(*rows, strict=True))
+        return ((row_format % tuple(row)).rstrip(" ") for row in rows)
     columns = widths(rows)
     return (aligned(row, columns) for row in rows)
 
@@ -162,7 +168,10 @@ def _json(value: Any, indent: int | None) -> str:
         return json.dumps(value) + "\n"
     # json.dumps() would keep all small parts until the end, in far more memory than the text.
     parts = json.JSONEncoder(indent=indent).iterencode(value)
-    return "".join([*iter(lambda: "".join(islice(parts, 10_000)), ""), "\n"])
+    chunks = []
+    while chunk := "".join(islice(parts, 10_000)):
+        chunks.append(chunk)
+    return "".join([*chunks, "\n"])
 
 
 def _yaml(value: Any) -> str:
@@ -184,8 +193,9 @@ def _yaml(value: Any) -> str:
 
 
 def is_terminal(stream: TextIO | None) -> bool:
-    usable = stream is not None and not stream.closed and os.environ.get("TERM") != "dumb"
-    return usable and stream is not None and stream.isatty()
+    if stream is None or stream.closed or os.environ.get("TERM") == "dumb":
+        return False
+    return stream.isatty()
 
 
 def _write(written: str, *, err: bool = False) -> None:

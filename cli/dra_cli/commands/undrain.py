@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
 #: How many devices a message names at most.
-_NAMED: Final = 32
+_LISTED_MAX: Final = 32
 
 
 @click.command(cls=help_pages.Command)
@@ -305,4 +305,4 @@ def _advice_to_end(
 def _listed(devices: Collection[DeviceId]) -> str:
     """Formats devices for a message, without the driver if all have the same one."""
     first = 1 if len({device.driver for device in devices}) == 1 else 0
-    return listed(("/".join(device[first:]) for device in sorted(devices)), _NAMED)
+    return listed(("/".join(device[first:]) for device in sorted(devices)), _LISTED_MAX)

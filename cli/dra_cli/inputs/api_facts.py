@@ -28,38 +28,43 @@ def read(client: ApiClient, notice: Notice) -> ApiFacts:
         group = {}
     versions = tuple(str(item["version"]) for item in group.get("versions") or ())
     return ApiFacts(
-        client.minor_version(), versions, read_gates(client, notice), _clocks(client, notice)
+        client.minor_version(), versions, read_gates(client, notice), _clock_skews(client, notice)
     )
 
 
 def is_off(client: ApiClient, gate: str) -> bool:
     """Returns whether a gate is off. Without the right to read metrics, goes by its default."""
-    if gate in (gates := read_gates(client, lambda _: None) or {}):
+    gates = read_gates(client, lambda _: None) or {}
+    if gate in gates:
         return not gates[gate]
     return not Server(nearest(client.minor_version())).has(gate)
 
 
-def _clocks(client: ApiClient, notice: Notice) -> dict[str, float]:
+def _clock_skews(client: ApiClient, notice: Notice) -> dict[str, float]:
     """Estimates from node Leases how many seconds each node is ahead of the API server."""
     try:
         leases = [item for page in client.pages(_LEASES) for item in page.get("items") or []]
     except ApiError as error:
         notice(f"clocks of the nodes are not checked: {error}")
         return {}
-    return {
-        lease["metadata"]["name"]: (times.parse(renewed) - times.parse(at)).total_seconds()
-        for lease in leases
-        if (renewed := lease["spec"].get("renewTime"))
-        for entry in lease["metadata"].get("managedFields") or ()
-        if (at := entry.get("time")) and "f:renewTime" in entry["fieldsV1"].get("f:spec", ())
-    }
+    skews = {}
+    for lease in leases:
+        node_time = lease["spec"].get("renewTime")
+        if not node_time:
+            continue
+        for entry in lease["metadata"].get("managedFields") or ():
+            server_time = entry.get("time")
+            if server_time and "f:renewTime" in entry["fieldsV1"].get("f:spec", ()):
+                skew = times.parse(node_time) - times.parse(server_time)
+                skews[lease["metadata"]["name"]] = skew.total_seconds()
+    return skews
 
 
 def read_gates(client: ApiClient, notice: Notice) -> dict[str, bool] | None:
     """Returns the DRA feature gates from the API server's metrics, or None if unknown."""
     try:
-        found = dict(_GATE.findall(client.text("/metrics")))
+        values = dict(_GATE.findall(client.text("/metrics")))
     except ApiError as error:
         notice(f"feature gates of the API server are not known: {error}")
         return None
-    return {name.decode(): on == b"1" for name, on in found.items()} or None
+    return {name.decode(): on == b"1" for name, on in values.items()} or None

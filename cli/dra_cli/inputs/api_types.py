@@ -30,7 +30,7 @@ _TYPES: Final[dict[str, tuple[tuple[type, ...], str]]] = {
 
 
 @functools.cache
-def _table() -> Any:
+def _recorded_types() -> Any:
     file = resources.files("dra_sandbox").joinpath("apiserver", "data", f"types-{MINOR}.json.xz")
     return json.loads(lzma.decompress(file.read_bytes()))
 
@@ -41,7 +41,7 @@ def problems(item: Mapping[str, Any], api: str, minor: int) -> Iterator[tuple[st
     For a version newer than the recorded one, only fields that look misspelt count as unknown.
     """
     group, _, version = api.rpartition("/")
-    if name := _table()["kinds"].get(f"{group}/{version}/{item['kind']}"):
+    if name := _recorded_types()["kinds"].get(f"{group}/{version}/{item['kind']}"):
         yield from _problems({"ref": name}, dict(item), "", is_newer=minor > MINOR)
 
 
@@ -49,26 +49,27 @@ def _problems(entry: Any, value: Any, path: str, *, is_newer: bool) -> Iterator[
     """Checks a value against ``entry``, which is its recorded type."""
     kind = entry.get("type", "object")
     if value is None or kind not in _TYPES:
-        yield from _of_quantity(value, path) if kind == "quantity" else ()
+        yield from _quantity_problems(value, path) if kind == "quantity" else ()
         return
-    if type(value) not in _TYPES[kind][0]:
-        yield path, f"{shorten(value)} is not {_TYPES[kind][1]}"
+    python_types, description = _TYPES[kind]
+    if type(value) not in python_types:
+        yield path, f"{shorten(value)} is not {description}"
     elif kind in ("list", "map"):
         for key, item in value.items() if kind == "map" else enumerate(value):
             yield from _problems(entry["items"], item, f"{path}[{key}]", is_newer=is_newer)
     elif kind == "object":
-        fields = _table()["types"][entry["ref"]]
+        fields = _recorded_types()["types"][entry["ref"]]
         for key, item in value.items():
-            inner = f"{path}.{key}" if path else key
+            field_path = f"{path}.{key}" if path else key
             if key in fields:
-                yield from _problems(fields[key], item, inner, is_newer=is_newer)
-            elif near := difflib.get_close_matches(key, fields, 1, 0.85 if is_newer else 0.7):
-                yield inner, f"unknown field, did you mean {near[0]!r}?"
+                yield from _problems(fields[key], item, field_path, is_newer=is_newer)
+            elif similar := difflib.get_close_matches(key, fields, 1, 0.85 if is_newer else 0.7):
+                yield field_path, f"unknown field, did you mean {similar[0]!r}?"
             elif not is_newer:
-                yield inner, "unknown field"
+                yield field_path, "unknown field"
 
 
-def _of_quantity(value: object, path: str) -> Iterator[tuple[str, str]]:
+def _quantity_problems(value: object, path: str) -> Iterator[tuple[str, str]]:
     try:
         stored_quantity(value)
     except InvalidValue as error:

@@ -25,15 +25,15 @@ from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-_EXTENDED: Final = "DRAExtendedResource"
+_EXTENDED_GATE: Final = "DRAExtendedResource"
 _APPS: Final = {kind: f"/apis/{version}" for kind, version in workloads.KINDS.items()}
 _CORE_KINDS: Final = ("Pod", "Event", *snapshots.OF_NAMESPACE)
 _ROOTS: Final = {**dict.fromkeys(_CORE_KINDS, CORE), **_APPS}
 _IN_NAMESPACE: Final = ("ResourceClaim", "ResourceClaimTemplate", "Workload")
-_NAMED: Final = ("Node", "Pod", "ResourceClaim", "ResourceClaimTemplate", *workloads.KINDS)
+_NEED_A_NAME: Final = ("Node", "Pod", "ResourceClaim", "ResourceClaimTemplate", *workloads.KINDS)
 _KUEUE: Final = tuple(f"/apis/{kueue_index.GROUP}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
 #: What an answer from files lacks without each kind.
-_NEEDED: Final = {
+_EFFECT_IF_MISSING: Final = {
     "ResourceClaim": "devices in use appear available",
     "DeviceTaintRule": "devices that a rule taints appear available",
 }
@@ -80,11 +80,12 @@ def get(client: ApiClient, subject: Subject) -> JSON:
     if subject.kind in custom_workloads.BY_NAME:
         return custom_workloads.known_by_labels(subject.kind, subject.namespace, subject.name)
     try:
-        found = client.request("GET", f"{path(subject.kind, subject.namespace)}/{subject.name}")
+        item = client.request("GET", f"{path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
-        client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})  # has it DRA at all?
+        # This request fails with a more useful error if the cluster has no DRA at all.
+        client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})
         raise ApiNotFound(f"{subject} does not exist{subject.doubt}") from error
-    return found | {"kind": subject.kind}
+    return item | {"kind": subject.kind}
 
 
 def from_server(
@@ -101,14 +102,15 @@ def from_server(
     A ``namespace`` of "" means all. If the user may not read all namespaces, only that one or
     ``fallback`` is read.
     """
-    own = namespace or fallback
-    snapshots.read(client, cluster, own, notice, all_pods=True, only_nodes=only_nodes)
-    if "Pod" in cluster.unlisted and own:
-        namespace = own
+    user_namespace = namespace or fallback
+    snapshots.read(client, cluster, user_namespace, notice, all_pods=True, only_nodes=only_nodes)
+    if "Pod" in cluster.unlisted and user_namespace:
+        namespace = user_namespace
         with contextlib.suppress(ApiForbidden):
-            cluster.add(snapshots.list_objects(client, path("Pod", own), "Pod"))
+            cluster.add(snapshots.list_objects(client, path("Pod", user_namespace), "Pod"))
             cluster.unlisted.remove("Pod")
-    kind, missing = "ResourceClaimTemplate", "missing ResourceClaimTemplates are not detected"
+    kind = "ResourceClaimTemplate"
+    missing = "missing ResourceClaimTemplates are not detected"
     snapshots.read_if_allowed(client, cluster, path(kind, namespace), kind, notice, missing=missing)
 
 
@@ -117,14 +119,15 @@ def stored(client: ApiClient, cluster: ClusterSnapshot, item: JSON) -> JSON | No
 
     Adds its earlier revisions to ``cluster``.
     """
-    kind, name = item.get("kind"), (item.get("metadata") or {}).get("name")
+    kind = item.get("kind")
+    name = (item.get("metadata") or {}).get("name")
     if kind not in workloads.KINDS or not name:
         return None
     with contextlib.suppress(ApiNotFound, ApiForbidden):
-        where = path(kind, quote(namespace_of(item), safe=""))
-        found = client.request("GET", f"{where}/{quote(str(name), safe='')}") | {"kind": kind}
-        snapshots.read_history(client, cluster, found)
-        return found
+        url = path(kind, quote(namespace_of(item), safe=""))
+        workload = client.request("GET", f"{url}/{quote(str(name), safe='')}") | {"kind": kind}
+        snapshots.read_history(client, cluster, workload)
+        return workload
     return None
 
 
@@ -138,27 +141,28 @@ def read_about(
     pods = [item for item in items if item["kind"] == "Pod"]
     if any("/" in name for pod in pods for name in requests(pod)):
         stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
-        cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)
+        cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED_GATE)
     if "Event" not in cluster.unlisted:
         snapshots.read_driver_events(client, cluster, rejections.REASONS)
         snapshots.read_refused_writes(client, cluster, items)
     missing = "errors reported by the kubelet are not shown"
     for namespace in sorted(set(map(namespace_of, pods))):
-        about = {pod["metadata"]["name"]: pod for pod in pods if namespace_of(pod) == namespace}
-        field = f"name={min(about)}"
-        if len(about) > 1 or any(map(kueue_index.pod_group, about.values())):
+        by_name = {pod["metadata"]["name"]: pod for pod in pods if namespace_of(pod) == namespace}
+        field = f"name={min(by_name)}"
+        if len(by_name) > 1 or any(map(kueue_index.pod_group, by_name.values())):
             field = "kind=Pod"
-        query, where = {"fieldSelector": f"involvedObject.{field}"}, path("Event", namespace)
+        query = {"fieldSelector": f"involvedObject.{field}"}
+        url = path("Event", namespace)
         if "Event" not in cluster.unlisted:
             snapshots.read_if_allowed(
-                client, cluster, where, "Event", notice, missing=missing, query=query
+                client, cluster, url, "Event", notice, missing=missing, query=query
             )
     for namespace in {namespace_of(item) for item in items if item["kind"] in workloads.KINDS}:
         with contextlib.suppress(ApiForbidden):
             for reason in workloads.CREATION_FAILURES:
                 query = {"fieldSelector": f"reason={reason}"}
-                where = path("Event", namespace)
-                cluster.add(snapshots.list_objects(client, where, "Event", query))
+                url = path("Event", namespace)
+                cluster.add(snapshots.list_objects(client, url, "Event", query))
     for item in items:
         snapshots.read_history(client, cluster, item)
     snapshots.read_owners(client, cluster, pods)
@@ -227,7 +231,8 @@ def documents(files: Sequence[str]) -> Iterator[Document]:
 
 def in_namespace(document: Document, namespace: str) -> Document:
     """Puts an object into the namespace, if it needs one and has none."""
-    kind, metadata = document.data.get("kind"), document.data.get("metadata")
+    kind = document.data.get("kind")
+    metadata = document.data.get("metadata")
     if not namespace or not isinstance(metadata, dict) or metadata.get("namespace"):
         return document
     makes_pods = has_pod_spec(document.data) or asks_for_devices(document.data)
@@ -238,9 +243,9 @@ def in_namespace(document: Document, namespace: str) -> Document:
     return document
 
 
-def add(found: Iterable[Document], cluster: ClusterSnapshot) -> None:
+def add(manifests: Iterable[Document], cluster: ClusterSnapshot) -> None:
     """Adds the documents' objects to ``cluster``. Raises InvalidValue."""
-    for document in found:
+    for document in manifests:
         with valid(document.source):
             cluster.add([_with_name(dict(document.data), cluster)])
 
@@ -250,13 +255,14 @@ def _with_name(item: JSON, cluster: ClusterSnapshot) -> JSON:
 
     Raises InvalidObject for an object that could not be told from others of its kind.
     """
-    kind, metadata = str(item.get("kind")), item.get("metadata") or {}
+    kind = str(item.get("kind"))
+    metadata = item.get("metadata") or {}
     if metadata.get("name"):
         return item
     if prefix := metadata.get("generateName"):
         name = cluster.generated_name(kind, namespace_of(item), str(prefix))
         return item | {"metadata": metadata | {"name": name}}
-    if kind in _NAMED:
+    if kind in _NEED_A_NAME:
         raise InvalidObject(f"a {kind} has neither metadata.name nor generateName; add one")
     return item
 
@@ -274,7 +280,9 @@ def unknown_kinds(cluster: ClusterSnapshot) -> Iterator[str]:
     """Yields a message for each kind that decides about devices and is not in the files."""
     if not cluster.knows_nodes:
         yield "the files contain no Nodes: taints, labels and resources of nodes are not checked"
-    for kind, effect in _NEEDED.items() if cluster.knows("ResourceSlice") else ():
+    if not cluster.knows("ResourceSlice"):
+        return
+    for kind, effect in _EFFECT_IF_MISSING.items():
         if not cluster.knows(kind):
             yield f"the files contain no {kind}s: {effect}"
 
@@ -283,9 +291,9 @@ def find(subject: Subject, cluster: ClusterSnapshot) -> JSON:
     """Returns an object of the files. Raises InvalidValue."""
     if subject.kind in custom_workloads.BY_NAME:
         return custom_workloads.known_by_labels(subject.kind, subject.namespace, subject.name)
-    found = cluster.find(subject.kind, subject.namespace, subject.name)
-    if found is None:
-        known = listed(("/".join(key) for key in cluster.objects.get(subject.kind, {})), 10)
-        contents = f"they contain: {known or 'none'}"
+    item = cluster.find(subject.kind, subject.namespace, subject.name)
+    if item is None:
+        existing = listed(("/".join(key) for key in cluster.objects.get(subject.kind, {})), 10)
+        contents = f"they contain: {existing or 'none'}"
         raise InvalidValue(f"{subject} is not in the files; {contents}{subject.doubt}")
-    return found
+    return item

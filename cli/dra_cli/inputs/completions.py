@@ -20,22 +20,22 @@ from dra_service.kube import snapshots
 
 
 def devices(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    return _device_names(_known(context, _read(context)).all, context, incomplete)
+    return _device_names(_filtered_devices(context, _read(context)).all, context, incomplete)
 
 
 def held_devices(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Completes the devices that are under maintenance."""
     snapshot = _read(context)
-    held = _known(context, snapshot).all & {device for device, _ in tainted(snapshot)}
+    held = _filtered_devices(context, snapshot).all & {device for device, _ in tainted(snapshot)}
     return _device_names(held, context, incomplete)
 
 
 def nodes(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    return _starting(_read(context).devices.node_names(), incomplete)
+    return _starting_with(_read(context).devices.node_names(), incomplete)
 
 
 def drivers(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    return _starting(_read(context).drivers(), incomplete)
+    return _starting_with(_read(context).drivers(), incomplete)
 
 
 def _read(context: click.Context) -> ClusterSnapshot:
@@ -51,28 +51,28 @@ def _read(context: click.Context) -> ClusterSnapshot:
     return snapshot
 
 
-def _known(context: click.Context, snapshot: ClusterSnapshot) -> NamedDevices:
+def _filtered_devices(context: click.Context, snapshot: ClusterSnapshot) -> NamedDevices:
     """Returns the devices of the ``--node`` and ``--driver`` that were typed so far."""
-    given = context.params
-    return NamedDevices(snapshot, given.get("node") or "", given.get("driver") or "")
+    params = context.params
+    return NamedDevices(snapshot, params.get("node") or "", params.get("driver") or "")
 
 
 def _device_names(
-    found: Collection[DeviceId], context: click.Context, incomplete: str
+    device_ids: Collection[DeviceId], context: click.Context, incomplete: str
 ) -> list[str]:
     """Offers each device once, by its shortest unique name that starts with ``incomplete``."""
-    shown = {device._replace(device=original_name(device.device)) for device in found}
+    shown = {device._replace(device=original_name(device.device)) for device in device_ids}
     forms = [[device.device, f"{device.pool}/{device.device}", str(device)] for device in shown]
     counts = Counter(name for names in forms for name in names)
-    given = set(context.params.get("devices") or context.params.get("names") or ())
+    typed = set(context.params.get("devices") or context.params.get("names") or ())
     offered = set()
     for names in forms:
         fitting = [name for name in names if name.startswith(incomplete)]
         unique = [name for name in fitting if counts[name] == 1]
-        if given.isdisjoint(names):
+        if typed.isdisjoint(names):
             offered.update((unique or fitting)[:1])
     return sorted(map(plain, offered))
 
 
-def _starting(names: Iterable[str], incomplete: str) -> list[str]:
+def _starting_with(names: Iterable[str], incomplete: str) -> list[str]:
     return sorted(plain(name) for name in set(names) if name.startswith(incomplete))

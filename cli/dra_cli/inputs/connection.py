@@ -59,9 +59,10 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
     command = option("--request-timeout", metavar="TIME", help=timeout)(command)
     for name, (_, metavar, text) in reversed(_FLAGS.items()):
         options: dict[str, Any] = {"metavar": metavar, "multiple": text.endswith("repeated.")}
-        options = options if metavar else {"is_flag": True}
+        if not metavar:
+            options = {"is_flag": True}
         short = ["-s"] if name == "server" else []
-        command = option(*short, f"--{name}", _parameter(name), help=text, **options)(command)
+        command = option(*short, f"--{name}", _parameter_name(name), help=text, **options)(command)
     path = click.Path(path_type=Path)
     kuberc = "Read kubectl's policy for credential plugins from this file. Defaults to $KUBERC."
     command = option("--kuberc", type=path, help=kuberc)(command)
@@ -76,28 +77,28 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
     from dra_service.kube.credentials import Credentials  # noqa: PLC0415
     from dra_service.kube.kubeconfig import Flags, resolve  # noqa: PLC0415
 
-    given: dict[str, dict[str, Any]] = {"names": {}, "cluster": {}, "user": {}}
+    overrides: dict[str, dict[str, Any]] = {"names": {}, "cluster": {}, "user": {}}
     for name, (kind, _, _) in _FLAGS.items():
-        value = options.get(_parameter(name))
+        value = options.get(_parameter_name(name))
         if value == "":  # an unset variable must not select another cluster, or more rights
             raise InvalidValue(f"--{name} is empty; give it a value, or leave it out")
         if value:
             key = "as-groups" if name == "as-group" else name
-            given[kind][key] = _extras(value) if name == "as-user-extra" else value
-    target = resolve(Flags(options.get("kubeconfig"), kuberc=options.get("kuberc"), **given))
+            overrides[kind][key] = _parse_extras(value) if name == "as-user-extra" else value
+    target = resolve(Flags(options.get("kubeconfig"), kuberc=options.get("kuberc"), **overrides))
 
     class Client(ApiClient):
         def request(self, method: str, path: str, *more: Any, **named: Any) -> dict[str, Any]:
             self.credentials.tls()  # first, because a plugin may ask the user to log in
-            what = "reading" if method == "GET" else "writing"
-            with terminal.progress(f"{what} {path.rpartition('/')[2]}"):
+            action = "reading" if method == "GET" else "writing"
+            with terminal.progress(f"{action} {path.rpartition('/')[2]}"):
                 return super().request(method, path, *more, **named)
 
     client = Client(Credentials(target), "dra")
     client.logs_warnings = False  # dra sets up no logging: they would go to standard output
     client.retries = _RETRIES
     if (timeout := options.get("request_timeout")) is not None:
-        client.timeout = _seconds(timeout) or _NO_LIMIT
+        client.timeout = _parse_timeout(timeout) or _NO_LIMIT
     return client, target.namespace
 
 
@@ -118,7 +119,11 @@ def _role_for(error: DraError, path: str) -> str:
 
 def _advice(error: DraError) -> str:
     """Returns the next step after a failed request, as the end of a message, or ""."""
-    status, path = (error.status, error.path) if isinstance(error, ApiError) else (0, "")
+    status = 0
+    path = ""
+    if isinstance(error, ApiError):
+        status = error.status
+        path = error.path
     # Only the server's message tells that it was --as that it refused.
     if status == HTTPStatus.FORBIDDEN and "impersonate" not in str(error):
         return f"; ask an administrator for {_role_for(error, path)}"
@@ -134,13 +139,13 @@ def _advice(error: DraError) -> str:
     return ""
 
 
-def _parameter(flag: str) -> str:
+def _parameter_name(flag: str) -> str:
     return f"flag_{flag.replace('-', '_')}"
 
 
-def _extras(given: tuple[str, ...]) -> dict[str, list[str]]:
+def _parse_extras(pairs: tuple[str, ...]) -> dict[str, list[str]]:
     extras: dict[str, list[str]] = {}
-    for text in given:
+    for text in pairs:
         key, equals, value = text.partition("=")
         if not (key and equals):
             raise InvalidValue(f"--as-user-extra {text!r} is not valid: expected KEY=VALUE")
@@ -148,7 +153,7 @@ def _extras(given: tuple[str, ...]) -> dict[str, list[str]]:
     return extras
 
 
-def _seconds(text: str) -> float:
+def _parse_timeout(text: str) -> float:
     try:
         return min(times.duration(f"{text}s" if text.isdecimal() else text), _NO_LIMIT)
     except ValueError as error:

@@ -28,7 +28,8 @@ def text_of(document: Document) -> str:
 
 def findings(index: int, document: Document) -> Iterator[Finding]:
     """Yields an error for each device set in the document that the driver would reject."""
-    if not (text := text_of(document)):
+    text = text_of(document)
+    if not text:
         return
     from dra_driver.profiles.host import sets  # noqa: PLC0415 - slow, rarely needed
 
@@ -38,11 +39,11 @@ def findings(index: int, document: Document) -> Iterator[Finding]:
     except InvalidValue as error:
         yield Finding("error", index, "device sets", root, Code.INVALID_SET, str(error))
         return
-    given = document.data.get("sets") or {}
+    declared = document.data.get("sets") or {}
     for subject, message in problems.items():
         name = subject.removeprefix("set ")
         # The file can also be the values of the chart, where {} keeps a built-in set.
-        is_built_in = given.get(name) == {} and name in sets.DEFAULT_NAMES
+        is_built_in = declared.get(name) == {} and name in sets.DEFAULT_NAMES
         if not is_built_in:
-            field = f"{root}.{name}" if name in given else root
+            field = f"{root}.{name}" if name in declared else root
             yield Finding("error", index, f"device {subject}", field, Code.INVALID_SET, message)

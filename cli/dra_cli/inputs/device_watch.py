@@ -43,7 +43,7 @@ class WatchedSnapshot(ClusterSnapshot):
             super().add([item])
 
 
-class _Contact:
+class _OutageNotices:
     """Prints one notice when the API server is lost, and one when all watches have it again."""
 
     def __init__(self, notice: Notice) -> None:
@@ -74,7 +74,7 @@ def follow(
     rules = [f"/apis/{GROUP}/{version}/devicetaintrules" for version in VERSIONS["DeviceTaintRule"]]
     claims = [f"{RESOURCES}/resourceclaims", f"{RESOURCES}/namespaces/{namespace}/resourceclaims"]
     events: SimpleQueue[WatchEvent | ApiError] = SimpleQueue()
-    contact = _Contact(notice)
+    outages = _OutageNotices(notice)
     for kind, paths in (
         ("ResourceSlice", [f"{RESOURCES}/resourceslices"]),
         ("DeviceTaintRule", rules),
@@ -83,14 +83,14 @@ def follow(
         ("DeviceRepairPolicy", [repair_policy.PATH]),
     ):
         seen = cluster.seen.pop(kind, [])
-        reader = partial(_follow, client, kind, paths, seen, events, contact=contact)
+        reader = partial(_watch_kind, client, kind, paths, seen, events, outages=outages)
         threading.Thread(target=reader, name=kind, daemon=True).start()
     while True:
-        found = [events.get()]
+        batch = [events.get()]
         time.sleep(_PAUSE)
         while not events.empty():
-            found.append(events.get())
-        for event in found:
+            batch.append(events.get())
+        for event in batch:
             if isinstance(event, ApiError):
                 raise event
             needless = event.object.get("kind") == "Pod" and not is_noted(event.object)
@@ -98,19 +98,19 @@ def follow(
         yield
 
 
-def _follow(
+def _watch_kind(
     client: ApiClient,
     kind: str,
     paths: Sequence[str],
     seen: Sequence[JSON],
     events: SimpleQueue[WatchEvent | ApiError],
     *,
-    contact: _Contact,
+    outages: _OutageNotices,
 ) -> None:
     """Watches the first API path in ``paths`` that the user may watch, and queues the events."""
     from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
 
-    report = partial(contact.report, kind)
+    report = partial(outages.report, kind)
     for path in paths:
         listed = False
         try:
@@ -123,4 +123,4 @@ def _follow(
             if (listed and is_needed) or not isinstance(error, ApiForbidden | ApiNotFound):
                 events.put(error)
                 return
-            report(None)  # a refusal is an answer
+            report(None)  # a server that refuses the watch is still reachable

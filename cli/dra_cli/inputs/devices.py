@@ -45,7 +45,7 @@ def from_slices(files: Sequence[str], report: ErrorHandler) -> Iterator[InputDev
             assert isinstance(value, ResourceSlice)  # noqa: S101 - for the type checker
             spec = value.spec
             for device in spec.devices:
-                yield _subject(spec.driver, spec.pool.name, device)
+                yield _input_device(spec.driver, spec.pool.name, device)
 
 
 def from_file(name: str) -> InputDevice:
@@ -78,23 +78,23 @@ def from_data(data: object) -> InputDevice:
     """
     if not isinstance(data, Mapping):
         raise InvalidObject(f"a device must be an object, not {_kind_of_json(data)}")
-    known = {key: value for key, value in data.items() if key not in _IDENTITY}
+    fields = {key: value for key, value in data.items() if key not in _IDENTITY}
     driver, pool = (data.get(key, "") for key in _IDENTITY)
     if not isinstance(driver, str) or not isinstance(pool, str):
         raise InvalidObject("driver and pool of a device must be strings")
-    capacity = known.get("capacity")
+    capacity = fields.get("capacity")
     if isinstance(capacity, Mapping):
-        known["capacity"] = {name: _amount(value) for name, value in capacity.items()}
-    device = wire.device_from_json({"name": "device", **known})
+        fields["capacity"] = {name: _normalized_capacity(value) for name, value in capacity.items()}
+    device = wire.device_from_json({"name": "device", **fields})
     _check_numbers(device)
-    return _subject(driver, pool, device)
+    return _input_device(driver, pool, device)
 
 
-def _amount(value: object) -> Mapping[str, Any]:
+def _normalized_capacity(value: object) -> Mapping[str, Any]:
     """Returns a capacity as ``{"value": …}``, with a float converted to a string."""
-    found = value if isinstance(value, Mapping) else {"value": value}
-    amount = found.get("value")
-    return {**found, "value": repr(amount)} if isinstance(amount, float) else found
+    capacity = value if isinstance(value, Mapping) else {"value": value}
+    amount = capacity.get("value")
+    return {**capacity, "value": repr(amount)} if isinstance(amount, float) else capacity
 
 
 def _check_numbers(device: Device) -> None:
@@ -110,7 +110,7 @@ def _kind_of_json(data: object) -> str:
     return f"{data!r:.60}" if isinstance(data, str) else json.dumps(data)
 
 
-def _subject(driver: str, pool: str, device: Device) -> InputDevice:
+def _input_device(driver: str, pool: str, device: Device) -> InputDevice:
     return InputDevice(driver, pool, device, device_input(driver, device))
 
 

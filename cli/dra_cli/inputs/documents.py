@@ -23,7 +23,7 @@ __all__ = ["STANDARD_INPUT", "Document", "ErrorHandler", "load", "standard_input
 
 STANDARD_INPUT: Final = "standard input"
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
-_OF_TOOLS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
+_TOOL_FOLDERS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
 
 
 def _print_duplicate(file: str, duplicate: DuplicateKey) -> None:
@@ -53,14 +53,14 @@ def load(
             documents = reader.parse(STANDARD_INPUT, content, report, warn)
         yield from documents
     elif os.path.isdir(where):  # noqa: PTH112 - Path.is_dir() can raise
-        files = sorted(_files(where, report, exclude))
+        files = sorted(_manifest_files(where, report, exclude))
         if not files:
             report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
         for file in filter(wanted, files):
-            own_report = partial(report_in_folder, file) if report_in_folder else report
-            yield from _file(file, own_report, warn, mixed=True)
+            report_for_file = partial(report_in_folder, file) if report_in_folder else report
+            yield from _read_file(file, report_for_file, warn, mixed=True)
     elif wanted(Path(where)):
-        yield from _file(Path(where), report, warn)
+        yield from _read_file(Path(where), report, warn)
 
 
 def standard_input() -> BinaryIO:
@@ -71,13 +71,15 @@ def standard_input() -> BinaryIO:
     return stream
 
 
-def _files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[Path]:
+def _manifest_files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[Path]:
     def unreadable(error: OSError) -> None:
         report(InvalidValue(f"{error.filename}: {error.strerror}"))
 
     for folder, folders, names in os.walk(top, onerror=unreadable):
-        inner = (Path(folder, name) for name in folders)
-        folders[:] = [p.name for p in inner if not _excluded(p, exclude) and not _is_foreign(p)]
+        subfolders = (Path(folder, name) for name in folders)
+        folders[:] = [
+            p.name for p in subfolders if not _excluded(p, exclude) and not _is_foreign(p)
+        ]
         for path in (Path(folder, name) for name in names):
             wanted = path.suffix in _SUFFIXES and not _excluded(path, exclude)
             if wanted and not _is_special(path):
@@ -86,8 +88,9 @@ def _files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[P
 
 def _is_foreign(folder: Path) -> bool:
     """Returns whether a folder belongs to a tool, or holds the packages of others."""
-    mark = "modules.txt" if folder.name == "vendor" else "pyvenv.cfg"  # of Go, of Python
-    return folder.name in _OF_TOOLS or os.path.lexists(folder / mark)
+    # These files mark vendored Go modules and a Python virtual environment.
+    mark = "modules.txt" if folder.name == "vendor" else "pyvenv.cfg"
+    return folder.name in _TOOL_FOLDERS or os.path.lexists(folder / mark)
 
 
 def _is_special(path: Path) -> bool:
@@ -103,7 +106,7 @@ def _excluded(path: Path, patterns: Sequence[str]) -> bool:
     return any(path.match(pattern) for pattern in plain if Path(pattern).parts)
 
 
-def _file(
+def _read_file(
     path: Path, report: ErrorHandler, warn: DuplicateHandler, *, mixed: bool = False
 ) -> Iterator[Document]:
     """Yields a file's objects. With ``mixed``, documents that are not objects are ignored."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
 #: How many pods a message names at most.
-_NAMED: Final = 5
+_LISTED_MAX: Final = 5
 
 
 def risks(client: ApiClient, devices: Collection[DeviceId]) -> list[str]:
@@ -25,20 +25,20 @@ def risks(client: ApiClient, devices: Collection[DeviceId]) -> list[str]:
         used = _devices_by_pod(client)
     except ApiForbidden as error:
         return [f"cannot tell which pods would be evicted: {error}"]
-    evicted = [pod for pod, own in used.items() if not own.isdisjoint(devices)]
-    found = []
+    evicted = [pod for pod, in_use in used.items() if not in_use.isdisjoint(devices)]
+    reasons = []
     if len(evicted) > max(1, len(used) / 2):
-        found.append(f"{len(evicted)} of the {len(used)} pods that use devices would be evicted")
+        reasons.append(f"{len(evicted)} of the {len(used)} pods that use devices would be evicted")
     if lost := sorted(str(pod) for pod in evicted if not pod.controller):
-        more = f" and {len(lost) - _NAMED} more" if len(lost) > _NAMED else ""
-        found.append(f"no controller recreates these pods: {', '.join(lost[:_NAMED])}{more}")
-    return found
+        more = f" and {len(lost) - _LISTED_MAX} more" if len(lost) > _LISTED_MAX else ""
+        reasons.append(f"no controller recreates these pods: {', '.join(lost[:_LISTED_MAX])}{more}")
+    return reasons
 
 
 def users(client: ApiClient, devices: Collection[DeviceId]) -> list[Pod]:
     """Returns the pods that use any of the devices and can be evicted. Raises ApiError."""
     used = _devices_by_pod(client)
-    return sorted((pod for pod, own in used.items() if not own.isdisjoint(devices)), key=str)
+    return sorted((pod for pod, in_use in used.items() if not in_use.isdisjoint(devices)), key=str)
 
 
 def _devices_by_pod(client: ApiClient) -> dict[Pod, set[DeviceId]]:
@@ -46,10 +46,13 @@ def _devices_by_pod(client: ApiClient) -> dict[Pod, set[DeviceId]]:
     listed = list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim")
     claims = {(claim.namespace, claim.name): claim for claim in map(reduced.claim, listed)}
     pods = filter(reduced.has_claims, list_objects(client, f"{CORE}/pods", "Pod"))
-    found: dict[Pod, set[DeviceId]] = {}
+    devices_by_pod: dict[Pod, set[DeviceId]] = {}
     for pod in map(reduced.pod, pods):
-        for claim in filter(None, (claims.get((pod.namespace, c.name)) for c in pod.claims)):
+        for reference in pod.claims:
+            claim = claims.get((pod.namespace, reference.name))
+            if not claim:
+                continue
             devices = {result.device_id for result in claim.results if not result.admin_access}
             if devices and not eviction.reason_not_evicted(claim, pod):
-                found.setdefault(pod, set()).update(devices)
-    return found
+                devices_by_pod.setdefault(pod, set()).update(devices)
+    return devices_by_pod

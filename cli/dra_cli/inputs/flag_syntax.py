@@ -37,7 +37,10 @@ class OptionalValue(click.Option):
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
         record = super().get_help_record(ctx)
-        return record and (record[0].replace(" [", "[=", 1), record[1])
+        if not record:
+            return None
+        usage, help_text = record
+        return usage.replace(" [", "[=", 1), help_text
 
 
 def for_click(command: click.Command, arguments: Sequence[str]) -> list[str]:
@@ -59,8 +62,9 @@ def for_click(command: click.Command, arguments: Sequence[str]) -> list[str]:
         elif argument in with_value:
             converted += [argument, *islice(remaining, 1)]
         elif switch := _SWITCH_WITH_VALUE.fullmatch(argument):
-            if switch[2] == "true":
-                converted.append(switch[1])
+            flag, value = switch.groups()
+            if value == "true":
+                converted.append(flag)
         elif short := _SHORT_WITH_VALUE.fullmatch(argument):
             converted.extend(short.groups())
         else:
@@ -75,8 +79,9 @@ def refuse_repeated(context: click.Context, arguments: Sequence[str]) -> None:
     """
     command = copy.copy(context.command)
     if isinstance(command, click.Group):
-        if arguments and (inner := command.get_command(context, arguments[0])):
-            refuse_repeated(context_of(inner, context, arguments[0]), arguments[1:])
+        subcommand = command.get_command(context, arguments[0]) if arguments else None
+        if subcommand:
+            refuse_repeated(context_of(subcommand, context, arguments[0]), arguments[1:])
         return
     command.params = list(map(copy.copy, command.params))
     options = [o for o in command.params if isinstance(o, click.Option) and not o.is_flag]
@@ -84,11 +89,11 @@ def refuse_repeated(context: click.Context, arguments: Sequence[str]) -> None:
     for option in single:
         option.multiple = True
     try:
-        given, _, _ = command.make_parser(context).parse_args(list(arguments))
+        parsed, _, _ = command.make_parser(context).parse_args(list(arguments))
     except click.UsageError:
         return  # the command reports it
     for option in single:
-        values = dict.fromkeys(given.get(str(option.name), ()))
+        values = dict.fromkeys(parsed.get(str(option.name), ()))
         if len(values) > 1:
             raise click.UsageError(
                 f"{option.opts[-1]} takes one value, but got {listed(map(repr, values))}; run the "

@@ -34,17 +34,17 @@ def set_server_gates(
 
     @functools.cache
     def read() -> Mapping[str, bool]:
-        known: dict[str, bool] = {}
+        states: dict[str, bool] = {}
         if client and not version:
-            known.update(api_facts.read_gates(client, lambda _: None) or {})
+            states.update(api_facts.read_gates(client, lambda _: None) or {})
         elif not version:
-            known.update(recorded())
+            states.update(recorded())
         for gate, is_enabled in servers.parse_gates(feature_gates).items():
             if is_enabled:
-                known[gate] = True
+                states[gate] = True
             else:
-                known.pop(gate, None)  # the simulated scheduler sees the field, and refuses it
-        return known
+                states.pop(gate, None)  # the simulated scheduler sees the field, and refuses it
+        return states
 
     cluster.server_gates = read
 
@@ -59,7 +59,7 @@ def as_stored(manifest: Mapping[str, Any], cluster: ClusterSnapshot, notice: Not
         return dict(manifest)
     kind = manifest["kind"]
     item = wire.to_v1(manifest)
-    old = gates.read(kind, _stored(item, cluster), Server(minor))[0]
+    old, _ = gates.read(kind, _stored(item, cluster), Server(minor))
     for gate in disabled:
         kept = json.loads(json.dumps(item))  # unlike deepcopy, this separates YAML aliases
         gates.drop_gated_fields(kind, kept, old, Server(minor, all_enabled | {gate: False}))
@@ -98,7 +98,8 @@ def _needed_gates(manifest: Mapping[str, Any], server: Server) -> list[str]:
         return []
     if gates.wrong_types(item["kind"], item, server=server):
         return []
-    if unknown_fields.without_unknown(manifest, server)[1]:
+    _, unknown = unknown_fields.without_unknown(manifest, server)
+    if unknown:
         return []
     return sorted(gates.used_by(item, server))
 

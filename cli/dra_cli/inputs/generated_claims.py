@@ -64,9 +64,8 @@ def _template_entries(workload: JSON) -> list[JSON]:
 
 def with_group_claims(workload: JSON, snapshot: ClusterSnapshot) -> tuple[JSON, list[Finding]]:
     """Returns the workload with the claims that its pods share by their PodGroup, and caveats."""
-    group = (workloads.template_of(workload)["spec"].get("schedulingGroup") or {}).get(
-        "podGroupName"
-    )
+    scheduling_group = workloads.template_of(workload)["spec"].get("schedulingGroup") or {}
+    group = scheduling_group.get("podGroupName")
     if not group:
         return workload, []
     workload = copy.deepcopy(workload)
@@ -98,8 +97,8 @@ def _claim_of_group(
     Snapshots have no annotations, so the claim is known by its owner and its generated name.
     """
     for (space, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
-        is_named_so = space == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
-        if is_named_so and workloads.owner_of(claim) == ("PodGroup", namespace, group):
+        name_matches = space == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
+        if name_matches and workloads.owner_of(claim) == ("PodGroup", namespace, group):
             return name
     return None
 

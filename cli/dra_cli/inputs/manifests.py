@@ -8,7 +8,6 @@ exports. ``stored`` is the cluster's object with the name of a manifest.
 
 from __future__ import annotations
 
-import functools
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -93,14 +92,18 @@ def apply(
     exports = [item for item in documents if not _is_new(item.data)]
     before = {_key(item.data): snapshot.find(*_key(item.data)) for item in exports}
     cluster.add((item for item in exports if not _exists(item.data, snapshot)), snapshot)
-    new = [_onto_namespace(item, snapshot) for item in documents if _is_new(item.data)]
+    new = [_merge_namespace(item, snapshot) for item in documents if _is_new(item.data)]
     cluster.add((item for item in new if item.data.get("kind") == "Namespace"), snapshot)
     errors = _lint(new, snapshot, server)
     refused: dict[_Key, list[Finding]] = {}
     for number, document in enumerate(new):
-        item, key = dict(document.data), _key(document.data)
+        item = dict(document.data)
+        key = _key(document.data)
         with cluster.valid(document.source):
-            stored = before[key] = None if _is_one_more(item) else snapshot.find(*key) or get(item)
+            stored = None
+            if not _is_always_created(item):
+                stored = snapshot.find(*key) or get(item)
+            before[key] = stored
             problems = errors.get(number) or dict(_problems(item, stored, server))
         if problems:
             refused[key] = [_refusal(document, field, text) for field, text in problems.items()]
@@ -116,9 +119,9 @@ def apply(
         for item in _to_place([dict(item.data) for item in documents], snapshot, pending=pending)
     ]
     shown = [finding for item in wanted for finding in item.obstacles]
-    others = [f for found in refused.values() for f in found if f not in shown]
-    applied = [item.data for item in new if _key(item.data) not in refused]
-    rules = [_key(item)[2] for item in applied if item.get("kind") == "DeviceTaintRule"]
+    others = [f for refusals in refused.values() for f in refusals if f not in shown]
+    applied = [_key(item.data) for item in new if _key(item.data) not in refused]
+    rules = [name for kind, _, name in applied if kind == "DeviceTaintRule"]
     rules = [name for name in rules if name in snapshot.devices.rules.by_key]
     return Manifests(wanted, others, rules, [f"{kind} {name}" for kind, _, name in hooks])
 
@@ -144,7 +147,7 @@ def _has_generated_name(item: Mapping[str, Any]) -> bool:
     return not (item.get("metadata") or {}).get("name")
 
 
-def _is_one_more(item: Mapping[str, Any]) -> bool:
+def _is_always_created(item: Mapping[str, Any]) -> bool:
     """Returns whether the object is created, whatever the cluster has."""
     return _is_hook(item) or _has_generated_name(item)
 
@@ -153,30 +156,30 @@ def _is_hook_with_pods(item: Mapping[str, Any]) -> bool:
     return _is_hook(item) and has_pod_spec(item)
 
 
-def _onto_namespace(document: Document, snapshot: ClusterSnapshot) -> Document:
+def _merge_namespace(document: Document, snapshot: ClusterSnapshot) -> Document:
     """Merges a Namespace with the stored one, whose labels and annotations survive an apply."""
     stored = snapshot.find(*_key(document.data))
     if not stored or stored["kind"] != "Namespace":
         return document
-    given = document.data["metadata"]
-    metadata = stored["metadata"] | given
+    applied = document.data["metadata"]
+    metadata = stored["metadata"] | applied
     for field in ("labels", "annotations"):
-        metadata[field] = (stored["metadata"].get(field) or {}) | (given.get(field) or {})
+        metadata[field] = (stored["metadata"].get(field) or {}) | (applied.get(field) or {})
     return replace(document, data={**document.data, "metadata": metadata})
 
 
 def _is_new(item: Mapping[str, Any]) -> bool:
-    is_stored = (item.get("metadata") or {}).get("uid") or _has_state(item)
+    is_stored = (item.get("metadata") or {}).get("uid") or _has_status(item)
     return item.get("kind") not in OF_CLUSTER and not is_stored
 
 
 def _exists(item: Mapping[str, Any], snapshot: ClusterSnapshot) -> bool:
     """Returns whether the cluster has this object: a manifest does not replace its state."""
-    known = snapshot.find(*_key(item)) if item.get("kind") in _WITH_STATE else None
-    return known is not None and (item["kind"] == "Pod" or not _is_new(known))
+    stored = snapshot.find(*_key(item)) if item.get("kind") in _WITH_STATE else None
+    return stored is not None and (item["kind"] == "Pod" or not _is_new(stored))
 
 
-def _has_state(item: Mapping[str, Any]) -> bool:
+def _has_status(item: Mapping[str, Any]) -> bool:
     """Returns whether the object has a status with content.
 
     Tools such as ``kubectl create --dry-run`` write an empty status.
@@ -195,18 +198,18 @@ def _lint(
     new: Sequence[Document], snapshot: ClusterSnapshot, server: Server
 ) -> dict[int, dict[str, str]]:
     """Returns the errors of ``dra lint`` by document and field."""
-    known = {name: item for (_, name), item in snapshot.objects.get("Namespace", {}).items()}
+    by_name = {name: item for (_, name), item in snapshot.objects.get("Namespace", {}).items()}
     is_unchecked = not snapshot.has_all("Namespace") and (snapshot.whole or snapshot.header)
     labels = {ADMIN_LABEL: "true"} if is_unchecked else {}  # see _unchecked_access
-    for name in {_key(item.data)[1] for item in new} - known.keys():
-        known[name] = {"metadata": {"name": name, "labels": labels}}
-    spaces = [{**item, "apiVersion": "v1", "kind": "Namespace"} for item in known.values()]
-    data = [*(item.data for item in new), *spaces]
+    for name in {_key(item.data)[1] for item in new} - by_name.keys():
+        by_name[name] = {"metadata": {"name": name, "labels": labels}}
+    namespaces = [{**item, "apiVersion": "v1", "kind": "Namespace"} for item in by_name.values()]
+    data = [*(item.data for item in new), *namespaces]
     target = lint.Target(server, repository.schema_of)
     errors: dict[int, dict[str, str]] = {}
-    for found in lint.find(data, [Source()] * len(data), target, time.process_time):
-        if found.level == "error" and found.index < len(new):
-            errors.setdefault(found.index, {}).setdefault(found.field, found.message)
+    for finding in lint.find(data, [Source()] * len(data), target, time.process_time):
+        if finding.level == "error" and finding.index < len(new):
+            errors.setdefault(finding.index, {}).setdefault(finding.field, finding.message)
     return errors
 
 
@@ -219,13 +222,18 @@ def _problems(item: JSON, stored: JSON | None, server: Server) -> Iterator[tuple
         changed = (p for p in objects.validate_update(new, old, server) if p.field == "spec")
         yield from ((problem.field, _KEEPS_REQUESTS) for problem in changed)
     elif custom := custom_workloads.kind_of(item):
-        yield from _of_custom_workload(item, custom, server)
-    elif kind in _PLACED and not _is_foreign(item):
-        wrong = list(api_types.problems(item, _PLACED[kind], server.minor)) or list(_missing(item))
-        yield from wrong or (_of_workload(item, stored) if kind != "Pod" else ())
+        yield from _custom_workload_problems(item, custom, server)
+    elif kind in _PLACED and not _is_third_party_workload(item):
+        wrong = list(api_types.problems(item, _PLACED[kind], server.minor))
+        if not wrong:
+            wrong = list(_missing_fields(item))
+        if wrong:
+            yield from wrong
+        elif kind != "Pod":
+            yield from _workload_problems(item, stored)
 
 
-def _of_custom_workload(
+def _custom_workload_problems(
     item: JSON, kind: custom_workloads.Kind, server: Server
 ) -> Iterator[tuple[str, str]]:
     metadata = item.get("metadata") or {}
@@ -242,31 +250,40 @@ def _of_custom_workload(
         yield error.field, error.detail
 
 
-def _named(item: JSON) -> JSON:
-    return item | {"metadata": {**(item.get("metadata") or {}), "name": _key(item)[2]}}
+def _with_name(item: JSON) -> JSON:
+    _, _, name = _key(item)
+    return item | {"metadata": {**(item.get("metadata") or {}), "name": name}}
 
 
-def _missing(item: JSON) -> Iterator[tuple[str, str]]:
+def _missing_fields(item: JSON) -> Iterator[tuple[str, str]]:
     """Yields the required fields that a pod or workload lacks."""
-    inner = {"Pod": "", "CronJob": ".jobTemplate.spec.template.spec"}
-    paths = [f"spec{inner.get(item['kind'], '.template.spec')}.containers"]
-    paths += ["spec.selector"] if item.get("apiVersion") == "apps/v1" else []
-    paths += [] if (item.get("metadata") or {}).get("generateName") else ["metadata.name"]
+    pod_spec_paths = {"Pod": "spec", "CronJob": "spec.jobTemplate.spec.template.spec"}
+    pod_spec = pod_spec_paths.get(item["kind"], "spec.template.spec")
+    paths = [f"{pod_spec}.containers"]
+    if item.get("apiVersion") == "apps/v1":
+        paths.append("spec.selector")
+    if not (item.get("metadata") or {}).get("generateName"):
+        paths.append("metadata.name")
     for path in paths:
-        if not functools.reduce(lambda part, name: part.get(name) or {}, path.split("."), item):
+        value = item
+        for name in path.split("."):
+            value = value.get(name) or {}
+        if not value:
             yield path, "is required"
 
 
 def _claim_part(item: JSON) -> JSON:
     """Reduces a claim or template to the spec of the claim, to compare two versions of it."""
     spec = item.get("spec") or {}
-    spec = spec if item["kind"] == "ResourceClaim" else {"spec": spec.get("spec")}
+    if item["kind"] != "ResourceClaim":
+        spec = {"spec": spec.get("spec")}
     return item | {"metadata": {"name": "claim"}, "spec": spec}
 
 
-def _of_workload(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
+def _workload_problems(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
     """Yields the invalid fields of a workload, and its changes to immutable fields."""
-    spec, kind = item["spec"], item["kind"]
+    spec = item["spec"]
+    kind = item["kind"]
     labels = ((spec.get("template") or {}).get("metadata") or {}).get("labels") or {}
     if (spec.get("replicas") or 0) < 0:
         yield "spec.replicas", "must be 0 or more"
@@ -274,7 +291,8 @@ def _of_workload(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
         yield "spec.selector", "does not match the labels of spec.template"
     if kind in revisions.STRATEGY:
         field = revisions.STRATEGY[kind]
-        yield from ((f"spec.{field}", text) for text in _of_strategy(spec.get(field) or {}, kind))
+        for text in _strategy_problems(spec.get(field) or {}, kind):
+            yield f"spec.{field}", text
     immutable = "is immutable: to change it, delete and recreate the object"
     if stored and kind != "Job" and spec.get("selector") != stored["spec"].get("selector"):
         yield "spec.selector", immutable
@@ -289,38 +307,44 @@ def _of_workload(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
             yield "spec.template", immutable
 
 
-def _of_strategy(strategy: JSON, kind: str) -> Iterator[str]:
-    limits, each_node = strategy.get("rollingUpdate") or {}, kind == "DaemonSet"
-    types = ("RollingUpdate", "OnDelete" if each_node else "Recreate")
-    no_surge = limits.get("maxSurge", 0 if each_node else 1) in (0, "0%")
-    none_fewer = limits.get("maxUnavailable") in (0, "0%")
-    if any(
-        not re.fullmatch(r"\d+%", n) if isinstance(n, str) else (n or 0) < 0
-        for n in limits.values()
-    ):
+def _is_count_or_percentage(value: Any) -> bool:
+    if isinstance(value, str):
+        return bool(re.fullmatch(r"\d+%", value))
+    return bool((value or 0) >= 0)
+
+
+def _strategy_problems(strategy: JSON, kind: str) -> Iterator[str]:
+    limits = strategy.get("rollingUpdate") or {}
+    is_daemon_set = kind == "DaemonSet"
+    types = ("RollingUpdate", "OnDelete" if is_daemon_set else "Recreate")
+    no_surge = limits.get("maxSurge", 0 if is_daemon_set else 1) in (0, "0%")
+    no_downtime = limits.get("maxUnavailable") in (0, "0%")
+    if not all(map(_is_count_or_percentage, limits.values())):
         yield "maxSurge and maxUnavailable must be numbers such as 1, or percentages such as 25%"
     elif strategy.get("type") not in (None, *types):
         yield f"type must be {' or '.join(types)}"
     elif strategy.get("type") == "Recreate" and limits:
         yield "with type Recreate, remove rollingUpdate"
-    elif strategy.get("type") != "OnDelete" and no_surge and none_fewer:
+    elif strategy.get("type") != "OnDelete" and no_surge and no_downtime:
         yield "maxSurge and maxUnavailable cannot both be 0"
-    elif strategy.get("type") != "OnDelete" and each_node and not no_surge and not none_fewer:
+    elif strategy.get("type") != "OnDelete" and is_daemon_set and not no_surge and not no_downtime:
         yield "with maxSurge, a DaemonSet needs maxUnavailable: 0"
 
 
 def _refusal(document: Document, field: str, message: str) -> Finding:
     kind, _, name = _key(document.data)
-    file, line = document.place.file, document.place.line(field)
+    file = document.place.file
+    line = document.place.line(field)
     parts = filter(None, (f"{kind} {name}", field, message))
     text = f"the API server would refuse {': '.join(parts)} ({file}:{line})"
     facts = {"kind": kind, "name": name, "field": field, "file": file, "line": line}
     return Finding(Code.REFUSED, text, facts)
 
 
-def _is_foreign(item: JSON) -> bool:
+def _is_third_party_workload(item: JSON) -> bool:
     """Returns whether an object makes pods, and is none of Kubernetes' own workloads."""
-    kind, api = str(item.get("kind")), item.get("apiVersion")
+    kind = str(item.get("kind"))
+    api = item.get("apiVersion")
     if kind in _PLACED and (api in (None, _PLACED[kind]) or misnamed(item)):
         return False
     if str(api).startswith("scheduling.k8s.io/"):  # a PodGroup has claims, but makes no pods
@@ -331,20 +355,31 @@ def _is_foreign(item: JSON) -> bool:
 def _to_place(items: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bool) -> list[JSON]:
     """Returns what is yet to be created or, in a dump, what lacks a node."""
     has_owners = any(map(_is_workload, items))
-    found = [
-        _named(item)
-        for item in items
-        if _is_workload(item)
-        or (_lacks_node(item) if item.get("kind") == "Pod" else _is_new(item) and _is_foreign(item))
-        if not (has_owners and (item.get("metadata") or {}).get("ownerReferences"))
-    ]
-    found = [item for item in found if not item["metadata"].get("uid")] or found
-    if found or not pending or snapshot.whole:
+    candidates = []
+    for item in items:
+        if not _needs_placing(item):
+            continue
+        if has_owners and (item.get("metadata") or {}).get("ownerReferences"):
+            continue
+        candidates.append(_with_name(item))
+    if without_uid := [item for item in candidates if not item["metadata"].get("uid")]:
+        candidates = without_uid
+    if candidates or not pending or snapshot.whole:
         # Of two objects with one name, kubectl apply leaves the last.
-        return list(
-            {id(i) if "generateName" in i["metadata"] else _key(i): i for i in found}.values()
-        )
+        unique: dict[object, JSON] = {}
+        for item in candidates:
+            key = id(item) if "generateName" in item["metadata"] else _key(item)
+            unique[key] = item
+        return list(unique.values())
     return list(filter(_lacks_node, snapshot.objects.get("Pod", {}).values()))
+
+
+def _needs_placing(item: JSON) -> bool:
+    if _is_workload(item):
+        return True
+    if item.get("kind") == "Pod":
+        return _lacks_node(item)
+    return _is_new(item) and _is_third_party_workload(item)
 
 
 def _is_workload(item: JSON) -> bool:
@@ -365,11 +400,11 @@ def _wanted(
     get: Callable[[JSON], JSON | None],
 ) -> Wanted:
     """Returns the simulation's input for one pod or workload of any kind."""
-    if own := refused.get(_key(item)):
-        return Wanted(item, stored, own)
+    if refusals := refused.get(_key(item)):
+        return Wanted(item, stored, refusals)
     if custom := custom_workloads.kind_of(item):
-        return _in_parts(item, custom, refused, snapshot)
-    if _is_foreign(item):
+        return _wanted_by_role(item, custom, refused, snapshot)
+    if _is_third_party_workload(item):
         return _of_unknown_kind(item)
     if not _is_new(item):  # an edited export, or the workload of a dump
         stored = stored or get(item) or item
@@ -394,7 +429,7 @@ def _of_unknown_kind(item: JSON) -> Wanted:
     return _not_simulated(item, f"{kind} makes pods in a way that dra does not know; {advice}")
 
 
-def _in_parts(
+def _wanted_by_role(
     item: JSON,
     kind: custom_workloads.Kind,
     refused: Mapping[_Key, Sequence[Finding]],
@@ -402,7 +437,8 @@ def _in_parts(
 ) -> Wanted:
     """Returns the simulation's input for a kind such as JobSet, which has several sets of pods."""
     roles = list(custom_workloads.role_specs(item, kind))
-    if (count := sum(role.groups * role.size for role in roles)) > REPLICAS_MAX:
+    count = sum(role.groups * role.size for role in roles)
+    if count > REPLICAS_MAX:
         return _too_large(item, count)
     reached = {f"{role.template.path}.spec" for role in roles}
     unreached = {path: spec for path, spec in pod_specs(item).items() if path not in reached}
@@ -410,9 +446,9 @@ def _in_parts(
     if not roles and not paths:
         return _of_unknown_kind(item)
     if not roles or asks_for_devices({"kind": item["kind"], "spec": list(unreached.values())}):
-        known = listed(dict.fromkeys(role.path for role in kind.roles))
+        role_paths = listed(dict.fromkeys(role.path for role in kind.roles))
         text = f"it is not known how many pods {listed(paths)} makes; check its spelling"
-        return _not_simulated(item, f"{text} (dra reads {known})")
+        return _not_simulated(item, f"{text} (dra reads {role_paths})")
     parts = []
     for workload in custom_workloads.parts(item, kind):
         part = _pod_set(workload, None, refused, snapshot)
@@ -433,17 +469,21 @@ def _pod_set(
     snapshot: ClusterSnapshot,
 ) -> Wanted:
     """Returns the simulation's input for the pods of one template, with obstacles and caveats."""
-    if (count := workloads.replicas(item)) > REPLICAS_MAX:
+    count = workloads.replicas(item)
+    if count > REPLICAS_MAX:
         return _too_large(item, count)
     entries = workloads.new_pod(item)["spec"].get("resourceClaims") or []
-    named = [
+    claim_keys = [
         (kind, namespace_of(item), entry[field])
         for entry in entries
         for field, kind in _CLAIMS.items()
         if entry.get(field)
     ]
-    obstacles = [finding for key in dict.fromkeys(named) for finding in refused.get(key, ())]
-    caveats = [*_unchecked_access(named, snapshot), *generated_claims.stand_ins(item, snapshot)]
+    obstacles = [finding for key in dict.fromkeys(claim_keys) for finding in refused.get(key, ())]
+    caveats = [
+        *_unchecked_access(claim_keys, snapshot),
+        *generated_claims.stand_ins(item, snapshot),
+    ]
     caveats += omissions.overdue_pods(item, snapshot)
     if stored:
         caveats += reapplying.caveats(item, stored)
@@ -457,13 +497,15 @@ def _pod_set(
 
 def _unchecked_access(claims: Sequence[_Key], snapshot: ClusterSnapshot) -> Iterator[Finding]:
     """Yields a caveat if a new claim needs admin access, and its Namespace is unknown."""
-    for key in () if snapshot.has_all("Namespace") else claims:
-        found = snapshot.find(*key)
-        if not found or not _is_new(found) or snapshot.find("Namespace", "default", key[1]):
+    if snapshot.has_all("Namespace"):
+        return
+    for kind, namespace, name in claims:
+        claim = snapshot.find(kind, namespace, name)
+        if not claim or not _is_new(claim) or snapshot.find("Namespace", "default", namespace):
             continue
-        spec = wire.to_v1(found)["spec"]
+        spec = wire.to_v1(claim)["spec"]
         requests = (spec.get("spec", spec).get("devices") or {}).get("requests") or []
         if any((request.get("exactly") or {}).get("adminAccess") for request in requests):
-            what = f"the label {ADMIN_LABEL} of Namespace {key[1]}"
+            what = f"the label {ADMIN_LABEL} of Namespace {namespace}"
             yield admission.not_checked(what, ["Namespace"], snapshot)
             return

@@ -42,7 +42,8 @@ class NamedDevices:
     ) -> None:
         self._noun = noun
         self._pools = snapshot.devices.pools()
-        self._node, self._driver = node, driver
+        self._node = node
+        self._driver = driver
         self._published = {device.id: device for pool in self._pools for device in pool.devices}
         # The pool of a device that is no longer published is assumed to be named after its node.
         others = [*snapshot.devices.allocated(), *(device for device, _ in tainted(snapshot))]
@@ -62,11 +63,12 @@ class NamedDevices:
 
     def cards(self, devices: Collection[DeviceId]) -> dict[DeviceId, cards.Card]:
         """Returns the card of each published device in the pools of these devices."""
-        wanted = {device[:2] for device in devices}
-        found: dict[DeviceId, cards.Card] = {}
-        for pool in (pool for pool in self._pools if pool.id in wanted):
-            found |= cards.cards({device.id: device.traits for device in pool.devices})
-        return found
+        pool_ids = {device.pool_id for device in devices}
+        card_by_device: dict[DeviceId, cards.Card] = {}
+        for pool in self._pools:
+            if pool.id in pool_ids:
+                card_by_device |= cards.cards({device.id: device.traits for device in pool.devices})
+        return card_by_device
 
     def candidates(self, selector: Selector) -> set[DeviceId]:
         """Returns the devices that have the names and the node of the selector."""
@@ -84,16 +86,16 @@ class NamedDevices:
 
         A card or an expression selects only published devices.
         """
-        found: set[DeviceId] = set()
-        for item in selectors:
-            named = self.candidates(item)
-            if item.is_card:
-                found |= item.among(self.cards(named))
-            elif item.expression:
-                found.update(device for device in named if self._matches(item, device))
+        devices: set[DeviceId] = set()
+        for selector in selectors:
+            candidates = self.candidates(selector)
+            if selector.is_card:
+                devices |= selector.among(self.cards(candidates))
+            elif selector.expression:
+                devices.update(device for device in candidates if self._matches(selector, device))
             else:
-                found |= named
-        return found
+                devices |= candidates
+        return devices
 
     def _matches(self, selector: Selector, device: DeviceId) -> bool:
         with contextlib.suppress(CelError):
@@ -105,13 +107,15 @@ class NamedDevices:
 
         A UUID or PCI address selects a card. Raises InvalidValue for an unknown or ambiguous name.
         """
-        found: set[Selector] = set()
+        selectors: set[Selector] = set()
         for name in names:
-            own = self.find(name)
-            if not own:
+            matches = self.find(name)
+            if not matches:
                 raise self.unknown_name(name)
-            found.update(own)
-        return sorted(found, key=astuple) or [Selector(self._driver, node=self._node)]
+            selectors.update(matches)
+        if not selectors:
+            return [Selector(self._driver, node=self._node)]
+        return sorted(selectors, key=astuple)
 
     def has(self, name: str) -> bool:
         """Returns whether the name stands for any device, or for several."""
@@ -129,7 +133,9 @@ class NamedDevices:
             raise InvalidValue(
                 f"{len(matches)} devices are named {name!r}; use a full name: {names}"
             )
-        return [Selector(*device) for device in forms] or self._find_hardware(name)
+        if forms:
+            return [Selector(*device) for device in forms]
+        return self._find_hardware(name)
 
     def unknown_name(self, name: str) -> InvalidValue:
         """Returns the error for a name that no device has."""
@@ -144,18 +150,18 @@ class NamedDevices:
         if self._noun == "device" and node and node in self._node_of.values():
             return f"for all devices of that node, use --node {node}"
         parts = name.count("/") + 1
-        known = {"/".join(device[-parts:]) for device in self.all}
-        close = difflib.get_close_matches(name, known, 1, cutoff=0.85)
+        names = {"/".join(device[-parts:]) for device in self.all}
+        close = difflib.get_close_matches(name, names, 1, cutoff=0.85)
         return f"did you mean {close[0]!r}?" if close else "see dra devices"
 
     def unknown_flags(self) -> InvalidValue:
         """Returns the error for a ``--node`` and ``--driver`` that match no device."""
-        for flag, name, known in (
+        for flag, name, names in (
             ("--node", self._node, set(filter(None, self._node_of.values()))),
             ("--driver", self._driver, {device.driver for device in self._node_of}),
         ):
-            if name and name not in known:
-                return InvalidValue(f"no device matches {flag} {name!r}{nearest(name, known)}")
+            if name and name not in names:
+                return InvalidValue(f"no device matches {flag} {name!r}{nearest(name, names)}")
         return InvalidValue("no device matches both --node and --driver; see dra devices")
 
     def _find_hardware(self, text: str) -> set[Selector]:
@@ -163,7 +169,7 @@ class NamedDevices:
         places: dict[str, set[Selector]] = {}
         for pool in self._pools:
             for device in pool.devices:
-                if device.id in self.all and _normal(text) in _identities(device):
+                if device.id in self.all and _normalized(text) in _identities(device):
                     place = device.node_selection[0] or device.id.pool
                     places.setdefault(place, set()).update(self._select_card(device, text))
         if len(places) > 1:
@@ -184,7 +190,7 @@ class NamedDevices:
 
 def is_named(device: PublishedDevice, name: str) -> bool:
     """Returns whether a user's text is a name, the UUID or the PCI address of the device."""
-    return bool(_shown_as(device.id, name)) or _normal(name) in _identities(device)
+    return bool(_shown_as(device.id, name)) or _normalized(name) in _identities(device)
 
 
 def _shown_as(device: DeviceId, name: str) -> DeviceId | None:
@@ -206,15 +212,16 @@ def stored_cards(
     on_node = [item for item in stored if node in ("", item.node or item.pool)]
     held = {name: {item for item in on_node if is_card_of(item, name)} for name in names}
     for name, items in held.items():
-        if len(places := {item.node or item.pool for item in items}) > 1:
+        places = {item.node or item.pool for item in items}
+        if len(places) > 1:
             raise InvalidValue(f"{len(places)} nodes have a card {name!r}; add --node")
     return set().union(*held.values()), [name for name in held if not held[name]]
 
 
 def is_card_of(selector: Selector, text: str) -> bool:
     """Returns whether a user's text is the UUID or the address in a selector."""
-    own = (selector.uuid, selector.uuid.lower().removeprefix("gpu-"), selector.address)
-    return _normal(text) in map(_normal, filter(None, own))
+    identities = (selector.uuid, selector.uuid.lower().removeprefix("gpu-"), selector.address)
+    return _normalized(text) in map(_normalized, filter(None, identities))
 
 
 def tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
@@ -226,19 +233,21 @@ def tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
     ]
 
 
-def _normal(text: str) -> str:
+def _normalized(text: str) -> str:
     """Returns a UUID or PCI address in one spelling, for comparisons."""
     address = _PCI.fullmatch(text.lower())
-    return f"{int(address[1] or '0', 16)}:{address[2]}" if address else text.lower()
+    if not address:
+        return text.lower()
+    domain, bus_device_function = address.groups()
+    return f"{int(domain or '0', 16)}:{bus_device_function}"
 
 
 def _identities(device: PublishedDevice) -> Iterator[str]:
     """Yields the values that identify a device. Drivers name these attributes as they like."""
     for name, value in device.device.attributes.items():
-        if isinstance(value, str) and value:
-            if "uuid" in name.lower():
-                yield from (value.lower(), value.lower().removeprefix("gpu-"))
-            elif _PCI.fullmatch(value.lower()) and not re.search(
-                "root|switch|bridge", name.lower()
-            ):
-                yield _normal(value)
+        if not isinstance(value, str) or not value:
+            continue
+        if "uuid" in name.lower():
+            yield from (value.lower(), value.lower().removeprefix("gpu-"))
+        elif _PCI.fullmatch(value.lower()) and not re.search("root|switch|bridge", name.lower()):
+            yield _normalized(value)

@@ -26,17 +26,18 @@ _CRI: Final = ("io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
 
 def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
     """Reads the kubelet and CDI folders. Raises OSError, e.g. if permission is denied."""
-    registry, plugins = kubelet_root / "plugins_registry", kubelet_root / "plugins"
+    registry = kubelet_root / "plugins_registry"
+    plugins = kubelet_root / "plugins"
     sockets = [*registry.glob("*.sock"), *plugins.glob("*/dra*.sock")]
     sockets += kubelet_root.glob(f"*/{KUBELET_SOCKET}")
     specs = [path for folder in cdi for path in sorted(folder.glob("*")) if path.is_file()]
-    records = _each(plugins.glob("*/claims/*.*"), Path.read_bytes)
-    state = _each([kubelet_root / "dra_manager_state"], Path.read_bytes)
+    records = _read_each(plugins.glob("*/claims/*.*"), Path.read_bytes)
+    state = _read_each([kubelet_root / "dra_manager_state"], Path.read_bytes)
     return NodeFolders(
         registry=_folder(registry),
         cdi=tuple(map(_folder, cdi)),
-        sockets=_each(filter(Path.is_socket, sockets), _is_served),
-        cdi_files=_each((p for p in specs if p.suffix in (".json", ".yaml")), _decoded),
+        sockets=_read_each(filter(Path.is_socket, sockets), _is_served),
+        cdi_files=_read_each((p for p in specs if p.suffix in (".json", ".yaml")), _decoded),
         # A claim that was unprepared before the kubelet's file was read has no record any more.
         records={
             path: content
@@ -62,13 +63,13 @@ def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
     return Containerd(path, settings.get("enable_cdi", True), unread)
 
 
-def _each(paths: Iterable[Path], read_one: Callable[[Path], T]) -> dict[PurePath, T]:
+def _read_each(paths: Iterable[Path], read_one: Callable[[Path], T]) -> dict[PurePath, T]:
     """Reads each file with ``read_one``, skipping files that were deleted in the meantime."""
-    found: dict[PurePath, T] = {}
+    contents: dict[PurePath, T] = {}
     for path in paths:
         with contextlib.suppress(FileNotFoundError):
-            found[path] = read_one(path)
-    return found
+            contents[path] = read_one(path)
+    return contents
 
 
 def _folder(path: Path) -> Folder:

@@ -52,18 +52,23 @@ def output(*formats: str, text: str = "") -> Callable[[_Command], _Command]:
     )
 
 
-def with_commas(_: click.Context, __: click.Parameter, given: Sequence[str]) -> tuple[str, ...]:
+def with_commas(_: click.Context, __: click.Parameter, values: Sequence[str]) -> tuple[str, ...]:
     """A callback for a flag that can be repeated, or have several values with commas."""
-    return tuple(part for value in given for part in _parts(value))
+    return tuple(part for value in values for part in _split_at_commas(value))
 
 
-def _file_names(_: click.Context, __: click.Parameter, given: Sequence[str]) -> tuple[str, ...]:
+def _file_names(_: click.Context, __: click.Parameter, values: Sequence[str]) -> tuple[str, ...]:
     """Splits the values of ``-f`` at commas, unless a file has the whole value as its name."""
-    exists = os.path.lexists  # the name of a file can have a comma
-    return tuple(part for value in given for part in ([value] if exists(value) else _parts(value)))
+    names = []
+    for value in values:
+        if os.path.lexists(value):
+            names.append(value)
+        else:
+            names += _split_at_commas(value)
+    return tuple(names)
 
 
-def _parts(value: str) -> list[str]:
+def _split_at_commas(value: str) -> list[str]:
     if parts := [part.strip() for part in value.split(",") if part.strip()]:
         return parts
     raise click.BadParameter("it is empty; give it a value, or leave it out")

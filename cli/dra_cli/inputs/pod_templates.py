@@ -62,14 +62,14 @@ def as_stored(template: JSON) -> JSON:
     Raises InvalidValue for a value of the wrong type.
     """
     with_defaults = _types().canonical(_KIND, {"template": _with_quantities(template, _bounded)})
-    found: JSON = _types().stored(_KIND, with_defaults)["template"]
-    return found
+    stored: JSON = _types().stored(_KIND, with_defaults)["template"]
+    return stored
 
 
 def _digest(template: JSON, restarted_at: str | None = None) -> str:
     """Returns a hash that is the same for templates that the API server stores alike.
 
-    It is short, so that it does not confirm a guess at a secret in the template.
+    The hash is short, so that it does not confirm a guess at a secret in the template.
     """
     stored = as_stored(template)
     stored["metadata"].setdefault("labels", {}).pop("pod-template-hash", None)
@@ -86,8 +86,8 @@ def _thousandths(quantity: object) -> int:
 
 def _bounded(quantity: object) -> str:
     """Caps a quantity, because an API server stores some that are too large to calculate with."""
-    found = stored_quantity(quantity)
-    return str(found) if abs(found.nanos) < 10**100 else "1e99"
+    value = stored_quantity(quantity)
+    return str(value) if abs(value.nanos) < 10**100 else "1e99"
 
 
 def _with_quantities(template: JSON, convert: Callable[[object], object]) -> Any:
@@ -111,21 +111,21 @@ def summary(stored: JSON, cluster: ClusterSnapshot) -> JSON:
     """Returns what :func:`compare` needs to know of a workload of the cluster."""
     template = stored["spec"]["template"]
     annotations = (template.get("metadata") or {}).get("annotations") or {}
-    found: JSON = {
+    facts: JSON = {
         "digest": _digest(template),
         "restartedAt": annotations.get(_RESTARTED),
         "managers": _managers(stored),
         "revisions": {},
     }
-    for name, item in revisions.history(stored, cluster).items():
+    for name, revision in revisions.history(stored, cluster).items():
         with contextlib.suppress(*_MALFORMED):
-            spec = item.get("data", item)["spec"]
+            spec = revision.get("data", revision)["spec"]
             if spec.get("replicas") != 0:
-                found["revisions"][name] = _digest(spec["template"])
+                facts["revisions"][name] = _digest(spec["template"])
     if applied := _last_applied(stored):
-        found["appliedDigest"] = _digest(applied, found["restartedAt"])
-        found["hasAllApplied"] = templates.is_made_from(applied, as_stored(template))
-    return found
+        facts["appliedDigest"] = _digest(applied, facts["restartedAt"])
+        facts["hasAllApplied"] = templates.is_made_from(applied, as_stored(template))
+    return facts
 
 
 def _last_applied(stored: JSON) -> JSON | None:
@@ -139,11 +139,11 @@ def _last_applied(stored: JSON) -> JSON | None:
 
 def _managers(stored: JSON) -> list[str]:
     """Returns the programs that have set fields of the template."""
-    found = set()
+    managers = set()
     for entry in stored["metadata"].get("managedFields") or ():
         if "f:template" in (entry.get("fieldsV1") or {}).get("f:spec", {}):
-            found.add(str(entry.get("manager")))
-    return sorted(found - {"kubectl-rollout"})
+            managers.add(str(entry.get("manager")))
+    return sorted(managers - {"kubectl-rollout"})
 
 
 def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Comparison:
@@ -161,37 +161,40 @@ def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Compar
     if kind not in revisions.UPDATED:
         return _without_revisions(item, pods)
     if stored is None or _is_without_digest(stored, cluster):
-        return _with_pods(template, pods)
+        return _compare_with_pods(template, pods)
     current = revisions.current_revision(stored, pods, cluster)
-    others = [pod for pod in pods if revisions.revision(pod) != current]
+    old_pods = [pod for pod in pods if revisions.revision(pod) != current]
     if templates.DIGEST in item:  # it comes from the snapshot itself
         changed = None
     elif templates.DIGEST in stored and SUMMARY not in stored:  # an older snapshot
         digest = templates.digest({"spec": {"template": as_stored(template)}})
-        changed = None if digest == stored[templates.DIGEST] else _going_back(template, others)
+        changed = None
+        if digest != stored[templates.DIGEST]:
+            changed = _detect_rollback(template, old_pods)
     else:
-        changed = _with_summary(template, stored, others, cluster)
+        changed = _compare_digests(template, stored, old_pods, cluster)
     if changed:
         return changed
     doubt = ""
-    if unknown := _types().pruned(_KIND, {"template": template})[1]:  # of a newer Kubernetes
+    _, unknown = _types().pruned(_KIND, {"template": template})
+    if unknown:  # fields of a newer Kubernetes
         doubt = f"whether {unknown[0]} changes, since dra does not know that field"
-    return Comparison(
-        frozenset([] if current is None else [current]), is_unchanged=True, doubt=doubt
-    )
+    up_to_date = frozenset([] if current is None else [current])
+    return Comparison(up_to_date, is_unchanged=True, doubt=doubt)
 
 
 def _without_revisions(item: JSON, pods: Sequence[JSON]) -> Comparison:
     """Compares the template with the pods, for a kind that keeps no revisions."""
     template = workloads.template_of(item)
     if custom_workloads.POD_LABELS not in item:
-        return Comparison(_alike(template, pods))
+        return Comparison(_matching_revisions(template, pods))
     doubt = (
         "whether its controller accepts a change, and how it replaces pods; those whose "
         "resources, claims and placement are unchanged are taken to stay"
     )
     # These controllers rewrite commands and variables.
-    return Comparison(_alike(template, list(map(workloads.reduced_pod, pods))), doubt=doubt)
+    reduced_pods = [workloads.reduced_pod(pod) for pod in pods]
+    return Comparison(_matching_revisions(template, reduced_pods), doubt=doubt)
 
 
 def _is_without_digest(stored: JSON, cluster: ClusterSnapshot) -> bool:
@@ -200,27 +203,28 @@ def _is_without_digest(stored: JSON, cluster: ClusterSnapshot) -> bool:
     return is_reduced and templates.DIGEST not in stored
 
 
-def _with_summary(
-    template: JSON, stored: JSON, others: Sequence[JSON], cluster: ClusterSnapshot
+def _compare_digests(
+    template: JSON, stored: JSON, old_pods: Sequence[JSON], cluster: ClusterSnapshot
 ) -> Comparison | None:
     """Compares the template with the stored, last applied and earlier ones, by digest.
 
     Returns None if nothing changes. ``old_pods`` are the pods of earlier revisions.
     """
-    known = stored.get(SUMMARY) or summary(stored, cluster)
-    digest = _digest(template, known["restartedAt"])
-    was_applied = digest == known.get("appliedDigest")
+    facts = stored.get(SUMMARY) or summary(stored, cluster)
+    digest = _digest(template, facts["restartedAt"])
+    was_applied = digest == facts.get("appliedDigest")
     # kubectl apply keeps the fields that others have added.
-    if digest == known["digest"] or (was_applied and known["hasAllApplied"]):
+    if digest == facts["digest"] or (was_applied and facts["hasAllApplied"]):
         return None
-    if earlier := [name for name, own in known["revisions"].items() if own == digest]:
+    if earlier := [name for name, other in facts["revisions"].items() if other == digest]:
         return Comparison(frozenset(earlier))
-    unknown = [pod for pod in others if revisions.revision(pod) not in known["revisions"]]
-    if (back := _going_back(template, unknown)) != Comparison():
-        return back
+    unknown = [pod for pod in old_pods if revisions.revision(pod) not in facts["revisions"]]
+    rollback = _detect_rollback(template, unknown)
+    if rollback != Comparison():
+        return rollback
     if was_applied:
         return _taken_as_changed("it was applied before, but the cluster has other values")
-    return Comparison() if "appliedDigest" in known else _without_last_applied(template, stored)
+    return Comparison() if "appliedDigest" in facts else _without_last_applied(template, stored)
 
 
 def _without_last_applied(template: JSON, stored: JSON) -> Comparison:
@@ -240,10 +244,10 @@ def _taken_as_changed(why: str) -> Comparison:
     return Comparison(doubt=f"whether its pod template changes: {why}; it is taken to change")
 
 
-def _with_pods(template: JSON, pods: Sequence[JSON]) -> Comparison:
+def _compare_with_pods(template: JSON, pods: Sequence[JSON]) -> Comparison:
     """Compares the template with the pods, for a workload whose stored template is unknown."""
-    alike = _alike(template, pods)
-    if not alike:
+    matching = _matching_revisions(template, pods)
+    if not matching:
         return Comparison()
     if templates.images(template) and not templates.images(pods[0]):
         return _taken_as_changed("the one in the cluster is not known")
@@ -251,22 +255,22 @@ def _with_pods(template: JSON, pods: Sequence[JSON]) -> Comparison:
         "whether its pod template changes: the one in the cluster is not known; its pods have all "
         "that the manifest has, and are taken to stay"
     )
-    return Comparison(alike, doubt=doubt)
+    return Comparison(matching, doubt=doubt)
 
 
-def _going_back(template: JSON, pods: Sequence[JSON]) -> Comparison:
+def _detect_rollback(template: JSON, pods: Sequence[JSON]) -> Comparison:
     """Finds the pods that stay because the template goes back to theirs.
 
     ``pods`` are of earlier revisions, whose templates are not known.
     """
-    alike = _alike(template, pods)
-    if alike and not templates.images(pods[0]):
+    matching = _matching_revisions(template, pods)
+    if matching and not templates.images(pods[0]):
         doubt = "whether its pod template is that of its older pods; it is taken to be a new one"
         return Comparison(doubt=doubt)
-    return Comparison(alike)
+    return Comparison(matching)
 
 
-def _alike(template: JSON, pods: Sequence[JSON]) -> frozenset[str]:
+def _matching_revisions(template: JSON, pods: Sequence[JSON]) -> frozenset[str]:
     """Returns the revisions of the pods that have all of the template, as far as they are known."""
     stored = as_stored(template)
     stored["metadata"] = workloads.only(stored["metadata"], ("labels", "annotations"))

@@ -46,9 +46,9 @@ def find(  # noqa: PLR0917 - the words of the command line
     policy_name: str,
 ) -> Target:
     """Returns the card and policy that the arguments name. Raises InvalidValue or ApiError."""
-    known = NamedDevices(snapshot, node, driver, noun="published card")
-    named = known.selected(known.selectors([name]))
-    cards = known.cards(named)
+    lookup = NamedDevices(snapshot, node, driver, noun="published card")
+    named = lookup.selected(lookup.selectors([name]))
+    cards = lookup.cards(named)
     if not named & cards.keys():
         raise InvalidValue(f"{name} is not published, so no pod can test it; see its driver's log")
     if len({device.driver for device in named}) > 1:
@@ -70,19 +70,22 @@ def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[Publishe
 
     Among several, one that keeps the card out of service is preferred, and then a valid one.
     """
-    every = [Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")]
-    found = [item for item in every if name in ("", item.name) and _selects(item, devices)]
+    policies = [
+        Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")
+    ]
+    matching = [item for item in policies if name in ("", item.name) and _selects(item, devices)]
     pool = dict.fromkeys(card.devices, card)
-    holding = [item for item in found if any(r.is_out and r.among(pool) for r in item.repairs)]
-    found = holding or [item for item in found if item.spec] or found
-    if not found:
+    holding = [item for item in matching if any(r.is_out and r.among(pool) for r in item.repairs)]
+    valid = [item for item in matching if item.spec]
+    matching = holding or valid or matching
+    if not matching:
         which = f"DeviceRepairPolicy {name!r}" if name else "DeviceRepairPolicy"
-        names = listed((item.name for item in every), 10) or "none"
+        names = listed((item.name for item in policies), 10) or "none"
         raise InvalidValue(f"no {which} selects {min(card.devices)}; existing policies: {names}")
-    if len(found) > 1:
-        names = listed((item.name for item in found), 10)
+    if len(matching) > 1:
+        names = listed((item.name for item in matching), 10)
         raise InvalidValue(f"several policies select the card: {names}; choose one with --policy")
-    return found[0]
+    return matching[0]
 
 
 def _selects(policy: Policy, devices: Sequence[PublishedDevice]) -> bool:
@@ -111,12 +114,12 @@ def stopped_pods(client: ApiClient, target: Target, *, only_driver: bool) -> lis
     """Returns the pods of the driver and its clients that the repair takes off the node."""
     if not target.spec.replaces_driver_pod:
         return []
-    known = target.policy.status.get("daemonSets", ())
-    names = [item["name"] for item in known if item["driver"] == target.device.driver]
+    daemon_sets = target.policy.status.get("daemonSets", ())
+    names = [item["name"] for item in daemon_sets if item["driver"] == target.device.driver]
     if not names:
         return ["those of the driver and its clients, which the policy's status does not name yet"]
     if only_driver:
-        names = names[-1:]
+        names = names[-1:]  # the status lists the driver after its clients
     query = {"fieldSelector": f"spec.nodeName={target.card.node}"}
     try:
         on_node = list(list_objects(client, f"{CORE}/pods", "Pod", query))
@@ -128,13 +131,13 @@ def stopped_pods(client: ApiClient, target: Target, *, only_driver: bool) -> lis
 
 def history(client: ApiClient, card: str | None, node: str, policy: str) -> list[DeviceRepair]:
     """Returns the repairs that match the filters, oldest first."""
-    found = [
+    records = [
         record
         for record in _records(client, "")
         if node in ("", record.node) and policy in ("", record.policy)
         if card is None or _is_named(record, card)
     ]
-    return sorted(found, key=lambda record: (record.time, record.name))
+    return sorted(records, key=lambda record: (record.time, record.name))
 
 
 def _is_named(record: DeviceRepair, text: str) -> bool:

@@ -66,45 +66,49 @@ class Repository:
 
 def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> Repository:
     """Reads the named files and folders, and passes errors to ``report``."""
-    found, seen = Repository(), set[str]()
-    patches_of, is_chart = cache(_patches), cache(lambda path: os.path.lexists(path / "Chart.yaml"))
+    repository = Repository()
+    seen: set[str] = set()
+    patches_of = cache(_patches)
+    is_chart = cache(lambda path: os.path.lexists(path / "Chart.yaml"))
     patches: set[str] = set()
 
     def is_wanted(path: Path) -> bool:
-        real, folders = os.path.realpath(path), _absolute(path).parents
-        if real in seen:
+        real_path = os.path.realpath(path)
+        folders = _absolute(path).parents
+        if real_path in seen:
             return False
-        seen.add(real)
+        seen.add(real_path)
         patches.update(*map(patches_of, folders))
         in_chart = any(f.name == "templates" and is_chart(f.parent) for f in folders)
         is_template = in_chart or _TEMPLATE_SUFFIXES.intersection(path.suffixes)
-        if is_template and _has_placeholders(path, (b"{{",) if in_chart else (b"{{", b"${")):
-            found.leave_out(str(path), _CHART if in_chart else _TEMPLATE)
+        marks = (b"{{",) if in_chart else (b"{{", b"${")
+        if is_template and _has_placeholders(path, marks):
+            repository.leave_out(str(path), _CHART if in_chart else _TEMPLATE)
             return False
         return True
 
-    found.named = {os.path.realpath(name) for name in names}
-    report_in_tree = partial(_report_in_tree, found, report)
+    repository.named = {os.path.realpath(name) for name in names}
+    report_in_tree = partial(_report_in_tree, repository, report)
     files: dict[tuple[str, bool], list[Document]] = {}
     for name in dict.fromkeys(names):
         in_tree = name != "-" and os.path.isdir(name)  # noqa: PTH112 - Path.is_dir() can raise
         for document in load(
-            name, report, exclude, is_wanted, report_in_tree, warn=found.add_duplicate
+            name, report, exclude, is_wanted, report_in_tree, warn=repository.add_duplicate
         ):
             files.setdefault((document.place.file, in_tree), []).append(document)
     for (file, in_tree), documents in files.items():
         if os.path.realpath(file) in patches:
-            found.leave_out(file, _PATCH)
-        elif file not in found.left_out.get(_TEMPLATE, ()):
-            found.documents += documents
-            found.sources += [Source(_absolute(Path(file)).parts, in_tree)] * len(documents)
-    checked = {document.place.file for document in found.documents}
-    found.duplicates = {
+            repository.leave_out(file, _PATCH)
+        elif file not in repository.left_out.get(_TEMPLATE, ()):
+            repository.documents += documents
+            repository.sources += [Source(_absolute(Path(file)).parts, in_tree)] * len(documents)
+    checked = {document.place.file for document in repository.documents}
+    repository.duplicates = {
         file: keys
-        for file, keys in found.duplicates.items()
-        if file in checked and _matters(found, Path(file))
+        for file, keys in repository.duplicates.items()
+        if file in checked and _reports_errors_of(repository, Path(file))
     }
-    return found
+    return repository
 
 
 def schema_of(kind: str) -> Mapping[str, Any]:
@@ -121,20 +125,20 @@ def _absolute(path: Path) -> Path:
 
 
 def _report_in_tree(
-    found: Repository, report: ErrorHandler, path: Path, error: InvalidValue
+    repository: Repository, report: ErrorHandler, path: Path, error: InvalidValue
 ) -> None:
     """Reports an error in a folder's file, or skips the file if it is a template or unrelated."""
-    is_named = os.path.realpath(path) in found.named
+    is_named = os.path.realpath(path) in repository.named
     is_template = isinstance(error, yaml_values.UnrenderedTemplate)
-    if not is_named and (is_template or str(path) in found.left_out.get(_TEMPLATE, ())):
-        found.leave_out(str(path), _TEMPLATE)
-    elif _matters(found, path):
+    if not is_named and (is_template or str(path) in repository.left_out.get(_TEMPLATE, ())):
+        repository.leave_out(str(path), _TEMPLATE)
+    elif _reports_errors_of(repository, path):
         report(error)
     else:
-        found.leave_out(str(path), _UNPARSED)
+        repository.leave_out(str(path), _UNPARSED)
 
 
-def _matters(repository: Repository, path: Path) -> bool:
+def _reports_errors_of(repository: Repository, path: Path) -> bool:
     """Returns whether mistakes in the YAML of a file are reported."""
     is_named = str(path) == STANDARD_INPUT or os.path.realpath(path) in repository.named
     return is_named or _may_concern_dra(path)
@@ -155,7 +159,8 @@ def _has_placeholders(path: Path, marks: Sequence[bytes]) -> bool:
         if not path.is_file():
             return False
         with path.open("rb") as file:
-            return any(map(file.read(2**20).__contains__, marks))
+            beginning = file.read(2**20)
+            return any(mark in beginning for mark in marks)
     except OSError:
         return False  # reading it reports the error
 
@@ -172,7 +177,9 @@ def _patches(folder: Path) -> frozenset[str]:
 def _patch_paths(kustomization: Mapping[str, Any]) -> Iterator[str]:
     for key in ("patches", "patchesStrategicMerge", "patchesJson6902"):
         entries = kustomization.get(key)
-        for entry in entries if isinstance(entries, list) else ():
+        if not isinstance(entries, list):
+            continue
+        for entry in entries:
             path = entry.get("path") if isinstance(entry, Mapping) else entry
             if isinstance(path, str) and path.isprintable():  # else it is the patch itself
                 yield path

@@ -61,9 +61,10 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
     """
     from dra_core.allocation.allocator.gates import default_off  # noqa: PLC0415 - dra lint needs none
 
-    known = parse_gates(gates)
-    server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off
-    return default_off(minor).difference(known) | {gate for gate, on in known.items() if not on}
+    states = parse_gates(gates)
+    # This checks only the names, because older versions allow more gates to be off.
+    server(_VERSIONS[-1], dict.fromkeys(states, True))
+    return default_off(minor).difference(states) | {gate for gate, on in states.items() if not on}
 
 
 def scheduler_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -93,17 +94,17 @@ def set_scheduler(cluster: ClusterSnapshot, version: str | None, gates: str) -> 
 
 def target_server(version: str, gates: str) -> Server:
     """Parses ``--kubernetes-version`` and ``--feature-gates``. Raises InvalidValue if invalid."""
-    found = server(version, parse_gates(gates))
+    target = server(version, parse_gates(gates))
     if notice := newer_notice(int(version.split(".")[1])):
         terminal.notice(notice)
-    return found
+    return target
 
 
 def parse_gates(gates: str) -> dict[str, bool]:
-    known = {}
+    states = {}
     for part in filter(None, (p.strip() for p in gates.split(","))):
         name, _, value = part.partition("=")
         if value.lower() not in ("true", "false"):
             raise InvalidValue(f"--feature-gates {part!r} is not NAME=true or NAME=false")
-        known[name] = value.lower() == "true"
-    return known
+        states[name] = value.lower() == "true"
+    return states

@@ -31,7 +31,8 @@ _OTHER_KIND: Final = (
     "; if {!r} is a kind and not a namespace, select its pods with -l LABELS: that kind is not "
     "supported, unless the object has a Kueue Workload"
 )
-_KEY, _VALUE = r"[A-Za-z0-9][\w./-]*", r"[\w.-]*"
+_KEY = r"[A-Za-z0-9][\w./-]*"
+_VALUE = r"[\w.-]*"
 _REQUIREMENT: Final = re.compile(
     rf"""\s*(?: !\s*(?P<absent>{_KEY})
     | (?P<key>{_KEY}) (?: \s*(?P<sign>==|=|!=)\s*(?P<value>{_VALUE})
@@ -46,8 +47,8 @@ def kind_of(word: str) -> str | None:
     Accepts what ``kubectl get -o name`` prints, too, such as ``deployment.apps``.
     """
     name, _, group = word.lower().partition(".")
-    known = re.fullmatch(rf"(v\d\w*\.?)?({'|'.join(map(re.escape, _GROUPS))})?", group)
-    return _KINDS.get(name) if known else None
+    is_known_group = re.fullmatch(rf"(v\d\w*\.?)?({'|'.join(map(re.escape, _GROUPS))})?", group)
+    return _KINDS.get(name) if is_known_group else None
 
 
 def parse(words: Sequence[str]) -> Iterator[Subject]:
@@ -55,11 +56,13 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
     kind = kind_of(words[0]) if words else None
     if kind and kind != "Pod" and len(words) == 1:
         raise click.UsageError(f"the name of the {words[0]} is missing")
-    for word in words[1:] if kind else words:
+    names = words[1:] if kind else words
+    for word in names:
         parts = word.split("/")
-        own = kind_of(parts[0]) if len(parts) > 1 and not (kind and len(parts) == 2) else None
-        own = own or (kind if kind and len(parts) == 2 and kind_of(parts[0]) == kind else None)
-        *namespace, name = parts[1:] if own else parts
+        prefix_kind = kind_of(parts[0]) if len(parts) > 1 else None
+        if kind and len(parts) == 2 and prefix_kind != kind:
+            prefix_kind = None  # in "pod job/a", job is a namespace
+        *namespace, name = parts[1:] if prefix_kind else parts
         if not name:
             raise click.UsageError(f"the name of the {parts[0]} is missing")
         if len(namespace) > 1 or not all(map(_is_name, parts)) or "." in "".join(namespace):
@@ -69,11 +72,13 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
             )
         if len(parts) == 1 and not kind and len(words) > 1:
             raise click.UsageError(_kind_missing(words))
-        doubt = _OTHER_KIND.format(*namespace) if namespace and not (own or kind) else ""
+        doubt = ""
+        if namespace and not (prefix_kind or kind):
+            doubt = _OTHER_KIND.format(*namespace)
         as_pod = None
-        if own in custom_workloads.BY_NAME and not namespace and parts[0].isalpha():
+        if prefix_kind in custom_workloads.BY_NAME and not namespace and parts[0].isalpha():
             as_pod = Subject("Pod", parts[0], name)
-        yield Subject(own or kind or "Pod", "".join(namespace), name, doubt, as_pod)
+        yield Subject(prefix_kind or kind or "Pod", "".join(namespace), name, doubt, as_pod)
 
 
 def _kind_missing(words: Sequence[str]) -> str:
@@ -98,7 +103,8 @@ def _is_name(text: str) -> bool:
 
 def label_selector(text: str) -> JSON:
     """Converts a selector such as ``app=train,tier in (a,b),!old`` to a LabelSelector."""
-    found, position = [], 0
+    requirements = []
+    position = 0
     while position < len(text):
         match = _REQUIREMENT.match(text, position)
         if not match:
@@ -111,5 +117,7 @@ def label_selector(text: str) -> JSON:
         if not (match["sign"] or match["word"]):
             operator = "DoesNotExist" if match["absent"] else "Exists"
         key = match["absent"] or match["key"]
-        found.append({"key": key, "operator": operator, "values": [v.strip() for v in values]})
-    return {"matchExpressions": found}
+        requirements.append(
+            {"key": key, "operator": operator, "values": [v.strip() for v in values]}
+        )
+    return {"matchExpressions": requirements}

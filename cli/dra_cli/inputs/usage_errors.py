@@ -55,7 +55,8 @@ def message(error: click.UsageError) -> str:
         for meant, words in _SYNONYMS.get(command, {}).items():
             if error.command_name in words:
                 return f"No such command {error.command_name!r}; use: {command} {meant}"
-    has_extra_argument = text.startswith("Got unexpected extra argument")  # click has no class
+    # click has no exception class for this error.
+    has_extra_argument = text.startswith("Got unexpected extra argument")
     if command == "dra doctor":
         has_value = isinstance(error, click.BadOptionUsage) and error.option_name == "--node"
         if has_value or (has_extra_argument and error.ctx.params.get("node")):

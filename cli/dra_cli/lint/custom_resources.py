@@ -18,9 +18,11 @@ from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import ErrorType, Path, Problem
 from dra_core.validation.unknown_fields import without_unknown
 
-#: As in :mod:`dra_core.control`, which takes long to import and which few files need.
-_GROUP, _REPAIR = "dragoman.internal", "DeviceRepairPolicy"
-_API, _KINDS = f"{_GROUP}/v1alpha1", ("DeviceMaintenance", "DeviceRepair", _REPAIR)
+#: These repeat :mod:`dra_core.control`, which takes long to import and which few files need.
+_GROUP = "dragoman.internal"
+_REPAIR = "DeviceRepairPolicy"
+_API = f"{_GROUP}/v1alpha1"
+_KINDS = ("DeviceMaintenance", "DeviceRepair", _REPAIR)
 _TYPES: Final[Mapping[str, tuple[type, str]]] = {
     "object": (dict, "an object"),
     "array": (list, "a list"),
@@ -47,20 +49,20 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
 
     ``schema`` is the ``openAPIV3Schema`` in the CustomResourceDefinition of the kind.
     """
-    for field, right in (("apiVersion", _API), ("kind", kind)):
-        if obj.get(field) != right:
-            yield field, Code.UNDECODABLE, f"{shorten(obj.get(field))} does not exist; use {right}"
-    yield from _metadata(obj.get("metadata") or {}, schema["properties"]["metadata"], server)
+    for field, expected in (("apiVersion", _API), ("kind", kind)):
+        if obj.get(field) != expected:
+            message = f"{shorten(obj.get(field))} does not exist; use {expected}"
+            yield field, Code.UNDECODABLE, message
+    yield from _check_metadata(obj.get("metadata") or {}, schema["properties"]["metadata"], server)
     body = {key: value for key, value in obj.items() if key not in ("metadata", "status")}
-    found = list(_value(schema, body, Path()))
-    yield from found
-    if kind == "DeviceMaintenance" and not found:
+    schema_errors = list(_check_value(schema, body, Path()))
+    yield from schema_errors
+    if kind == "DeviceMaintenance" and not schema_errors:
         from dra_core.control.maintenance import card_mistakes  # noqa: PLC0415 - see above
 
-        yield from (
-            (e.field, ErrorType.INVALID.value, e.detail) for e in card_mistakes(obj["spec"])
-        )
-    if kind == _REPAIR and not found:
+        for mistake in card_mistakes(obj["spec"]):
+            yield mistake.field, ErrorType.INVALID.value, mistake.detail
+    if kind == _REPAIR and not schema_errors:
         from dra_core.repair import repair_policy  # noqa: PLC0415 - see above
 
         try:
@@ -75,17 +77,18 @@ def warnings(obj: Mapping[str, Any], kind: str) -> Iterator[Error]:
         from dra_core.repair import repair_policy, repair_sources  # noqa: PLC0415 - see above
 
         taints = repair_policy.Spec.read({"metadata": {}, "spec": obj["spec"]}).taints
-        yield from ((at, Code.STAR_IN_KEY, t) for at, t in repair_sources.keys_with_star(taints))
-        for at, text in repair_sources.items_without_effects(taints):
-            yield at, Code.MATCHES_EFFECT_NONE, text
+        for field, text in repair_sources.keys_with_star(taints):
+            yield field, Code.STAR_IN_KEY, text
+        for field, text in repair_sources.items_without_effects(taints):
+            yield field, Code.MATCHES_EFFECT_NONE, text
 
 
-def missing_templates(obj: Mapping[str, Any], known: Collection[str]) -> Iterator[Error]:
+def missing_templates(obj: Mapping[str, Any], templates: Collection[str]) -> Iterator[Error]:
     """Warns if a valid object names a PodTemplate that is not among ``templates``."""
     for step in ("repair", "test"):
         name = obj["spec"].get(step, {}).get("template")
-        if name and name not in known:
-            close = difflib.get_close_matches(name, known, 1)
+        if name and name not in templates:
+            close = difflib.get_close_matches(name, templates, 1)
             hint = f"did you mean {close[0]!r}?" if close else "the policy needs it in the cluster"
             text = f"PodTemplate {name!r} is not in the given files; {hint}"
             yield f"spec.{step}.template", Code.UNKNOWN_POD_TEMPLATE, text
@@ -95,62 +98,69 @@ def _error(problem: Problem) -> Error:
     return problem.field, problem.type.value, problem.detail
 
 
-def _metadata(given: object, schema: Schema, server: Server) -> Iterator[Error]:
-    any_object = {"apiVersion": "v1", "kind": "Namespace", "metadata": given}
-    known, unknown = without_unknown(any_object, server)
+def _check_metadata(value: object, schema: Schema, server: Server) -> Iterator[Error]:
+    any_object = {"apiVersion": "v1", "kind": "Namespace", "metadata": value}
+    pruned, unknown = without_unknown(any_object, server)
     yield from ((problem.field, Code.UNKNOWN_FIELD, problem.detail) for problem in unknown)
-    reader, path = Reader(server.minor), Path("metadata")
-    read = reader.read(types.OBJECT_META, known["metadata"], path)
-    yield from map(_error, reader.problems or metadata.created_metadata(read, server))
-    if name := read.get("name"):
-        for check in (_limits, _format):
+    reader = Reader(server.minor)
+    path = Path("metadata")
+    decoded = reader.read(types.OBJECT_META, pruned["metadata"], path)
+    yield from map(_error, reader.problems or metadata.created_metadata(decoded, server))
+    if name := decoded.get("name"):
+        for check in (_check_limits, _check_format):
             yield from map(_error, check(schema["properties"]["name"], name, path.child("name")))
 
 
-def _value(schema: Schema, value: Any, path: Path) -> Iterator[Error]:
-    wanted, text = _TYPES.get(schema.get("type", ""), (type(value), ""))
+def _check_value(schema: Schema, value: Any, path: Path) -> Iterator[Error]:
+    expected_type, text = _TYPES.get(schema.get("type", ""), (type(value), ""))
     if value is None or (value in ("", []) and not str(path).endswith(("]", "spec.reason"))):
         yield _error(problems.required(path, "is empty; give it a value, or leave it out"))
-    elif type(value) is not wanted:
+    elif type(value) is not expected_type:
         yield str(path), Code.UNDECODABLE, f"must be {text}, not {shorten(value)}"
-    elif wrong := [*_limits(schema, value, path), *_format(schema, value, path)]:
-        yield _error(wrong[0])
+    elif violations := [*_check_limits(schema, value, path), *_check_format(schema, value, path)]:
+        yield _error(violations[0])
     elif isinstance(value, list):
         for number, item in enumerate(value):
-            yield from _value(schema.get("items", {}), item, path.index(number))
+            yield from _check_value(schema.get("items", {}), item, path.index(number))
     elif isinstance(value, dict):
-        yield from _fields(schema, value, path)
+        yield from _check_fields(schema, value, path)
 
 
-def _fields(schema: Schema, value: Mapping[str, Any], path: Path) -> Iterator[Error]:
-    known, meant = schema.get("properties", {}), set[str]()
+def _check_fields(schema: Schema, value: Mapping[str, Any], path: Path) -> Iterator[Error]:
+    properties = schema.get("properties", {})
+    misspelt: set[str] = set()
     for name, item in value.items():
-        if inner := known.get(name, schema.get("additionalProperties")):
-            yield from _value(inner, item, path.child(name))
+        if field_schema := properties.get(name, schema.get("additionalProperties")):
+            yield from _check_value(field_schema, item, path.child(name))
             continue
-        close = difflib.get_close_matches(name, known, 1)
-        hint = f", did you mean {close[0]!r}?" if close else f"; use one of: {', '.join(known)}"
-        meant.update(close)
+        close = difflib.get_close_matches(name, properties, 1)
+        hint = (
+            f", did you mean {close[0]!r}?" if close else f"; use one of: {', '.join(properties)}"
+        )
+        misspelt.update(close)
         yield str(path.child(name)), Code.UNKNOWN_FIELD, f"unknown field{hint}"
     for name in schema.get("required", ()):
-        if name not in value and name not in meant:
+        if name not in value and name not in misspelt:
             yield _error(problems.required(path.child(name)))
 
 
-def _limits(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
+def _check_limits(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
     if value not in schema.get("enum", [value]):
         yield problems.not_supported(path, value, schema["enum"])
     if "minimum" in schema and not schema["minimum"] <= value <= schema["maximum"]:
         yield problems.invalid(path, value, f"must be {schema['minimum']} to {schema['maximum']}")
     for name, unit in _UNITS.items():
-        if (least := schema.get(f"min{name}")) and len(value) < least:
+        least = schema.get(f"min{name}")
+        if least and len(value) < least:
             yield problems.invalid(path, value, f"must have at least {least} {unit}")
-        if (most := schema.get(f"max{name}")) and len(value) > most:
+        most = schema.get(f"max{name}")
+        if most and len(value) > most:
             yield problems.invalid(path, value, f"must have at most {most} {unit}")
 
 
-def _format(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
-    if (pattern := schema.get("pattern")) and not re.fullmatch(pattern, value):
+def _check_format(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
+    pattern = schema.get("pattern")
+    if pattern and not re.fullmatch(pattern, value):
         rule = "is not a duration such as 90s or 1h30m" if "[hms]" in pattern else ""
         yield problems.invalid(path, value, rule or f"must match {pattern}")
     if schema.get("format") == "date-time":

@@ -65,32 +65,38 @@ def warnings(
     Skips selectors that do not compile or cost too much, because validation reports them.
     ``deadline`` returns a new deadline for each device.
     """
-    tree, devices_in = tree or Tree(objects), cache(_devices)
+    tree = tree or Tree(objects)
+    devices_in = cache(_devices)
     # The claims of a cluster are many, and their selectors few.
-    known: dict[object, list[tuple[Code, int, str]]] = {}
+    results: dict[object, list[tuple[Code, int, str]]] = {}
     for item in objects:
         source = tree.source(item)
-        if not (published := tree.published(source)).slices:
+        published = tree.published(source)
+        if not published.slices:
             continue
-        for subject, path, before, selectors in _selections(item, tree):
+        for subject, path, of_class, selectors in _selections(item, tree):
             key = (
                 published,
-                before if isinstance(before, str) else _texts(before),
+                of_class if isinstance(of_class, str) else _texts(of_class),
                 _texts(selectors),
             )
-            if key not in known:
-                known[key] = list(_judge(before, selectors, devices_in(published), deadline))
-            for code, index, message in known[key]:
-                at = f"{path}.selectors[{index}].cel.expression"
-                yield LintWarning(code, subject, at, message, item)
+            if key not in results:
+                results[key] = list(
+                    _check_selectors(of_class, selectors, devices_in(published), deadline)
+                )
+            for code, index, message in results[key]:
+                field_path = f"{path}.selectors[{index}].cel.expression"
+                yield LintWarning(code, subject, field_path, message, item)
 
 
 def _devices(published: Published) -> list[_Device]:
-    return [
-        _Device(f"{s.driver}/{s.pool.name}/{d.name}", s.driver, device_input(s.driver, d))
-        for s in (item.spec for item in published.slices)
-        for d in s.devices
-    ]
+    devices = []
+    for resource_slice in published.slices:
+        spec = resource_slice.spec
+        for device in spec.devices:
+            name = f"{spec.driver}/{spec.pool.name}/{device.name}"
+            devices.append(_Device(name, spec.driver, device_input(spec.driver, device)))
+    return devices
 
 
 def _texts(selectors: _Selectors) -> tuple[str | None, ...]:
@@ -109,15 +115,18 @@ def _selections(
     elif isinstance(item, Claim | ClaimTemplate):
         subject, where, spec = devices_of(item)
         for path, request in requests_of(where, spec):
-            found = tree.device_class(request.device_class_name, tree.source(item))
-            if request.selectors and (not found or all(map(_is_cel, found.spec.selectors))):
-                before = found.spec.selectors if found else request.device_class_name
-                yield subject, path, before, request.selectors
+            device_class = tree.device_class(request.device_class_name, tree.source(item))
+            if not request.selectors:
+                continue
+            if not device_class:
+                yield subject, path, request.device_class_name, request.selectors
+            elif all(map(_is_cel, device_class.spec.selectors)):
+                yield subject, path, device_class.spec.selectors, request.selectors
 
 
-def _judge(
-    before: _Selectors | str,
-    own: _Selectors,
+def _check_selectors(
+    of_class: _Selectors | str,
+    to_check: _Selectors,
     devices: Sequence[_Device],
     deadline: Callable[[], Deadline],
 ) -> Iterator[tuple[Code, int, str]]:
@@ -125,27 +134,27 @@ def _judge(
 
     ``of_class`` has the selectors of the DeviceClass or, if that is not given, its name.
     """
-    selectors = _compiled(own)
-    if isinstance(before, str):
+    selectors = _compiled(to_check)
+    if isinstance(of_class, str):
         domains = {named.domain for item in selectors for named in item.program.referenced_fields}
-        drivers = {before} if any(device.driver == before for device in devices) else domains
+        drivers = {of_class} if any(device.driver == of_class for device in devices) else domains
         devices = [device for device in devices if device.driver in drivers]
-    first = [] if isinstance(before, str) else _compiled(before)
-    for code, found, message in _evaluate(first, selectors, devices, deadline):
-        if not isinstance(before, str) or len(found.failed) in (0, len(found.evaluated)):
-            yield code, found.index, message
+    class_selectors = [] if isinstance(of_class, str) else _compiled(of_class)
+    for code, selector, message in _evaluate(class_selectors, selectors, devices, deadline):
+        if not isinstance(of_class, str) or len(selector.failed) in (0, len(selector.evaluated)):
+            yield code, selector.index, message
 
 
 def _compiled(selectors: Sequence[DeviceSelector]) -> list[_Selector]:
-    found = []
+    compiled = []
     for index, selector in enumerate(itertools.takewhile(_is_cel, selectors)):
         try:
             program = compile_selector(selector.expression or "")
         except CompileError:
             continue
         if program.max_cost <= MAX_COST:
-            found.append(_Selector(index, program))
-    return found
+            compiled.append(_Selector(index, program))
+    return compiled
 
 
 def _is_cel(selector: DeviceSelector) -> bool:
@@ -153,7 +162,7 @@ def _is_cel(selector: DeviceSelector) -> bool:
 
 
 def _evaluate(
-    before: Sequence[_Selector],
+    class_selectors: Sequence[_Selector],
     selectors: Sequence[_Selector],
     devices: Sequence[_Device],
     deadline: Callable[[], Deadline],
@@ -162,7 +171,7 @@ def _evaluate(
     count = 0
     try:
         for device in devices:
-            _evaluate_device([*before, *selectors], device, deadline())
+            _evaluate_device([*class_selectors, *selectors], device, deadline())
             count += 1
     except DeadlineExceeded:
         pass
@@ -210,13 +219,14 @@ def _failure(selector: _Selector) -> str:
 
 def _hints(selector: _Selector) -> str:
     """Says which referenced fields some devices lack, and suggests similar names."""
-    devices, parts = selector.evaluated, []
-    for named in selector.program.referenced_fields:
-        having = sum(_has(device, named) for device in devices)
+    devices = selector.evaluated
+    parts = []
+    for referenced in selector.program.referenced_fields:
+        having = sum(_has(device, referenced) for device in devices)
         if having < len(devices):
             verb = "has" if len(devices) == 1 else "have"
-            part = f"; {having} of {counted(len(devices), 'device')} {verb} {named}"
-            similar = None if having else _nearest(devices, named)
+            part = f"; {having} of {counted(len(devices), 'device')} {verb} {referenced}"
+            similar = None if having else _nearest(devices, referenced)
             parts.append(f"{part}, did you mean {similar}?" if similar else part)
     return "".join(parts)
 

@@ -91,11 +91,12 @@ def find(
 
     ``clock`` returns seconds, and limits the time for evaluating selectors.
     """
-    findings, described = _policies(data)
-    described |= target.shapes
+    findings, shapes = _parameter_shapes(data)
+    shapes |= target.shapes
     data = [_in_namespace(obj, target.namespace) for obj in data]
     values: dict[int, wire.AnyObject] = {}
-    namespaces, schema_of = _namespaces(data, sources), cache(target.schema_of)
+    namespaces = _namespaces(data, sources)
+    schema_of = cache(target.schema_of)
     pod_templates = {
         str(_mapping(obj.get("metadata")).get("name"))
         for obj in data
@@ -105,11 +106,11 @@ def find(
         errors: Iterable[custom_resources.Error] = ()
         if is_dra_object(obj):
             admin = _allows_admin(obj, sources[index], namespaces)
-            found, value = _checked(index, obj, target, admin=admin)
-            findings += found
+            dra_findings, value = _check_dra_object(index, obj, target, admin=admin)
+            findings += dra_findings
             if value is not None:
                 values[index] = value
-                refused = parameters.problems(value, described)
+                refused = parameters.problems(value, shapes)
                 errors = ((at, Code.INVALID_PARAMETERS, message) for at, message in refused)
         elif kind := custom_resources.kind_of(obj):
             errors = list(custom_resources.errors(obj, kind, schema_of(kind), target.server))
@@ -134,36 +135,41 @@ def _in_namespace(obj: Mapping[str, Any], namespace: str) -> Mapping[str, Any]:
     metadata = obj.get("metadata")
     if not namespace or not isinstance(metadata, Mapping) or metadata.get("namespace"):
         return obj
-    needs = obj.get("kind") in ("ResourceClaim", "ResourceClaimTemplate") or pod_lint.uses_claims(
-        obj
-    )
-    return {**obj, "metadata": {**metadata, "namespace": namespace}} if needs else obj
+    if obj.get("kind") in ("ResourceClaim", "ResourceClaimTemplate") or pod_lint.uses_claims(obj):
+        return {**obj, "metadata": {**metadata, "namespace": namespace}}
+    return obj
 
 
 def _pod_errors(obj: Mapping[str, Any], server: Server) -> Iterator[custom_resources.Error]:
     """Yields the errors in the claim fields of an object's pod specs, and in its kind."""
     if wrong_name := pod_lint.misnamed(obj):
-        yield wrong_name[0], Code.UNDECODABLE, wrong_name[1]
+        field, message = wrong_name
+        yield field, Code.UNDECODABLE, message
     for path, part in pod_lint.parts(obj):
-        known, unknown = without_unknown(part, server)
-        yield from ((_moved(p.field, path), Code.UNKNOWN_FIELD, p.detail) for p in unknown)
-        misspelt = {p.field.rpartition(".")[0] for p in unknown}  # what it lacks is no news
-        wrong = (p for p in pods.validate(known) if p.field not in misspelt)
-        yield from ((_moved(p.field, path), p.type.value, p.detail) for p in wrong)
+        pruned, unknown = without_unknown(part, server)
+        for problem in unknown:
+            yield _rebased(problem.field, path), Code.UNKNOWN_FIELD, problem.detail
+        # An entry with a misspelt field is not also reported for lacking that field.
+        misspelt = {problem.field.rpartition(".")[0] for problem in unknown}
+        for problem in pods.validate(pruned):
+            if problem.field not in misspelt:
+                yield _rebased(problem.field, path), problem.type.value, problem.detail
 
 
-def _moved(at: str, spec: str) -> str:
+def _rebased(field: str, spec_path: str) -> str:
     """Replaces the ``spec`` at the start of a field path by the real path of the pod spec."""
-    return spec + at.removeprefix("spec") if at.startswith("spec") else at
+    return spec_path + field.removeprefix("spec") if field.startswith("spec") else field
 
 
-def _policies(data: Sequence[Mapping[str, Any]]) -> tuple[list[Finding], dict[str, Shape]]:
+def _parameter_shapes(data: Sequence[Mapping[str, Any]]) -> tuple[list[Finding], dict[str, Shape]]:
     """Returns the errors in drivers' admission policies, and the shapes that they describe."""
-    findings, shapes = [], {}
+    findings = []
+    shapes = {}
     for index, obj in enumerate(data):
         try:
-            if found := parameter_policy.described_by(obj):
-                shapes[found[0]] = found[1]
+            if description := parameter_policy.described_by(obj):
+                driver, shape = description
+                shapes[driver] = shape
         except InvalidValue as error:
             field = f"metadata.annotations[{parameter_policy.ANNOTATION}]"
             message = f"{error}; generate the policy again"
@@ -179,16 +185,23 @@ def _warnings(
     minor: int,
 ) -> Iterator[Finding]:
     """Yields the warnings about decoded DRA objects, their selectors, and the claims of pods."""
-    values, indices = list(by_index.values()), {id(v): index for index, v in by_index.items()}
+    values = list(by_index.values())
+    indices = {id(value): index for index, value in by_index.items()}
     tree = Tree(values, [sources[index] for index in by_index], minor)
-    found = list(rules.warnings(values, tree))
+    object_warnings = list(rules.warnings(values, tree))
     until = clock() + _SELECTOR_SECONDS
-    for w in (*found, *device_selectors.warnings(values, lambda: Deadline(clock, until), tree)):
-        yield Finding("warning", indices[id(w.item)], w.subject, w.field, w.code, w.message)
+    object_warnings += device_selectors.warnings(values, lambda: Deadline(clock, until), tree)
+    for warning in object_warnings:
+        index = indices[id(warning.item)]
+        yield Finding(
+            "warning", index, warning.subject, warning.field, warning.code, warning.message
+        )
     references = References(values, tree, set(generated_templates(data)))
     for index, obj in enumerate(data):
         namespace = str(_mapping(obj.get("metadata")).get("namespace") or "")
-        for place, part in () if is_dra_object(obj) else pod_lint.parts(obj):
+        if is_dra_object(obj):
+            continue
+        for place, part in pod_lint.parts(obj):
             path, spec, _ = pods.decode(part)
             remarks = list(references.warnings(spec, namespace, sources[index]))
             if obj.get("kind") == "Pod" and _is_from_cluster(obj):
@@ -198,7 +211,7 @@ def _warnings(
                 remarks += never_allocated(spec)
             for code, at, text in remarks:
                 yield Finding(
-                    "warning", index, _name(obj), _moved(f"{path}.{at}", place), code, text
+                    "warning", index, _name(obj), _rebased(f"{path}.{at}", place), code, text
                 )
 
 
@@ -214,13 +227,13 @@ def _has_node_name(obj: Mapping[str, Any], spec_path: str) -> bool:
 
 def _namespaces(data: Sequence[Mapping[str, Any]], sources: Sequence[Source]) -> Nearest[bool]:
     """Returns, by name, whether a Namespace allows ``adminAccess``."""
-    found = Nearest[bool]()
+    namespaces = Nearest[bool]()
     for obj, source in zip(data, sources, strict=True):
         if (obj.get("apiVersion"), obj.get("kind")) == ("v1", "Namespace"):
             metadata = _mapping(obj.get("metadata"))
             allows = _mapping(metadata.get("labels")).get(ADMIN_LABEL) == "true"
-            found.add(str(metadata.get("name")), source, allows)
-    return found
+            namespaces.add(str(metadata.get("name")), source, allows)
+    return namespaces
 
 
 def _allows_admin(obj: Mapping[str, Any], source: Source, namespaces: Nearest[bool]) -> bool | None:
@@ -229,9 +242,9 @@ def _allows_admin(obj: Mapping[str, Any], source: Source, namespaces: Nearest[bo
     For a file that was found in a folder, a missing Namespace is usual and counts as allowing it.
     """
     name = _mapping(obj.get("metadata")).get("namespace") or ("" if source.in_tree else "default")
-    _, found = namespaces.find(str(name), source)
-    if found:
-        return any(found)
+    _, answers = namespaces.find(str(name), source)
+    if answers:
+        return any(answers)
     return True if source.in_tree else None
 
 
@@ -249,11 +262,13 @@ def _not_served(kind: str, version: str, target: Target) -> str:
     )
 
 
-def _checked(
-    index: int, obj: Mapping[str, Any], cluster: Target, *, admin: bool | None
+def _check_dra_object(
+    index: int, obj: Mapping[str, Any], target: Target, *, admin: bool | None
 ) -> tuple[list[Finding], wire.AnyObject | None]:
     """Validates an object of resource.k8s.io. Returns the findings, and its model if it decodes."""
-    name, kind, target = _name(obj), str(obj.get("kind")), cluster.server
+    name = _name(obj)
+    kind = str(obj.get("kind"))
+    server = target.server
 
     def finding(level: str, field: str, kind: str, message: str) -> Finding:
         return Finding(level, index, name, field, kind, message)
@@ -262,40 +277,42 @@ def _checked(
         version = version_of(obj)
     except InvalidField as error:  # its fields are those of another version
         return [finding("error", error.field, Code.UNDECODABLE, error.detail)], None
-    known, unknown = without_unknown(obj, target)
-    found = [finding("error", p.field, Code.UNKNOWN_FIELD, p.detail) for p in unknown]
-    if version not in (served := target.api_versions(kind)):
+    pruned, unknown = without_unknown(obj, server)
+    findings = [finding("error", p.field, Code.UNKNOWN_FIELD, p.detail) for p in unknown]
+    served = server.api_versions(kind)
+    if version not in served:
         api = f"{GROUP}/{version}"
-        detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use {GROUP}/{served[0]}"
-        return [*found, finding("error", "apiVersion", Code.UNDECODABLE, detail)], None
-    if detail := _not_served(kind, version, cluster):
-        found.append(finding("warning", "apiVersion", Code.VERSION_NOT_SERVED, detail))
+        detail = f"Kubernetes 1.{server.minor} has no {kind} in {api}; use {GROUP}/{served[0]}"
+        return [*findings, finding("error", "apiVersion", Code.UNDECODABLE, detail)], None
+    if detail := _not_served(kind, version, target):
+        findings.append(finding("warning", "apiVersion", Code.VERSION_NOT_SERVED, detail))
     try:
-        data = wire.to_v1(known)
-        decoded, wrong = gates.read(kind, data, target)
+        data = wire.to_v1(pruned)
+        decoded, wrong = gates.read(kind, data, server)
         if wrong:
-            found += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
-            return found, None
-        problems = objects.validate_create(data, target, admin_namespace=bool(admin))
-        kept = gates.drop_disabled(kind, data, None, target, decoded=decoded)
+            findings += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
+            return findings, None
+        problems = objects.validate_create(data, server, admin_namespace=bool(admin))
+        kept = gates.drop_disabled(kind, data, None, server, decoded=decoded)
     except InvalidObject as error:
-        return [*found, finding("error", "", Code.UNDECODABLE, str(error))], None
-    found += [
+        return [*findings, finding("error", "", Code.UNDECODABLE, str(error))], None
+    findings += [
         finding("warning", field, Code.DROPPED_FIELD, message)
-        for field, message in _dropped(kind, data, kept, target)
+        for field, message in _dropped(kind, data, kept, server)
     ]
     if admin is None:
-        for doubt in [
+        admin_problems = [
             p for p in problems if ADMIN_LABEL in p.detail and p.field.endswith(".adminAccess")
-        ]:
+        ]
+        for doubt in admin_problems:
             problems.remove(doubt)
             detail = f"{doubt.detail}, which is not among the files; add the Namespace to check it"
-            found.append(finding("warning", doubt.field, Code.UNKNOWN_NAMESPACE, detail))
-    found += [finding("error", p.field, p.type.value, p.detail) for p in problems]
-    value, reason = _value(data, kept)
+            findings.append(finding("warning", doubt.field, Code.UNKNOWN_NAMESPACE, detail))
+    findings += [finding("error", p.field, p.type.value, p.detail) for p in problems]
+    value, reason = _decode(data, kept)
     if value is None and not problems:
-        found.append(finding("error", "", Code.UNDECODABLE, reason))
-    return found, value
+        findings.append(finding("error", "", Code.UNDECODABLE, reason))
+    return findings, value
 
 
 def _dropped(kind: str, sent: JSON, kept: JSON, server: Server) -> Iterator[tuple[str, str]]:
@@ -312,7 +329,7 @@ def _dropped(kind: str, sent: JSON, kept: JSON, server: Server) -> Iterator[tupl
         yield f"spec.{path}", message
 
 
-def _value(data: JSON, kept: JSON) -> tuple[wire.AnyObject | None, str]:
+def _decode(data: JSON, kept: JSON) -> tuple[wire.AnyObject | None, str]:
     """Decodes the object as sent or else as stored. Returns it, or None and the error."""
     try:
         return wire.read(data), ""

@@ -54,9 +54,9 @@ DRIVER_ONLY: Final = re.compile(r"""\s*device\.driver\s*==\s*(['"])([a-z0-9.-]+)
 
 
 def warnings(objects: Sequence[AnyObject], tree: Tree | None = None) -> Iterator[LintWarning]:
-    for item, about, found in _checks(objects, tree or Tree(objects)):
-        for code, field, message in found:
-            yield LintWarning(code, about, field, message, item)
+    for item, title, remarks in _checks(objects, tree or Tree(objects)):
+        for code, field, message in remarks:
+            yield LintWarning(code, title, field, message, item)
 
 
 def _checks(
@@ -67,21 +67,23 @@ def _checks(
     for state in (state for pool in tree.pools(slices) for state in pool_states(pool)):
         problems = (Remark(Code.INVALID_POOL, "spec.pool", problem) for problem in state.problems)
         yield state.slices[0], f"pool {state.name} of driver {state.driver}", problems
-    for first in {(tree.source(s), s.spec.driver): s for s in reversed(slices)}.values():
-        yield first, f"driver {first.spec.driver}", _driver(first.spec.driver)
+    first_slices = {(tree.source(s), s.spec.driver): s for s in reversed(slices)}
+    for first in first_slices.values():
+        yield first, f"driver {first.spec.driver}", _check_driver_name(first.spec.driver)
     for item in objects:
-        name, source = item.metadata.name, tree.source(item)
+        name = item.metadata.name
+        source = tree.source(item)
         if isinstance(item, ResourceSlice):
             for index, device in enumerate(item.spec.devices):
-                found = _device(f"spec.devices[{index}]", device, item.spec.driver)
-                yield item, f"ResourceSlice {name}", found
+                remarks = _check_device(f"spec.devices[{index}]", device, item.spec.driver)
+                yield item, f"ResourceSlice {name}", remarks
         elif isinstance(item, DeviceClass):
-            yield item, f"DeviceClass {name}", _class(item, tree.published(source).drivers)
+            yield item, f"DeviceClass {name}", _check_class(item, tree.published(source).drivers)
         elif isinstance(item, DeviceTaintRule):
-            yield item, f"DeviceTaintRule {name}", _rule(item)
+            yield item, f"DeviceTaintRule {name}", _check_taint_rule(item)
         else:
-            about, where, spec = devices_of(item)
-            yield item, about, _claim(where, spec, tree, source)
+            title, path, spec = devices_of(item)
+            yield item, title, _check_claim(path, spec, tree, source)
 
 
 def subject(kind: str, namespace: str, name: str) -> str:
@@ -98,7 +100,7 @@ def devices_of(item: Claim | ClaimTemplate) -> tuple[str, str, DeviceClaim]:
     return subject("ResourceClaimTemplate", namespace, name), "spec.spec.devices", claim
 
 
-def _rule(rule: DeviceTaintRule) -> Iterator[Remark]:
+def _check_taint_rule(rule: DeviceTaintRule) -> Iterator[Remark]:
     selector = rule.spec.selector
     if selector is None or rule.spec.taint.known_effect is not Effect.NO_EXECUTE:
         return
@@ -111,7 +113,7 @@ def _rule(rule: DeviceTaintRule) -> Iterator[Remark]:
         )
 
 
-def _driver(name: str) -> Iterator[Remark]:
+def _check_driver_name(name: str) -> Iterator[Remark]:
     if "." not in name:
         rule = "should end in a DNS domain of the vendor"
         yield Remark(Code.VENDOR_DOMAIN, "spec.driver", f"{rule}, e.g. 'gpu.example.com'")
@@ -119,14 +121,14 @@ def _driver(name: str) -> Iterator[Remark]:
         yield Remark(Code.LOWER_CASE, "spec.driver", "should use only lower case characters")
 
 
-def _device(where: str, device: Device, driver: str) -> Iterator[Remark]:
+def _check_device(path: str, device: Device, driver: str) -> Iterator[Remark]:
     for kind, named in (("attributes", device.attributes), ("capacity", device.capacity)):
         for name in named:
             short = name.removeprefix(f"{driver}/")
             if short != name and short in named:
                 yield Remark(
                     Code.SHADOWED_NAME,
-                    f"{where}.{kind}[{name}]",
+                    f"{path}.{kind}[{name}]",
                     f"{name!r} and {short!r} are the same name, because the domain defaults to the "
                     "driver name; remove one",
                 )
@@ -134,14 +136,14 @@ def _device(where: str, device: Device, driver: str) -> Iterator[Remark]:
     for name, capacity in device.capacity.items():
         span = capacity.request_policy.valid_range if capacity.request_policy else None
         if span and span.minimum is not None and span.minimum.sign() < 0:
-            field = f"{where}.capacity[{name}].requestPolicy.validRange.min"
+            field = f"{path}.capacity[{name}].requestPolicy.validRange.min"
             yield Remark(Code.NEGATIVE_MINIMUM, field, f"{span.minimum} must be 0 or more")
     # It also requires exactly one node selector term; servers check that only in the slice's spec.
     terms = device.node_selector.terms if device.node_selector else ()
     if len(terms) > 1:
         yield Remark(
             Code.SEVERAL_TERMS,
-            f"{where}.nodeSelector.nodeSelectorTerms",
+            f"{path}.nodeSelector.nodeSelectorTerms",
             f"has {len(terms)} terms, but the API allows only one; Kubernetes up to 1.37 does not "
             "check this",
         )
@@ -150,13 +152,13 @@ def _device(where: str, device: Device, driver: str) -> Iterator[Remark]:
             continue
         yield Remark(
             Code.COUNTED_TWICE,
-            f"{where}.nodeAllocatableResources[{resource}]",
+            f"{path}.nodeAllocatableResources[{resource}]",
             f"{resource} is set here for Kubernetes 1.37 and in nodeAllocatableResourceMappings "
             "for 1.36; keep only the field for your Kubernetes version",
         )
 
 
-def _class(device_class: DeviceClass, drivers: frozenset[str]) -> Iterator[Remark]:
+def _check_class(device_class: DeviceClass, drivers: frozenset[str]) -> Iterator[Remark]:
     for index, selector in enumerate(device_class.spec.selectors):
         match = DRIVER_ONLY.fullmatch(selector.expression or "")
         if match and drivers and match[2] not in drivers:
@@ -168,30 +170,28 @@ def _class(device_class: DeviceClass, drivers: frozenset[str]) -> Iterator[Remar
             )
 
 
-def _class_name(name: str, tree: Tree, source: Source) -> str:
+def _class_name_problem(name: str, tree: Tree, source: Source) -> str:
     """Returns what is wrong with the name. A class that is not given may come with its driver."""
     if not name or name in tree.class_names:
         return ""
     if meant := typos.meant(name, tree.class_names):
         return f"{name!r} is not one of the given DeviceClasses; did you mean {meant!r}?"
-    if known := tree.classes_of_cluster(source):
-        return f"{name!r} is not one of the cluster's DeviceClasses: {listed(sorted(known), 10)}"
+    if names := tree.classes_of_cluster(source):
+        return f"{name!r} is not one of the cluster's DeviceClasses: {listed(sorted(names), 10)}"
     return ""
 
 
-def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterator[Remark]:
+def _check_claim(path: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterator[Remark]:
     published = tree.published(source)
     # In a tree, a rule beside a claim does not tell which taints the drivers set.
     taints = published.taints if published.slices or not source.in_tree else ()
-    derived_names = {
-        d.name for _, item in requests_of(where, spec) for d in item.derived_attributes
-    }
+    derived_names = {d.name for _, item in requests_of(path, spec) for d in item.derived_attributes}
     if derived_names:
         derived_names -= tree.examples(source).attributes
-    for place, request in requests_of(where, spec):
+    for place, request in requests_of(path, spec):
         if derived_names:
             yield from _reads_derived(place, request, derived_names)
-        if text := _class_name(request.device_class_name, tree, source):
+        if text := _class_name_problem(request.device_class_name, tree, source):
             yield Remark(Code.UNKNOWN_CLASS, f"{place}.deviceClassName", text)
         count = len(request.tolerations)
         if count > _MAX_TOLERATIONS:
@@ -202,7 +202,9 @@ def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterato
                 "1.37 does not check this",
             )
         for index, toleration in enumerate(request.tolerations):
-            yield from _toleration(f"{place}.tolerations[{index}]", toleration, taints, tree.minor)
+            yield from _check_toleration(
+                f"{place}.tolerations[{index}]", toleration, taints, tree.minor
+            )
         for index, derived in enumerate(request.derived_attributes):
             if derived.name in tree.examples(source).attributes:
                 yield Remark(
@@ -213,48 +215,48 @@ def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterato
                 )
 
 
-def _reads_derived(where: str, request: ExactRequest, names: Collection[str]) -> Iterator[Remark]:
+def _reads_derived(path: str, request: ExactRequest, names: Collection[str]) -> Iterator[Remark]:
     """Warns about selectors that read one of the derived attributes in ``names``."""
     for index, selector in enumerate(request.selectors):
         try:
             fields = compile_selector(selector.expression or "").referenced_fields
         except CompileError:
             continue  # validation reports it
-        for named in (item for item in fields if item.is_attribute(names)):
+        for field in (item for item in fields if item.is_attribute(names)):
             yield Remark(
                 Code.SELECTOR_READS_DERIVED,
-                f"{where}.selectors[{index}].cel.expression",
-                f"{named.domain}/{named.identifier} is a derived attribute, which selectors cannot "
+                f"{path}.selectors[{index}].cel.expression",
+                f"{field.domain}/{field.identifier} is a derived attribute, which selectors cannot "
                 "see: repeat its expression in the selector",
             )
 
 
-def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactRequest]]:
+def requests_of(path: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactRequest]]:
     """Yields each exact request and subrequest, with its field path."""
     for index, request in enumerate(spec.requests):
-        place = f"{where}.requests[{index}]"
+        place = f"{path}.requests[{index}]"
         if request.exactly is not None:
             yield f"{place}.exactly", request.exactly
         for number, sub in enumerate(request.first_available):
             yield f"{place}.firstAvailable[{number}]", sub
 
 
-def _toleration(
-    where: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint], minor: int
+def _check_toleration(
+    path: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint], minor: int
 ) -> Iterator[Remark]:
     delays_eviction = toleration.effect == "NoExecute"
     if not toleration.effect:
         delays_eviction = behaviours.EMPTY_EFFECT_TOLERATES_EVICTION.applies_to(minor)
     if toleration.toleration_seconds is not None and not delays_eviction:
-        field = f"{where}.tolerationSeconds"
+        field = f"{path}.tolerationSeconds"
         yield Remark(Code.IGNORED_SECONDS, field, "has no meaning without effect NoExecute")
     if toleration.effect == Effect.NONE.value:
         rule = "taints with effect None need no toleration: use NoSchedule or NoExecute"
-        yield Remark(Code.NO_EFFECT, f"{where}.effect", f"{rule}, or remove the field")
+        yield Remark(Code.NO_EFFECT, f"{path}.effect", f"{rule}, or remove the field")
     if not toleration.key and toleration.operator != "Exists":
-        yield Remark(Code.EMPTY_KEY, where, "an empty key needs operator Exists")
+        yield Remark(Code.EMPTY_KEY, path, "an empty key needs operator Exists")
     elif taints and not any(tolerates(toleration, taint) for taint in taints):
-        known = sorted({f"{t.key}={t.value}:{t.effect}" for t in taints})
+        names = sorted({f"{t.key}={t.value}:{t.effect}" for t in taints})
         yield Remark(
-            Code.TOLERATES_NOTHING, where, f"matches none of the given taints: {', '.join(known)}"
+            Code.TOLERATES_NOTHING, path, f"matches none of the given taints: {', '.join(names)}"
         )

@@ -15,17 +15,19 @@ from dra_core.wire import AnyObject
 def problems(item: AnyObject, shapes: Mapping[str, Shape]) -> Iterator[tuple[str, str]]:
     """Yields the field and the error of each wrong configuration. ``shapes`` are by driver."""
     if isinstance(item, DeviceClass):
-        where, configs = "spec", item.spec.config
+        path = "spec"
+        configs = item.spec.config
     elif isinstance(item, Claim | ClaimTemplate):
-        _, where, spec = devices_of(item)
+        _, path, spec = devices_of(item)
         configs = spec.config
     else:
         return
     for index, config in enumerate(configs):
-        if (opaque := config.opaque) is None or opaque.driver not in shapes:
+        opaque = config.opaque
+        if opaque is None or opaque.driver not in shapes:
             continue
         try:
             read(shapes[opaque.driver], opaque.parameters)
         except Exception as error:  # noqa: BLE001 - __post_init__ is the vendor's code
-            field = f"{where}.config[{index}].opaque.parameters"
+            field = f"{path}.config[{index}].opaque.parameters"
             yield field, f"driver {opaque.driver} refuses them: {error}"

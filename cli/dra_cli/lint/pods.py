@@ -50,12 +50,12 @@ def asks_for_devices(obj: Mapping[str, Any]) -> bool:
     is_of_dra = str(obj.get("apiVersion")).startswith("resource.k8s.io/")
     if obj.get("kind") == "TrainJob":  # its pods and their requests can all be in its runtime
         return True
-    return not is_of_dra and "kind" in obj and _asks(obj.get("spec"))
+    return not is_of_dra and "kind" in obj and _has_device_request(obj.get("spec"))
 
 
-def _asks(value: object) -> bool:
+def _has_device_request(value: object) -> bool:
     if isinstance(value, list):
-        return any(map(_asks, value))
+        return any(map(_has_device_request, value))
     if not isinstance(value, Mapping):
         return False
     for field in ("resourceClaims", "draResources"):  # NVIDIA's NIMService has the second
@@ -65,7 +65,7 @@ def _asks(value: object) -> bool:
     limits = resources.get("limits") if isinstance(resources, Mapping) else None
     if isinstance(limits, Mapping) and any("/" in str(name) for name in limits):
         return True
-    return any(_asks(item) for key, item in value.items() if key not in _PATTERNS)
+    return any(_has_device_request(item) for key, item in value.items() if key not in _PATTERNS)
 
 
 def misnamed(obj: Mapping[str, Any]) -> tuple[str, str] | None:
@@ -73,7 +73,8 @@ def misnamed(obj: Mapping[str, Any]) -> tuple[str, str] | None:
 
     Other API groups may have kinds of the same names.
     """
-    api, kind = obj.get("apiVersion"), str(obj.get("kind"))
+    api = obj.get("apiVersion")
+    kind = str(obj.get("kind"))
     if not isinstance(api, str) or api.rpartition("/")[0].lower() not in _OWN_GROUPS:
         return None
     return _wrong_name(api, kind)
@@ -91,12 +92,19 @@ def _wrong_name(api: str, kind: str) -> tuple[str, str] | None:
 
 
 def _all_specs(obj: Mapping[str, Any], wanted: _Test) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    for key, value in obj.items() if "apiVersion" in obj and "kind" in obj else ():
-        yield from () if key in ("metadata", "status") else _specs(key, value, wanted)
+    if "apiVersion" not in obj or "kind" not in obj:
+        return
+    for key, value in obj.items():
+        if key not in ("metadata", "status"):
+            yield from _specs_below(key, value, wanted)
 
 
 def uses_claims(obj: Mapping[str, Any]) -> bool:
-    return any(pods.decode(part)[1].get("resourceClaims") for _, part in parts(obj))
+    for _, part in parts(obj):
+        _, spec, _ = pods.decode(part)
+        if spec.get("resourceClaims"):
+            return True
+    return False
 
 
 def is_workload_without_claims(obj: Mapping[str, Any]) -> bool:
@@ -116,10 +124,12 @@ def _has_claim_field(value: object) -> bool:
     return any(_ABOUT_CLAIMS.fullmatch(str(k)) or _has_claim_field(v) for k, v in value.items())
 
 
-def _specs(path: str, value: object, wanted: _Test) -> Iterator[tuple[str, Mapping[str, Any]]]:
+def _specs_below(
+    path: str, value: object, wanted: _Test
+) -> Iterator[tuple[str, Mapping[str, Any]]]:
     if isinstance(value, list):
         for number, item in enumerate(value):
-            yield from _specs(f"{path}[{number}]", item, wanted)
+            yield from _specs_below(f"{path}[{number}]", item, wanted)
     elif isinstance(value, Mapping):
         is_spec = isinstance(value.get("containers"), list) or (
             path.lower().endswith("template.spec") and isinstance(value.get("resourceClaims"), list)
@@ -129,7 +139,7 @@ def _specs(path: str, value: object, wanted: _Test) -> Iterator[tuple[str, Mappi
             return
         for key, item in value.items():
             if key not in _PARTIAL:
-                yield from _specs(f"{path}.{key}", item, wanted)
+                yield from _specs_below(f"{path}.{key}", item, wanted)
 
 
 def _mentions_claims(spec: Mapping[str, Any]) -> bool:
@@ -137,8 +147,11 @@ def _mentions_claims(spec: Mapping[str, Any]) -> bool:
 
     Other specs are left alone: a kind can have containers that are not those of Kubernetes.
     """
-    lists = (spec.get(field) for field in ("containers", "initContainers"))
-    containers = [c for found in lists if isinstance(found, list) for c in found]
-    places = [item for item in (spec, *containers) if isinstance(item, Mapping)]
-    places += [r for item in places if isinstance(r := item.get("resources"), Mapping)]
-    return any(_ABOUT_CLAIMS.fullmatch(key) for place in places for key in place)
+    containers = []
+    for field in ("containers", "initContainers"):
+        if isinstance(spec.get(field), list):
+            containers += spec[field]
+    mappings = [item for item in (spec, *containers) if isinstance(item, Mapping)]
+    resources = [mapping.get("resources") for mapping in mappings]
+    mappings += [item for item in resources if isinstance(item, Mapping)]
+    return any(_ABOUT_CLAIMS.fullmatch(key) for mapping in mappings for key in mapping)

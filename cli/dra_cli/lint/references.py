@@ -24,7 +24,8 @@ from dra_core.wire import AnyObject
 from dra_core.wire.pods import containers_of
 from dra_core.workloads.claim_references import NETWORK, is_given, renamed_hint
 
-_CLAIM, _TEMPLATE = "resourceClaimName", "resourceClaimTemplateName"
+_CLAIM = "resourceClaimName"
+_TEMPLATE = "resourceClaimTemplateName"
 _KINDS: Final = {_CLAIM: "ResourceClaim", _TEMPLATE: "ResourceClaimTemplate"}
 _Named = Claim | ClaimTemplate
 
@@ -39,14 +40,16 @@ class References:
     def __init__(
         self, objects: Sequence[AnyObject], tree: Tree, generated: Collection[str] = ()
     ) -> None:
-        self._tree, self._generated = tree, generated
+        self._tree = tree
+        self._generated = generated
         #: By the pod's field, its value, and the namespace; None stands for each namespace.
         self._named = Nearest[_Named]()
         #: Names, by group of files, the pod's field and namespace.
         self._names: dict[tuple[object, str, str], set[str]] = defaultdict(set)
         for item in objects:
             if isinstance(item, _Named):
-                field, source = _CLAIM if isinstance(item, Claim) else _TEMPLATE, tree.source(item)
+                field = _CLAIM if isinstance(item, Claim) else _TEMPLATE
+                source = tree.source(item)
                 name, namespace = item.metadata.name, item.metadata.namespace
                 self._named.add((field, name, namespace), source, item)
                 self._named.add((field, name, None), source, item)
@@ -57,17 +60,18 @@ class References:
         claims: dict[str, Sequence[_Named]] = {}
         for number, entry in enumerate(spec.get("resourceClaims", ())):
             for field in filter(entry.get, _KINDS):
-                found, text = self._resolve(field, entry[field], namespace, source)
+                matches, text = self._resolve(field, entry[field], namespace, source)
                 if text:
                     yield Remark(Code.UNKNOWN_CLAIM, f"resourceClaims[{number}].{field}", text)
-                elif 0 < len(found) <= typos.COMPARED_MAX:
-                    claims[entry.get("name")] = found
+                elif 0 < len(matches) <= typos.COMPARED_MAX:
+                    claims[entry.get("name")] = matches
         for field in ("initContainers", "containers"):
             for number, container in enumerate(spec.get(field, ())):
-                at, resources = f"{field}[{number}].resources", container["resources"]
-                yield from _requests(at, resources.get("claims", ()), claims)
+                path = f"{field}[{number}].resources"
+                resources = container["resources"]
+                yield from _unknown_requests(path, resources.get("claims", ()), claims)
                 if field == "containers":
-                    yield from self._counted_twice(at, resources, claims, source)
+                    yield from self._counted_twice(path, resources, claims, source)
         yield from self._unused(spec, claims, source)
 
     def _unused(
@@ -83,7 +87,7 @@ class References:
                 variants = [self._for_containers(claim, source) for claim in claims[name]]
                 needed = set.intersection(*variants)
                 is_needed = any(variants)
-            else:  # only names tell what it is
+            else:  # the claim is not given, so its names are the only hint
                 needed = set()
                 names = " ".join(entry.values())
                 is_needed = "gpu" in names and not NETWORK.search(names)
@@ -94,11 +98,12 @@ class References:
                 )
                 yield Remark(Code.UNUSED_CLAIM, f"resourceClaims[{number}]", text)
             # Other pods may use the other requests of a shared claim.
-            elif entry.get(_TEMPLATE) and (
-                left := [r for r in needed if not is_given(spec, name, r)]
-            ):
+            elif entry.get(_TEMPLATE):
+                unused = [request for request in needed if not is_given(spec, name, request)]
+                if not unused:
+                    continue
                 text = (
-                    f"no container gets the request {listed(sorted(left))}; remove it from the "
+                    f"no container gets the request {listed(sorted(unused))}; remove it from the "
                     "template, or name the claim without a request in resources.claims"
                 )
                 yield Remark(Code.UNUSED_CLAIM, f"resourceClaims[{number}]", text)
@@ -106,7 +111,8 @@ class References:
     def _for_containers(self, claim: _Named, source: Source) -> set[str]:
         """Returns the names of the requests whose devices a container has to name."""
         names = set()
-        for request in devices_of(claim)[2].requests:
+        _, _, devices = devices_of(claim)
+        for request in devices.requests:
             for exact in filter(None, (request.exactly, *request.first_available)):
                 device_class = self._tree.device_class(exact.device_class_name, source)
                 selectors = (
@@ -125,9 +131,9 @@ class References:
 
         An object without a namespace gets that of ``kubectl --namespace``, or of kustomize.
         """
-        spaces = (namespace, "") if namespace else ("", None)
-        found = (self._named.find((field, name, space), source) for space in spaces)
-        return max(found, key=lambda pair: pair[0])
+        namespaces = (namespace, "") if namespace else ("", None)
+        results = (self._named.find((field, name, space), source) for space in namespaces)
+        return max(results, key=lambda pair: pair[0])
 
     def _resolve(
         self, field: str, name: str, namespace: str, source: Source
@@ -135,39 +141,45 @@ class References:
         """Returns the objects that the name can mean, or else what is wrong with it."""
         if field == _TEMPLATE and name in self._generated:
             return (), ""
-        other = _CLAIM if field == _TEMPLATE else _TEMPLATE
-        near, found = self._find(field, name, namespace, source)
-        beside = len(source.path) - 1 if source.in_tree else 0
-        if near >= beside:
-            return found, ""
-        if self._find(other, name, namespace, source)[0] > near:
-            return (), f"{name!r} is a {_KINDS[other]}, not a {_KINDS[field]}; use {other}"
-        return found, "" if found else self._missing(field, name, namespace, source, beside)
+        other_field = _CLAIM if field == _TEMPLATE else _TEMPLATE
+        closeness, matches = self._find(field, name, namespace, source)
+        same_folder = len(source.path) - 1 if source.in_tree else 0
+        if closeness >= same_folder:
+            return matches, ""
+        other_closeness, _ = self._find(other_field, name, namespace, source)
+        if other_closeness > closeness:
+            return (
+                (),
+                f"{name!r} is a {_KINDS[other_field]}, not a {_KINDS[field]}; use {other_field}",
+            )
+        if matches:
+            return matches, ""
+        return (), self._missing(field, name, namespace, source, same_folder)
 
-    def _missing(self, field: str, name: str, namespace: str, source: Source, beside: int) -> str:
+    def _missing(
+        self, field: str, name: str, namespace: str, source: Source, same_folder: int
+    ) -> str:
         """Returns the message for a name that was not found, or "" if it may exist elsewhere.
 
         ``same_folder`` is the number of path parts that the pod's file shares with those beside it.
         """
-        near, found = self._named.find((field, name, None), source)
-        if near >= beside:
-            space = found[0].metadata.namespace
+        closeness, matches = self._named.find((field, name, None), source)
+        if closeness >= same_folder:
+            space = matches[0].metadata.namespace
             return f"{name!r} is in namespace {space!r}, but the pod is in {namespace!r}"
-        known = self._names.get((source.group, field, namespace), set())
-        if known and (not source.in_tree or typos.meant(name, known)):
-            hint = _hint(name, known)
-            if (
-                not hint
-                and len(known) <= typos.COMPARED_MAX
-                and (other := renamed_hint(name, known))
-            ):
-                hint = f"; {other}"
+        names = self._names.get((source.group, field, namespace), set())
+        if names and (not source.in_tree or typos.meant(name, names)):
+            hint = _hint(name, names)
+            if not hint and len(names) <= typos.COMPARED_MAX:
+                renamed = renamed_hint(name, names)
+                if renamed:
+                    hint = f"; {renamed}"
             return f"{name!r} is not in the given files{hint}"
         return ""
 
     def _counted_twice(
         self,
-        at: str,
+        path: str,
         resources: Mapping[str, Any],
         claims: Mapping[str, Sequence[_Named]],
         source: Source,
@@ -176,27 +188,33 @@ class References:
         requested = {*resources.get("requests", ()), *resources.get("limits", ())}
         for name in (used.get("name", "") for used in resources.get("claims", ())):
             needs = [self._needs(claim, source) for claim in claims.get(name, ())]
-            for resource in sorted(requested.intersection(*needs)) if needs else ():
+            if not needs:
+                continue
+            for resource in sorted(requested.intersection(*needs)):
                 field = "requests" if resource in resources.get("requests", ()) else "limits"
                 yield Remark(
                     Code.COUNTED_TWICE,
-                    f"{at}.{field}[{resource}]",
+                    f"{path}.{field}[{resource}]",
                     f"claim {name!r} already requests {resource}; request here only what the "
                     "container needs in addition",
                 )
 
     def _needs(self, claim: _Named, source: Source) -> set[str]:
         """Returns the resources of the node, such as cpu, that the devices of a claim need."""
-        by_driver, found = self._tree.examples(source).node_resources, set[str]()
+        by_driver = self._tree.examples(source).node_resources
+        resources: set[str] = set()
         minor = self._tree.minor
-        for _, request in requests_of("", devices_of(claim)[2]):
+        _, _, devices = devices_of(claim)
+        for _, request in requests_of("", devices):
             if request.admin_access and behaviours.ADMIN_ACCESS_CONSUMES_NOTHING.applies_to(minor):
                 continue
             device_class = self._tree.device_class(request.device_class_name, source)
-            for selector in device_class.spec.selectors if device_class else ():
+            if not device_class:
+                continue
+            for selector in device_class.spec.selectors:
                 if match := DRIVER_ONLY.fullmatch(selector.expression or ""):
-                    found |= by_driver.get(match[2], set())
-        return found
+                    resources |= by_driver.get(match[2], set())
+        return resources
 
 
 def never_allocated(spec: Mapping[str, Any]) -> Iterator[Remark]:
@@ -214,24 +232,28 @@ def generated_templates(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
     """Yields the names of templates that custom resources ask for, as a ComputeDomain does."""
     for obj in data:
         spec = obj.get("spec")
-        for part in (spec, *spec.values()) if isinstance(spec, Mapping) else ():
+        if not isinstance(spec, Mapping):
+            continue
+        for part in (spec, *spec.values()):
             template = part.get("resourceClaimTemplate") if isinstance(part, Mapping) else None
             if isinstance(template, Mapping):
                 yield str(template.get("name"))
 
 
-def _requests(
-    at: str, used: Iterable[Mapping[str, str]], claims: Mapping[str, Sequence[_Named]]
+def _unknown_requests(
+    path: str, used: Iterable[Mapping[str, str]], claims: Mapping[str, Sequence[_Named]]
 ) -> Iterator[Remark]:
     for number, entry in enumerate(used):
-        claim, request = entry.get("name", ""), entry.get("request")
-        known = {r.name for item in claims.get(claim, ()) for r in devices_of(item)[2].requests}
-        if request and claim in claims and request not in known:
-            text = f"claim {claim!r} has no request {request!r}{_hint(request, known)}"
-            yield Remark(Code.UNKNOWN_REQUEST, f"{at}.claims[{number}].request", text)
+        claim = entry.get("name", "")
+        request = entry.get("request")
+        names = {r.name for item in claims.get(claim, ()) for r in devices_of(item)[2].requests}
+        if request and claim in claims and request not in names:
+            text = f"claim {claim!r} has no request {request!r}{_hint(request, names)}"
+            yield Remark(Code.UNKNOWN_REQUEST, f"{path}.claims[{number}].request", text)
 
 
-def _hint(name: str, known: Collection[str]) -> str:
-    if len(known) > typos.COMPARED_MAX:
+def _hint(name: str, names: Collection[str]) -> str:
+    if len(names) > typos.COMPARED_MAX:
         return ""
-    return "".join(f"; did you mean {n!r}?" for n in difflib.get_close_matches(name, known, 1))
+    similar = difflib.get_close_matches(name, names, 1)
+    return f"; did you mean {similar[0]!r}?" if similar else ""

@@ -51,8 +51,8 @@ class Nearest(Generic[T]):
         The number is -1 if no item has the key.
         """
         for length in range(len(source.path), -1, -1):
-            if found := self._below.get((key, source.path[:length])):
-                return length, found
+            if items := self._below.get((key, source.path[:length])):
+                return length, items
         return -1, ()
 
 
@@ -72,9 +72,9 @@ class Published:
 
     @cached_property
     def taints(self) -> list[DeviceTaint]:
-        found = [item.spec.taint for item in self.objects if isinstance(item, DeviceTaintRule)]
-        found += [t for item in self.slices for device in item.spec.devices for t in device.taints]
-        return list({(taint.key, taint.value, taint.effect): taint for taint in found}.values())
+        taints = [item.spec.taint for item in self.objects if isinstance(item, DeviceTaintRule)]
+        taints += [t for item in self.slices for device in item.spec.devices for t in device.taints]
+        return list({(taint.key, taint.value, taint.effect): taint for taint in taints}.values())
 
     @cached_property
     def attributes(self) -> frozenset[str]:
@@ -88,11 +88,14 @@ class Published:
     @cached_property
     def node_resources(self) -> Mapping[str, set[str]]:
         """By driver: the resources of the node, such as cpu, that its devices need."""
-        found: dict[str, set[str]] = defaultdict(set)
+        by_driver: dict[str, set[str]] = defaultdict(set)
         for item in self.slices:
             for device in item.spec.devices:
-                found[item.spec.driver] |= {*device.node_allocatable, *device.node_allocatable_136}
-        return found
+                by_driver[item.spec.driver] |= {
+                    *device.node_allocatable,
+                    *device.node_allocatable_136,
+                }
+        return by_driver
 
 
 class Tree:
@@ -108,7 +111,8 @@ class Tree:
         #: The version of Kubernetes for which the objects are meant.
         self.minor = minor
         self._sources = dict(zip(map(id, objects), sources, strict=False))
-        self._classes, self._slices = Nearest[DeviceClass](), Nearest[ResourceSlice]()
+        self._classes = Nearest[DeviceClass]()
+        self._slices = Nearest[ResourceSlice]()
         #: The names of all classes, and of those read from a cluster by :attr:`Source.group`.
         self.class_names: set[str] = set()
         self._of_cluster: dict[object, set[str]] = defaultdict(set)
@@ -124,9 +128,10 @@ class Tree:
                 groups[source.group].append(item)
             if isinstance(item, ResourceSlice):
                 self._slices.add(None, source, item)
-        self._groups = {group: Published(found) for group, found in groups.items()}
-        self._distant: dict[int, Published] = {id(()): Published(())}
-        self._agreed: dict[int, DeviceClass | None] = {id(()): None}
+        self._groups = {group: Published(members) for group, members in groups.items()}
+        # These caches are keyed by the id() of what Nearest.find returns, which is () for no match.
+        self._examples_cache: dict[int, Published] = {id(()): Published(())}
+        self._class_cache: dict[int, DeviceClass | None] = {id(()): None}
 
     def source(self, item: AnyObject) -> Source:
         return self._sources.get(id(item)) or Source()
@@ -136,11 +141,11 @@ class Tree:
 
         Returns None if it is not given, or if equally near ones select different devices.
         """
-        _, found = self._classes.find(name, source)
-        if id(found) not in self._agreed:
-            same = all(item.spec.selectors == found[0].spec.selectors for item in found)
-            self._agreed[id(found)] = found[0] if same else None
-        return self._agreed[id(found)]
+        _, nearest = self._classes.find(name, source)
+        if id(nearest) not in self._class_cache:
+            same = all(item.spec.selectors == nearest[0].spec.selectors for item in nearest)
+            self._class_cache[id(nearest)] = nearest[0] if same else None
+        return self._class_cache[id(nearest)]
 
     def classes_of_cluster(self, source: Source) -> set[str]:
         """Returns the names of the classes that were read from the cluster of this file."""
@@ -148,35 +153,41 @@ class Tree:
 
     def published(self, source: Source) -> Published:
         """Returns what is given as the state of the cluster of this file."""
-        found = [self._groups[g] for g in (source.group, None) if g in self._groups]
-        return next((item for item in found if item.slices), (*found, self._distant[id(())])[0])
+        candidates = [self._groups[g] for g in (source.group, None) if g in self._groups]
+        for candidate in candidates:
+            if candidate.slices:
+                return candidate
+        if candidates:
+            return candidates[0]
+        return self._examples_cache[id(())]
 
     def examples(self, source: Source) -> Published:
         """Returns the nearest slices: such devices exist, but the cluster may have others."""
-        if (own := self.published(source)).slices:
-            return own
-        _, found = self._slices.find(None, source)
-        return self._distant.setdefault(id(found), Published(found))
+        published = self.published(source)
+        if published.slices:
+            return published
+        _, nearest = self._slices.find(None, source)
+        return self._examples_cache.setdefault(id(nearest), Published(nearest))
 
     def pools(self, slices: Iterable[ResourceSlice]) -> Iterator[list[ResourceSlice]]:
         """Yields the slices of each pool. Several folders or files can each have all of one."""
-        for whole in _split(slices, lambda item: (item.spec.driver, item.spec.pool.name)):
-            rest: list[ResourceSlice] = []
-            for folder in _split(whole, lambda item: self.source(item).group):
+        for pool_slices in _group_by(slices, lambda item: (item.spec.driver, item.spec.pool.name)):
+            incomplete: list[ResourceSlice] = []
+            for folder in _group_by(pool_slices, lambda item: self.source(item).group):
                 repeated = len({item.metadata.name for item in folder}) < len(folder)
-                for part in _split(folder, self.source) if repeated else [folder]:
+                for part in _group_by(folder, self.source) if repeated else [folder]:
                     if len(part) >= max(item.spec.pool.slice_count for item in part):
                         yield part
                     else:
-                        rest += part
-            if len({item.metadata.name for item in rest}) < len(rest):
-                yield from _split(rest, lambda item: self.source(item).path[:-1])
-            elif rest:
-                yield rest
+                        incomplete += part
+            if len({item.metadata.name for item in incomplete}) < len(incomplete):
+                yield from _group_by(incomplete, lambda item: self.source(item).path[:-1])
+            elif incomplete:
+                yield incomplete
 
 
-def _split(items: Iterable[T], key: Callable[[T], Hashable]) -> Iterable[list[T]]:
-    found: dict[Hashable, list[T]] = defaultdict(list)
+def _group_by(items: Iterable[T], key: Callable[[T], Hashable]) -> Iterable[list[T]]:
+    groups: dict[Hashable, list[T]] = defaultdict(list)
     for item in items:
-        found[key(item)].append(item)
-    return found.values()
+        groups[key(item)].append(item)
+    return groups.values()

@@ -11,19 +11,20 @@ from typing import Final
 COMPARED_MAX: Final = 100
 
 
-def meant(name: str, known: Collection[str]) -> str | None:
+def meant(name: str, existing: Collection[str]) -> str | None:
     """Returns the name of which ``name`` is a misspelling.
 
     ``gpu.exmaple.com`` is one of ``gpu.example.com``; ``npu.example.com`` and ``gpu-2`` are not.
     """
-    if len(known) > COMPARED_MAX:
+    if len(existing) > COMPARED_MAX:
         return None
-    return next((other for other in sorted(known) if _is_typo(name.lower(), other)), None)
+    return next((other for other in sorted(existing) if _is_typo(name.lower(), other)), None)
 
 
 def _is_typo(name: str, other: str) -> bool:
     """Returns whether two names differ only in separators, or slightly in a single word."""
-    words, others = re.split(r"[-._]", name), re.split(r"[-._]", other)
+    words = re.split(r"[-._]", name)
+    others = re.split(r"[-._]", other)
     if "".join(words) == "".join(others):
         return True
     differing = [pair for pair in zip(words, others, strict=False) if pair[0] != pair[1]]

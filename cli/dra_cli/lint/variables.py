@@ -23,28 +23,29 @@ def find_around(
 
     Returns the other findings, and the object's index and the name of each such variable.
     """
-    found = find(data)
-    excused = [(item.index, _variable(item, data[item.index])) for item in found]
+    findings = find(data)
+    causes = [(finding.index, _variable(finding, data[finding.index])) for finding in findings]
     filled = list(data)
     for stand_in in _STAND_INS:
         # A value of the wrong type ends the checks of its object.
-        blocking = [f for f in found if f.type == Code.UNDECODABLE and _variable(f, data[f.index])]
+        undecodable = [f for f in findings if f.type == Code.UNDECODABLE]
+        blocking = [f for f in undecodable if _variable(f, data[f.index])]
         if not blocking:
             break
-        for item in blocking:
-            filled[item.index] = copy.deepcopy(filled[item.index])
-            for parent, key in _places(filled[item.index], item.field):
+        for finding in blocking:
+            filled[finding.index] = copy.deepcopy(filled[finding.index])
+            for parent, key in _locate(filled[finding.index], finding.field):
                 parent[key] = stand_in
-        found = find(filled)
-    kept = [item for item in found if not _variable(item, data[item.index])]
-    return kept, [pair for pair in dict.fromkeys(excused) if pair[1]]
+        findings = find(filled)
+    kept = [finding for finding in findings if not _variable(finding, data[finding.index])]
+    return kept, [(index, variable) for index, variable in dict.fromkeys(causes) if variable]
 
 
 def _variable(finding: Finding, obj: Mapping[str, Any]) -> str:
     """Returns the variable that a finding is about, or ""."""
     if finding.type == Code.UNKNOWN_FIELD:
         return ""
-    values = [parent[key] for parent, key in _places(obj, finding.field)]
+    values = [parent[key] for parent, key in _locate(obj, finding.field)]
     if finding.level == "error" or finding.type == Code.UNKNOWN_CLAIM:
         values.append(finding.message)
     for value in values:
@@ -53,7 +54,7 @@ def _variable(finding: Finding, obj: Mapping[str, Any]) -> str:
     return ""
 
 
-def _places(value: Any, field: str) -> Iterator[tuple[Any, Any]]:
+def _locate(value: Any, field: str) -> Iterator[tuple[Any, Any]]:
     """Yields the collection and the key for a path such as ``a.b[0].c[example.com/d]``."""
     if not isinstance(value, Mapping | list):
         return
@@ -63,4 +64,4 @@ def _places(value: Any, field: str) -> Iterator[tuple[Any, Any]]:
             if field == step:
                 yield value, key
             elif field.startswith((f"{step}.", f"{step}[")):
-                yield from _places(value[key], field.removeprefix(step))
+                yield from _locate(value[key], field.removeprefix(step))

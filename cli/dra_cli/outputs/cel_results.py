@@ -21,9 +21,9 @@ from dra_core.cel import (
 JSON = dict[str, Any]
 
 #: Larger numbers are written as strings, since some JSON parsers would round them.
-_EXACT: Final = 2**53
+_EXACT_INT_MAX: Final = 2**53
 #: How many errors of an expression are listed.
-_ISSUES: Final = 100
+_ISSUES_MAX: Final = 100
 
 
 def compile_expression(kind: ExpressionKind, expression: str, environment: Environment) -> Program:
@@ -36,14 +36,16 @@ def expression_info(program: Program) -> JSON:
     cost = program.max_cost
     return {
         "outputType": program.output_type.display_name,
-        "maxCost": cost if cost <= _EXACT else str(cost),
+        "maxCost": cost if cost <= _EXACT_INT_MAX else str(cost),
         "aboveLimit": cost > MAX_COST,
     }
 
 
 def compile_error(error: CompileError) -> JSON:
     """Converts a compile error to JSON. Offsets count Unicode code points."""
-    issues = [{"offset": issue.offset, "message": issue.text} for issue in error.issues[:_ISSUES]]
+    issues = [
+        {"offset": issue.offset, "message": issue.text} for issue in error.issues[:_ISSUES_MAX]
+    ]
     return with_old_keys({"compileError": str(error), "issues": issues})
 
 

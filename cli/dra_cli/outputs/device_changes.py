@@ -21,28 +21,30 @@ class DeviceChanges:
         self._attributes = attributes
         self._output = output
         self._headers = headers
-        self._known: dict[DeviceId, list[str]] = {}
+        self._last_rows: dict[DeviceId, list[str]] = {}
         self._widths: list[int] = []
 
     def lines(
-        self, found: Iterable[ListedDevice], listed: Callable[[ListedDevice], bool]
+        self, devices: Iterable[ListedDevice], listed: Callable[[ListedDevice], bool]
     ) -> Iterator[terminal.Line]:
         """Yields a line for each device that is new or has changed since the last call.
 
         A device that no longer passes the filter ``listed`` is printed one last time.
         """
-        before, self._known = self._known, {}
+        previous_rows = self._last_rows
+        self._last_rows = {}
         rows = []
-        for device in found:
-            identity, chosen = device.published.id, listed(device)
-            if not chosen and identity not in before:
+        for device in devices:
+            identity = device.published.id
+            is_listed = listed(device)
+            if not is_listed and identity not in previous_rows:
                 continue
             row = self._row(device)
-            if row != before.pop(identity, None):
+            if row != previous_rows.pop(identity, None):
                 rows.append(row)
-            if chosen:
-                self._known[identity] = row
-        rows += [self._removed(identity) for identity in before]
+            if is_listed:
+                self._last_rows[identity] = row
+        rows += [self._removed(identity) for identity in previous_rows]
         yield from self._text(rows)
 
     def _row(self, device: ListedDevice) -> list[str]:
@@ -69,7 +71,8 @@ class DeviceChanges:
         if not self._widths:
             header = device_lists.header(self._attributes, self._output)
             self._widths = terminal.widths([header, *rows])
-            rows = [header, *rows] if self._headers else rows
+            if self._headers:
+                rows = [header, *rows]
         if self._output == "csv":
             yield from map(terminal.csv_line, rows)
         else:

@@ -21,30 +21,31 @@ _COLORS: Final = {State.FREE: "green", State.TAINTED: "red", State.MAINTENANCE: 
 
 
 def lines(
-    found: Sequence[ListedDevice], attributes: Sequence[str], output: str, *, headers: bool
+    devices: Sequence[ListedDevice], attributes: Sequence[str], output: str, *, headers: bool
 ) -> Iterator[Line]:
-    found = found if output == "csv" else without_copies(found)
+    if output != "csv":
+        devices = without_copies(devices)
     if output == "name":
-        yield from (str(device.published.id) for device in found)
+        yield from (str(device.published.id) for device in devices)
         return
     rows = [header(attributes, output)] if headers else []
     fold = output == "text" and not attributes and terminal.is_terminal(sys.stdout)
-    shown = found if output == "csv" else partition_rows.arranged(found, fold=fold)
+    shown = devices if output == "csv" else partition_rows.arranged(devices, fold=fold)
     rows += [row(device, attributes, output) for device in shown]
     yield from map(terminal.csv_line, rows) if output == "csv" else terminal.table(rows)
     if headers and output != "csv":
-        yield _summary(found)
+        yield _summary(devices)
 
 
-def _summary(found: Sequence[ListedDevice]) -> str:
-    totals = Counter(state for device in found for state in device.states)
+def _summary(devices: Sequence[ListedDevice]) -> str:
+    totals = Counter(state for device in devices for state in device.states)
     counts = ", ".join(f"{totals[state]} {state.value}" for state in State if totals[state])
-    several = sum(len(device.states) > 1 for device in found)
+    several = sum(len(device.states) > 1 for device in devices)
     if several:
         counts += f" ({several} in more than one state)"
-    if unhealthy := sum(device.unhealthy for device in found):
+    if unhealthy := sum(device.unhealthy for device in devices):
         counts += f"; {unhealthy} unhealthy"
-    return f"{counted(len(found), 'device')}{': ' if counts else ''}{counts}"
+    return f"{counted(len(devices), 'device')}{': ' if counts else ''}{counts}"
 
 
 def header(attributes: Sequence[str], output: str) -> list[str]:
@@ -55,25 +56,26 @@ def header(attributes: Sequence[str], output: str) -> list[str]:
     return names if output == "csv" else [name.upper() for name in names]
 
 
-def row(found: ListedDevice, attributes: Sequence[str], output: str) -> list[str]:
-    states = found.states[:1] if output == "csv" else found.states
+def row(device: ListedDevice, attributes: Sequence[str], output: str) -> list[str]:
+    states = device.states[:1] if output == "csv" else device.states
     state = Colored(",".join(item.value for item in states), _COLORS.get(states[-1]))
-    cells = [*found.published.id, state, ", ".join(found.pods), "; ".join(found.notes)]
+    cells = [*device.published.id, state, ", ".join(device.pods), "; ".join(device.notes)]
     if output != "text":
-        cells += [_node(found), ", ".join(found.claims)]
-    return cells + [value(found, name) or "" for name in attributes]
+        cells += [_node(device), ", ".join(device.claims)]
+    return cells + [value(device, name) or "" for name in attributes]
 
 
-def _node(found: ListedDevice) -> str:
-    name, selector, _ = found.published.node_selection
+def _node(device: ListedDevice) -> str:
+    name, selector, _ = device.published.node_selection
     return name or ("(by node selector)" if selector else "(all)")
 
 
-def value(found: ListedDevice, name: str) -> str | None:
+def value(listed: ListedDevice, name: str) -> str | None:
     """Returns an attribute or capacity. Without a domain, the driver's own comes first."""
-    device, driver = found.published.device, found.published.id.driver
-    others = (key for key in (*device.attributes, *device.capacity) if key.endswith(f"/{name}"))
-    for key in (name, name.removeprefix(f"{driver}/"), f"{driver}/{name}", *others):
+    device = listed.published.device
+    driver = listed.published.id.driver
+    qualified = (key for key in (*device.attributes, *device.capacity) if key.endswith(f"/{name}"))
+    for key in (name, name.removeprefix(f"{driver}/"), f"{driver}/{name}", *qualified):
         if key in device.attributes:
             return _text(device.attributes[key])
         if key in device.capacity:
@@ -96,49 +98,49 @@ def _json_value(item: AttributeValue) -> Any:
     return dict(item.data) if isinstance(item, RawAttribute) else item
 
 
-def to_json(found: Sequence[ListedDevice], notices: Sequence[str]) -> JSON:
-    by_state = Counter(device.state for device in found)
-    in_any = Counter(state for device in found for state in device.states)
+def to_json(devices: Sequence[ListedDevice], notices: Sequence[str]) -> JSON:
+    by_state = Counter(device.state for device in devices)
+    in_any = Counter(state for device in devices for state in device.states)
     states = [state for state in State if state is not State.UNKNOWN or by_state[state]]
     return {
-        "devices": [device_to_json(device) for device in found],
+        "devices": [device_to_json(device) for device in devices],
         "totals": {state.value: by_state[state] for state in states},
         "states": {state.value: in_any[state] for state in states},
         "notRead": list(notices),
     }
 
 
-def device_to_json(found: ListedDevice) -> JSON:
-    device = found.published.device
+def device_to_json(listed: ListedDevice) -> JSON:
+    device = listed.published.device
     return {
-        **found.published.id._asdict(),
-        "node": found.published.node_selection[0],
-        "model": found.model,
-        "state": found.state.value,
-        "states": [state.value for state in found.states],
-        "unhealthy": found.unhealthy,
-        "taints": [{"key": t.key, "value": t.value, "effect": t.effect} for t in found.taints],
-        "repairPhase": found.repair_phase or None,
-        "pods": found.pods,
-        "claims": found.claims,
-        "notes": found.notes,
+        **listed.published.id._asdict(),
+        "node": listed.published.node_selection[0],
+        "model": listed.model,
+        "state": listed.state.value,
+        "states": [state.value for state in listed.states],
+        "unhealthy": listed.unhealthy,
+        "taints": [{"key": t.key, "value": t.value, "effect": t.effect} for t in listed.taints],
+        "repairPhase": listed.repair_phase or None,
+        "pods": listed.pods,
+        "claims": listed.claims,
+        "notes": listed.notes,
         "attributes": {name: _json_value(item) for name, item in device.attributes.items()},
         "capacity": {name: str(capacity.value) for name, capacity in device.capacity.items()},
     }
 
 
-def totals_to_json(found: Sequence[Total], by: str) -> list[JSON]:
+def totals_to_json(totals: Sequence[Total], by: str) -> list[JSON]:
     return [
         {by: total.key or None, "driver": total.driver, "devices": total.devices}
         | {state.value: total.states[state] for state in State}
         | {"unhealthy": total.unhealthy, "partitions": total.partitions}
-        for total in found
+        for total in totals
     ]
 
 
-def total_lines(found: Sequence[Total], by: str, output: str, *, headers: bool) -> Iterator[Line]:
+def total_lines(totals: Sequence[Total], by: str, output: str, *, headers: bool) -> Iterator[Line]:
     """Returns the table or CSV for ``--by``. The default table omits rare columns of zeros."""
-    rows = totals_to_json(found, by)
+    rows = totals_to_json(totals, by)
     columns = [
         name
         for name in totals_to_json([Total("", "")], by)[0]

@@ -13,33 +13,34 @@ from dra_cli.terminal import Colored, Line
 from dra_core.errors import counted
 
 #: Maximum number of findings with the same code in the text output.
-_MOST: Final = 10
+_PER_CODE_MAX: Final = 10
 #: Healthy clusters have these, too. They are printed only beside other findings.
 _USUAL: Final = {Code.CLASS_EMPTY, Code.DEVICE_UNLISTED}
 _ORDER: Final = list(Severity)
 _COLORS: Final = {Severity.ERROR: "red", Severity.WARNING: "yellow"}
 
 
-def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[Line]:
+def lines(findings: Sequence[Finding], server: ApiFacts | None) -> Iterator[Line]:
     if server is not None:
         served = ", ".join(server.versions) or "no version"
         yield f"Kubernetes 1.{server.minor} serves {served} of resource.k8s.io"
-    by_code = Counter(finding.code for finding in found)
+    by_code = Counter(finding.code for finding in findings)
     if by_code.keys() <= _USUAL:
-        notes = f"; -o json lists {counted(len(found), 'note')} [{', '.join(by_code)}]"
-        yield f"no problems{notes if found else ''}"
+        notes = f"; -o json lists {counted(len(findings), 'note')} [{', '.join(by_code)}]"
+        yield f"no problems{notes if findings else ''}"
         return
-    listed: Counter[str] = Counter()
-    for finding in sorted(found, key=lambda item: (_ORDER.index(item.severity), item.code)):
-        listed[finding.code] += 1
-        if listed[finding.code] <= _MOST:
+    seen: Counter[str] = Counter()
+    for finding in sorted(findings, key=lambda item: (_ORDER.index(item.severity), item.code)):
+        seen[finding.code] += 1
+        if seen[finding.code] <= _PER_CODE_MAX:
             text = " ".join(finding.text.split())
             severity = Colored(finding.severity, _COLORS.get(finding.severity))
             yield severity, f": {finding.subject}: {text} [{finding.code}]"
             yield f"  fix: {finding.fix}"
-        elif listed[finding.code] == by_code[finding.code]:
-            yield f"{by_code[finding.code] - _MOST} more [{finding.code}]; -o json lists them"
-    totals = Counter(finding.severity for finding in found)
+        elif seen[finding.code] == by_code[finding.code]:
+            omitted = by_code[finding.code] - _PER_CODE_MAX
+            yield f"{omitted} more [{finding.code}]; -o json lists them"
+    totals = Counter(finding.severity for finding in findings)
     yield ", ".join(_count(totals[item], item) for item in _ORDER if totals[item])
 
 
@@ -48,7 +49,7 @@ def _count(number: int, severity: Severity) -> str:
 
 
 def to_json(
-    found: Sequence[Finding], server: ApiFacts | None, notices: Sequence[str]
+    findings: Sequence[Finding], server: ApiFacts | None, notices: Sequence[str]
 ) -> dict[str, Any]:
     report: dict[str, Any] = {
         "findings": [
@@ -59,7 +60,7 @@ def to_json(
                 "text": finding.text,
                 "fix": finding.fix,
             }
-            for finding in found
+            for finding in findings
         ],
         "notChecked": list(notices),
     }

@@ -18,17 +18,17 @@ def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
     yield from details(finding.details, depth + 1, said=finding.summary)
 
 
-def details(found: Sequence[Finding], depth: int, said: str = "") -> Iterator[str]:
+def details(findings: Sequence[Finding], depth: int, said: str = "") -> Iterator[str]:
     """Yields the indented lines of the findings.
 
     Leaves out the sentence that was ``said`` above, and requests that are not in the way.
     """
-    is_blocked = bool(cause_of(found))
-    for item in found:
-        if item.text == said:
-            yield from details(item.details, depth)
-        elif not (is_blocked and item.code is Code.FITS):
-            yield from lines(item, depth)
+    is_blocked = bool(cause_of(findings))
+    for finding in findings:
+        if finding.text == said:
+            yield from details(finding.details, depth)
+        elif not (is_blocked and finding.code is Code.FITS):
+            yield from lines(finding, depth)
 
 
 def how_to_apply(finding: Finding, pods: Sequence[Mapping[str, Any]]) -> Iterator[str]:
@@ -42,7 +42,7 @@ def how_to_apply(finding: Finding, pods: Sequence[Mapping[str, Any]]) -> Iterato
         yield "with Helm or kubectl apply, a claim or template with other requests needs a new name"
     for name in changed:
         yield f"changes were only simulated; to apply one, recreate {name} and the pod"
-    for command in dict.fromkeys(_commands(finding)):
+    for command in dict.fromkeys(_rollout_commands(finding)):
         yield f"to let the update go on: {command}"
     if Code.STRATEGY_CHANGE in codes([finding]):
         yield "set the same in your chart or manifest, or the next apply may undo it or conflict"
@@ -62,12 +62,12 @@ def _claim_sources(pod: Mapping[str, Any]) -> Iterator[tuple[object, str]]:
             yield name, f"ResourceClaim {name}"
 
 
-def _commands(finding: Finding) -> Iterator[str]:
+def _rollout_commands(finding: Finding) -> Iterator[str]:
     """Yields the command of the first suggested fix for each stalled rollout."""
     if finding.code is Code.ROLLOUT_HANGS:
         yield from (fix.facts["command"] for fix in finding.details[:1] if "command" in fix.facts)
     for detail in finding.details:
-        yield from _commands(detail)
+        yield from _rollout_commands(detail)
 
 
 def _claim_instead(facts: Mapping[str, Any]) -> Iterator[str]:

@@ -22,15 +22,15 @@ def origin() -> str:
         record = json.loads(text or "{}")
         url = record["url"]
         if vcs := record.get("vcs_info"):
-            return f"{vcs['vcs']}+{_public(url)}@{vcs['commit_id']}"
+            return f"{vcs['vcs']}+{_without_secrets(url)}@{vcs['commit_id']}"
         if "dir_info" in record:
-            return _of_clone(Path(url2pathname(urlsplit(url).path))) or _public(url)
-        return _public(url)
+            return _remote_of_clone(Path(url2pathname(urlsplit(url).path))) or _without_secrets(url)
+        return _without_secrets(url)
     except (importlib.metadata.PackageNotFoundError, KeyError, ValueError):
         return ""
 
 
-def _of_clone(folder: Path) -> str:
+def _remote_of_clone(folder: Path) -> str:
     """Returns the URL of a git clone's remote and current commit, or "".
 
     A colleague can reach the remote of a clone, but not its folder.
@@ -46,16 +46,16 @@ def _of_clone(folder: Path) -> str:
         remote = f"ssh://{short[1]}/{short[2]}"
     if "://" not in remote:
         return ""
-    return f"git+{_public(remote)}@{commit}"
+    return f"git+{_without_secrets(remote)}@{commit}"
 
 
 def _git(folder: Path, *arguments: str) -> str:
     command = ["git", "-C", str(folder), *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=10)
-    return done.stdout.strip()
+    process = subprocess.run(command, capture_output=True, text=True, check=True, timeout=10)
+    return process.stdout.strip()
 
 
-def _public(url: str) -> str:
+def _without_secrets(url: str) -> str:
     """Strips credentials from a URL. Raises ValueError if its path may contain one."""
     parts = urlsplit(url)
     if parts.netloc and "@" in parts.path:  # as in HELPER::https://TOKEN@HOST

@@ -34,13 +34,23 @@ class Finding:
     source: str = ""
 
 
-def placed(found: findings.Finding, documents: Sequence[Document]) -> Finding:
+def placed(finding: findings.Finding, documents: Sequence[Document]) -> Finding:
     """Adds the file and line to a finding."""
-    document = documents[found.index]
-    file, line = document.place.file, document.place.line(found.field)
-    source = document.source if found.level == "error" or found.type == Code.DROPPED_FIELD else ""
+    document = documents[finding.index]
+    file = document.place.file
+    line = document.place.line(finding.field)
+    source = ""
+    if finding.level == "error" or finding.type == Code.DROPPED_FIELD:
+        source = document.source
     return Finding(
-        found.level, file, line, found.object, found.field, found.type, found.message, source
+        finding.level,
+        file,
+        line,
+        finding.object,
+        finding.field,
+        finding.type,
+        finding.message,
+        source,
     )
 
 
@@ -73,16 +83,20 @@ class Report:
 
 
 def show(report: Report, output: str) -> None:
-    if output in ("text", "github"):
-        terminal.lines(_text(report) if output == "text" else _github(report))
+    if output == "text":
+        terminal.lines(_text(report))
+    elif output == "github":
+        terminal.lines(_github(report))
+    elif output == "sarif":
+        terminal.data(_sarif(report), output)
     else:
-        terminal.data(_sarif(report) if output == "sarif" else _json(report), output)
+        terminal.data(_json(report), output)
 
 
 def _text(report: Report) -> Iterator[Line]:
-    for f in report.findings:
-        level = Colored(f.level, "red" if f.level == "error" else "yellow")
-        yield f"{f.file}:{f.line}: ", level, f": {_message(f, f.object)}"
+    for finding in report.findings:
+        level = Colored(finding.level, "red" if finding.level == "error" else "yellow")
+        yield f"{finding.file}:{finding.line}: ", level, f": {_message(finding, finding.object)}"
 
 
 def _message(finding: Finding, *about: str) -> str:
@@ -103,10 +117,14 @@ def _json(report: Report) -> dict[str, Any]:
 
 def _github(report: Report) -> Iterator[str]:
     """Yields the findings as GitHub Actions workflow commands, which annotate pull requests."""
-    for f in report.findings:
-        properties = {"file": f.file, "line": str(f.line or ""), "title": f.object}
-        given = ",".join(f"{k}={_escaped(v, ':,')}" for k, v in properties.items() if v)
-        yield Annotation(f"::{f.level} {given}::{_escaped(_message(f))}")
+    for finding in report.findings:
+        properties = {
+            "file": finding.file,
+            "line": str(finding.line or ""),
+            "title": finding.object,
+        }
+        arguments = ",".join(f"{k}={_escaped(v, ':,')}" for k, v in properties.items() if v)
+        yield Annotation(f"::{finding.level} {arguments}::{_escaped(_message(finding))}")
     for error in report.unreadable:
         yield Annotation(f"::error::{_escaped(error)}")
 

@@ -12,25 +12,28 @@ from dra_core.cluster.inventory import ListedDevice
 from dra_core.cluster.totals import by_card
 from dra_core.errors import counted
 
-#: So many idle partitions of a card are shown in any case.
-_FEW: Final = 4
+#: Up to this many idle partitions of a card keep their own rows.
+_UNFOLDED_MAX: Final = 4
 
 
-def arranged(found: Sequence[ListedDevice], *, fold: bool) -> Iterator[ListedDevice]:
+def arranged(devices: Sequence[ListedDevice], *, fold: bool) -> Iterator[ListedDevice]:
     """Sorts pools with many partitions by card and name. Others keep the order of the driver."""
     pools: dict[tuple[str, str], list[ListedDevice]] = {}
-    for item in found:
-        pools.setdefault(item.published.id[:2], []).append(item)
+    for item in devices:
+        pools.setdefault(item.published.id.pool_id, []).append(item)
     for items in pools.values():
         has_parts = any(item.published.device.consumes_counters for item in items)
-        cards = list(by_card(sorted(items, key=_in_order_of_numbers))) if has_parts else []
-        if all(len(parts) <= _FEW + 1 for parts in cards):
+        cards = list(by_card(sorted(items, key=_natural_sort_key))) if has_parts else []
+        if all(len(parts) <= _UNFOLDED_MAX + 1 for parts in cards):
             yield from items
             continue
         for parts in cards:
             whole = max(parts, key=lambda part: part.published.size)
             others = [part for part in parts if part is not whole]
-            yield from _folded(whole, others) if fold else (whole, *others)
+            if fold:
+                yield from _folded(whole, others)
+            else:
+                yield from (whole, *others)
 
 
 def _folded(whole: ListedDevice, others: Sequence[ListedDevice]) -> list[ListedDevice]:
@@ -40,16 +43,16 @@ def _folded(whole: ListedDevice, others: Sequence[ListedDevice]) -> list[ListedD
     """
 
     def is_plain(part: ListedDevice) -> bool:
-        same = [*map(str, part.taints)] == [*map(str, whole.taints)]
-        return same and not (part.claims or part.unhealthy)
+        same_taints = [*map(str, part.taints)] == [*map(str, whole.taints)]
+        return same_taints and not (part.claims or part.unhealthy)
 
     states = Counter(part.state.value for part in others if is_plain(part))
-    if states.total() <= _FEW:
+    if states.total() <= _UNFOLDED_MAX:
         return [whole, *others]
     counts = ", ".join(f"{count} {state}" for state, count in states.most_common())
     note = f"{counted(states.total(), 'idle partition')}: {counts} (see -o wide)"
     return [replace(whole, notes=(*whole.notes, note)), *(p for p in others if not is_plain(p))]
 
 
-def _in_order_of_numbers(item: ListedDevice) -> str:
+def _natural_sort_key(item: ListedDevice) -> str:
     return re.sub("[0-9]+", lambda number: number[0].zfill(9), item.published.id.device)

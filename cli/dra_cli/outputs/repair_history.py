@@ -39,20 +39,25 @@ def by_card(records: Sequence[DeviceRepair]) -> list[JSON]:
         if record.phase != Outcome.REFUSED:
             label = device_repair.labels_of(record.spec)[device_repair.CARD_LABEL]
             cards.setdefault((*record.device.pool_id, label), []).append(record)
-    found = [_card_summary(own) for own in cards.values()]
-    return sorted(found, key=lambda c: (c["faults"], c["failed"], c["lastTime"]), reverse=True)
+    totals = [_card_summary(repairs) for repairs in cards.values()]
+    return sorted(totals, key=lambda c: (c["faults"], c["failed"], c["lastTime"]), reverse=True)
 
 
 def _card_summary(records: Sequence[DeviceRepair]) -> JSON:
     faults = [record for record in records if record.is_fault]
     last = (faults or records)[-1]
-    state = "gone" if records[-1].state == State.CARD_GONE else "in service"
+    if any(map(_holds_card, records)):
+        state = "out"
+    elif records[-1].state == State.CARD_GONE:
+        state = "gone"
+    else:
+        state = "in service"
     return {
         **_card(records[-1]),
         "faults": len(faults),
         "failed": sum(record.phase == Outcome.FAILED for record in records),
         "evicted": sum(len(record.status.get("evictedPods", ())) for record in records),
-        "state": "out" if any(map(_holds_card, records)) else state,
+        "state": state,
         "lastTime": times.text(last.time),
         "lastFault": last.fault,
         "repairs": [record.name for record in records],

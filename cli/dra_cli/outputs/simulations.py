@@ -34,7 +34,7 @@ def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
         yield from explanations.details(outcome.reasons, 1, said=cause)
         if outcome.workload["kind"] != "Pod":
             for number, placed in enumerate(outcome.placed[:_LISTED], start=1):
-                yield f"  replica {number} on {_place(placed)}"
+                yield f"  replica {number} on {_node_and_devices(placed)}"
             if len(outcome.placed) > _LISTED:
                 yield f"  and {len(outcome.placed) - _LISTED} more; -o json lists them"
 
@@ -57,7 +57,9 @@ def _verdict(outcome: Outcome, cause: str) -> str:
     if outcome.hangs:
         return why
     if outcome.workload["kind"] == "Pod":
-        text = f"would run on {_place(outcome.placed[0])}" if outcome.placed else "would not run"
+        text = "would not run"
+        if outcome.placed:
+            text = f"would run on {_node_and_devices(outcome.placed[0])}"
         if not outcome.displaced:
             return f" {text}{why}"
         again = (
@@ -72,13 +74,14 @@ def _verdict(outcome: Outcome, cause: str) -> str:
     return f"{text}; there is room for {most} in all"
 
 
-def _place(placed: Placed) -> str:
-    names = [
-        "/".join([result["driver"], result["pool"], result["device"]])
-        + (f" ({', '.join(f'{n} {a}' for n, a in amounts.items())})" if amounts else "")
-        for result in placed.devices
-        for amounts in [result.get("consumedCapacity")]
-    ]
+def _node_and_devices(placed: Placed) -> str:
+    names = []
+    for result in placed.devices:
+        name = "/".join([result["driver"], result["pool"], result["device"]])
+        if consumed := result.get("consumedCapacity"):
+            amounts = ", ".join(f"{capacity} {amount}" for capacity, amount in consumed.items())
+            name += f" ({amounts})"
+        names.append(name)
     return f"{placed.node}: {listed(names, 8)}" if names else placed.node
 
 

@@ -39,20 +39,20 @@ def files() -> dict[str, bytes]:
             "install the package with pip"
         )
     try:
-        found = {path: file.read_bytes() for path, file in _locations().items()}
+        contents = {path: file.read_bytes() for path, file in _locations().items()}
     except OSError as error:
         raise StorageError(
             f"cannot read {error.filename}: {error.strerror}; install dragoman again"
         ) from error
     for path in ("Makefile", "pyproject.toml"):
-        found[path] = found[path].partition(_ONLY_FOR_A_CHECKOUT)[0]
-    present = found.keys() | {
-        str(folder) for path in found for folder in PurePosixPath(path).parents
+        contents[path] = contents[path].partition(_ONLY_FOR_A_CHECKOUT)[0]
+    present = contents.keys() | {
+        str(folder) for path in contents for folder in PurePosixPath(path).parents
     }
-    for path, content in found.items():
+    for path, content in contents.items():
         if path.endswith(".md"):
-            found[path] = _without_dead_links(content, posixpath.dirname(path), present)
-    return found
+            contents[path] = _without_dead_links(content, posixpath.dirname(path), present)
+    return contents
 
 
 def _without_dead_links(page: bytes, folder: str, present: Collection[str]) -> bytes:
@@ -69,22 +69,22 @@ def _locations() -> dict[str, Path]:
     root = _SHIPPED if is_wheel else _CHECKOUT
     project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))
     wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
-    found: dict[str, Path] = {}
+    locations: dict[str, Path] = {}
     for pattern in wheel["hooks"]["custom"]["files"]:
         # Without a match, reading reports the missing file.
         for path in sorted(root.glob(pattern)) or [root / pattern]:
-            found |= _below(path, path.relative_to(root).as_posix())
+            locations |= _files_below(path, path.relative_to(root).as_posix())
     for name in wheel["packages"]:
         package = _SITE_PACKAGES / Path(name).name if is_wheel else root / name
-        found |= _below(package, name)
-    return found
+        locations |= _files_below(package, name)
+    return locations
 
 
-def _below(source: Path, name: str) -> dict[str, Path]:
+def _files_below(source: Path, name: str) -> dict[str, Path]:
     if not source.is_dir():
         return {name: source}
-    found: dict[str, Path] = {}
+    locations: dict[str, Path] = {}
     for entry in sorted(source.iterdir()):
         if entry.name != "__pycache__" and entry != _SHIPPED:
-            found |= _below(entry, f"{name}/{entry.name}")
-    return found
+            locations |= _files_below(entry, f"{name}/{entry.name}")
+    return locations

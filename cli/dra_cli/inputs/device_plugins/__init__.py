@@ -18,7 +18,7 @@ from dra_driver.profiles.host import yaml_text
 
 _KEYS: Final = ("groups", "devicematch", "udevRules", "HostDevices", "--device")
 #: Text with such a line is a configuration, not a script that only has one of these words.
-_MEANT: Final = re.compile(r"^[\s-]*(devices?|groups|devicematch|udevRules):", re.MULTILINE)
+_CONFIG_LINE: Final = re.compile(r"^[\s-]*(devices?|groups|devicematch|udevRules):", re.MULTILINE)
 _WORKLOADS: Final = ("Pod", "Deployment", "StatefulSet", "Job", "CronJob", "VirtualMachine")
 _DEPTH_MAX: Final = 40
 
@@ -40,11 +40,11 @@ def convert(text: str, dev: Path | None = None) -> Result:
             "KubeVirt; if a DaemonSet reads them from a ConfigMap, put both into the file. For "
             "other plugins, such as Intel's GPU plugin, see docs/use/host-recipes.md"
         )
-    node_limits.report(_of_plugins(mappings), result)
+    node_limits.report(_without_device_users(mappings), result)
     return result
 
 
-def _of_plugins(mappings: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def _without_device_users(mappings: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Leaves out the parts of workloads that only use the devices."""
     foreign: set[int] = set()
     for mapping in mappings:
@@ -71,7 +71,7 @@ def _mappings(
         try:
             documents = [d for d in yaml_text.load_all(value) if not isinstance(d, str)]
         except InvalidValue as error:
-            if _MEANT.search(value):
+            if _CONFIG_LINE.search(value):
                 result.leave_out(f"the text {value.strip().splitlines()[0]!r}", str(error))
         else:
             yield from _mappings(documents, result, set(), depth + 1)

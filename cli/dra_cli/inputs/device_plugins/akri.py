@@ -54,17 +54,19 @@ _GIVE_OF_NAME: Final = {
 
 
 def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
-    done: list[object] = []
+    converted: list[object] = []
     for name, spec, details in _configurations(mappings):
-        done.append(details.get("udevrules"))
-        if isinstance(done[-1], list):
-            _add(name, spec, details, result)
+        rules = details.get("udevrules")
+        converted.append(rules)
+        if isinstance(rules, list):
+            _add_set(name, spec, details, result)
         else:
             result.leave_out(f"akri.sh/{name}", "only udev rules find devices of a node")
     for mapping in mappings:
-        if isinstance(rules := mapping.get("udevRules"), list) and rules not in done:
+        rules = mapping.get("udevRules")
+        if isinstance(rules, list) and rules not in converted:
             result.note("akri.sh/akri-udev", "the rules have no name; this is that of akri's chart")
-            _add("akri-udev", lowered(mapping), lowered(mapping), result)
+            _add_set("akri-udev", lowered(mapping), lowered(mapping), result)
 
 
 def _configurations(
@@ -83,23 +85,21 @@ def _configurations(
                 yield str(values.get("name") or "akri-udev"), values, details
 
 
-def _add(name: str, spec: dict[str, Any], details: dict[str, Any], result: Result) -> None:
+def _add_set(name: str, spec: dict[str, Any], details: dict[str, Any], result: Result) -> None:
     """Adds the set for one configuration, and notes what behaves differently."""
     resource = f"akri.sh/{name}"
     values: dict[str, Any] = {}
     for rule in details["udevrules"]:
         try:
-            found = _rule(str(rule))
-            if "usb" in found and "usb" in values and found.get("give") != values.get("give"):
+            fields = _convert_rule(str(rule))
+            if "usb" in fields and "usb" in values and fields.get("give") != values.get("give"):
                 raise ValueError("it wants other nodes than an earlier rule; make a second set")  # noqa: TRY301
         except ValueError as error:
             result.leave_out(resource, f"rule {rule}: {error}")
             continue
-        for key, items in found.items():
-            values[key] = [
-                *values.get(key, ()),
-                *(i for i in items if i not in values.get(key, ())),
-            ]
+        for key, items in fields.items():
+            earlier = values.get(key, [])
+            values[key] = earlier + [item for item in items if item not in earlier]
     if not values:
         return
     properties = spec.get("brokerproperties")
@@ -127,57 +127,59 @@ def _conditions(rule: str) -> dict[str, str]:
     """
     if _CONDITION.sub("", rule).strip():
         raise ValueError('it is not a list of KEY=="value"')
-    found = {}
+    conditions = {}
     for key, attribute, operator, value in _CONDITION.findall(rule):
         if operator == "!=":
             raise ValueError(f"sets cannot exclude by {attribute or key}")
         if operator == "==" and key != "ACTION":
-            found[attribute or key] = value
-    return found
+            conditions[attribute or key] = value
+    return conditions
 
 
-def _rule(rule: str) -> dict[str, list[Any]]:
+def _convert_rule(rule: str) -> dict[str, list[Any]]:
     """Returns the fields of a set that selects what a udev rule does. Raises ValueError."""
-    given = _conditions(rule)
-    subsystem, kernel = given.pop("SUBSYSTEM", ""), given.pop("KERNEL", "")
-    bus = given.pop("SUBSYSTEMS", "") or given.pop("ID_BUS", "")
-    if given.get("DEVTYPE") == "usb_device":
+    conditions = _conditions(rule)
+    subsystem = conditions.pop("SUBSYSTEM", "")
+    kernel = conditions.pop("KERNEL", "")
+    bus = conditions.pop("SUBSYSTEMS", "") or conditions.pop("ID_BUS", "")
+    if conditions.get("DEVTYPE") == "usb_device":
         subsystem = "usb"
-        del given["DEVTYPE"]
-    if given.get("vendor", "").startswith("0x") and not kernel and subsystem in ("", "pci"):
+        del conditions["DEVTYPE"]
+    if conditions.get("vendor", "").startswith("0x") and not kernel and subsystem in ("", "pci"):
         keys = {"vendor": "vendor", "device": "device", "DRIVER": "driver", "DRIVERS": "driver"}
-        return {"pci": _patterns(given, keys)}
-    if given.keys() & _USB.keys() and bus in ("", "usb", "usb-serial"):
+        return {"pci": _patterns(conditions, keys)}
+    if conditions.keys() & _USB.keys() and bus in ("", "usb", "usb-serial"):
         if re.search(r"\bATTR\{id", rule) and not subsystem:
             subsystem = "usb"  # only the USB device itself has these attributes
-        return {"usb": _patterns(given, _USB), **_give(subsystem, kernel)}
-    if (path := given.pop("DEVNAME", "")) and not (given or kernel or bus):
+        return {"usb": _patterns(conditions, _USB), **_give(subsystem, kernel)}
+    path = conditions.pop("DEVNAME", "")
+    if path and not (conditions or kernel or bus):
         return {"nodes": path.split("|")}
-    if given or bus:
-        raise ValueError(f"sets cannot select by {', '.join(given) or 'SUBSYSTEMS'}")
+    if conditions or bus:
+        raise ValueError(f"sets cannot select by {', '.join(conditions) or 'SUBSYSTEMS'}")
     if kernel:
-        return {"nodes": [_node(name) for name in kernel.split("|")]}
+        return {"nodes": [_device_path(name) for name in kernel.split("|")]}
     if subsystem not in _NODES:
         raise ValueError("it does not say which nodes are meant; add KERNEL, or USB IDs")
     return {"nodes": list(_NODES[subsystem])}
 
 
-def _node(name: str) -> str:
+def _device_path(name: str) -> str:
     folder = next((folder for start, folder in _FOLDERS.items() if re.match(start, name)), "")
     return f"/dev/{folder}{name}"
 
 
-def _patterns(given: dict[str, str], keys: dict[str, str]) -> list[dict[str, str]]:
+def _patterns(conditions: dict[str, str], keys: dict[str, str]) -> list[dict[str, str]]:
     """Returns a USB or PCI pattern for each combination of the conditions' alternatives.
 
     ``keys`` maps udev's names to those of a set.
     """
-    if others := [key for key in given if key not in keys]:
+    if unsupported := [key for key in conditions if key not in keys]:
         raise ValueError(
-            f"sets cannot select by {', '.join(others)}; remove it if the rest is enough"
+            f"sets cannot select by {', '.join(unsupported)}; remove it if the rest is enough"
         )
     patterns: list[dict[str, str]] = [{}]
-    for key, value in given.items():
+    for key, value in conditions.items():
         choices = value.split("|")
         if keys[key] in ("vendor", "product", "device"):
             choices = list(map(hexadecimal, choices))

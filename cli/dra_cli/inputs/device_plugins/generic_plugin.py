@@ -18,64 +18,70 @@ def _configured(
     mappings: Sequence[dict[str, Any]],
 ) -> tuple[list[tuple[object, object]], list[object]]:
     """Returns a pair (domain, device) for each device, and the domains that containers set."""
-    found: list[tuple[object, object]] = []
+    entries: list[tuple[object, object]] = []
     domains: list[object] = []
     for mapping in mappings:
         flags = list(_flags(mapping))
-        listed = [item for key in ("devices", "device") for item in _list(mapping.get(key))]
+        listed = [item for key in ("devices", "device") for item in _as_list(mapping.get(key))]
         # Other programs have a --device, too.
         devices = [parsed(v) for f, v in flags if f == "--device" and re.search("groups|paths", v)]
         if any("groups" in lowered(parsed(item)) for item in listed):
             devices += map(parsed, listed)
-        own = dict(flags).get("--domain") or _variable(mapping)
-        if own and (
+        domain = dict(flags).get("--domain") or _domain_variable(mapping)
+        if domain and (
             devices or "generic-device-plugin" in str(mapping) or "--config" in dict(flags)
         ):
-            domains.append(own)
+            domains.append(domain)
         else:
-            own = mapping.get("domain")
-        found += [(own, device) for device in devices]
-    # Otherwise a value of --device on its own, or a list of them.
-    return found or [(None, m) for m in mappings if "name" in m and _has_groups(m)], domains
+            domain = mapping.get("domain")
+        entries += [(domain, device) for device in devices]
+    if not entries:
+        # The input may be a value of --device on its own, or a list of them.
+        entries = [(None, m) for m in mappings if "name" in m and _has_groups(m)]
+    return entries, domains
 
 
 def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
     """Adds the plugin's devices to ``result``. Those with one domain and name are merged."""
-    found, domains = _configured(mappings)
-    common = next(iter([*domains, *(own for own, _ in found if own)]), None)
-    if found and any(own is None for own, _ in found) and not domains:
-        common = _OLD_DOMAIN
+    entries, domains = _configured(mappings)
+    stated_domains = [*domains, *(stated for stated, _ in entries if stated)]
+    fallback = stated_domains[0] if stated_domains else None
+    if entries and any(stated is None for stated, _ in entries) and not domains:
+        fallback = _OLD_DOMAIN
         result.note(
             "domain",
             f"none is set, so both defaults of the plugin are served: {sets.DOMAIN}, and "
             f"{_OLD_DOMAIN} for versions before 0.2.0",
         )
-    for domain in dict.fromkeys(str(own or common) for own, _ in found):
+    for domain in dict.fromkeys(str(stated or fallback) for stated, _ in entries):
         if not result.is_valid(f"domain {domain}", {"domain": domain}):
             continue
         if domain != sets.DOMAIN:
             result.domain = result.domain or domain
         merged: dict[str, list[dict[str, Any]]] = {}
-        for own, device in found:
-            if str(own or common) == domain:
+        for stated, device in entries:
+            if str(stated or fallback) == domain:
                 name = str(lowered(device).get("name") or "").strip()
                 groups = merged.setdefault(name, [])
                 groups += [g for g in _groups(name, device, result) if g not in groups]
         for name, groups in merged.items():
-            _add(name, groups, "" if domain in (sets.DOMAIN, result.domain) else domain, result)
+            other_domain = "" if domain in (sets.DOMAIN, result.domain) else domain
+            _add(name, groups, other_domain, result)
 
 
-def _list(value: object) -> list[Any]:
+def _as_list(value: object) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
 def _has_groups(mapping: dict[str, Any]) -> bool:
-    return any({"paths", "usb"} & lowered(group).keys() for group in _list(mapping.get("groups")))
+    return any(
+        {"paths", "usb"} & lowered(group).keys() for group in _as_list(mapping.get("groups"))
+    )
 
 
 def _flags(mapping: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yields a container's long flags and their values, also from a script after ``-c``."""
-    words = [str(w) for key in ("command", "args", "extraArgs") for w in _list(mapping.get(key))]
+    words = [str(w) for key in ("command", "args", "extraArgs") for w in _as_list(mapping.get(key))]
     if "-c" in words[:-1]:
         try:
             words = shlex.split(words[words.index("-c") + 1])
@@ -87,34 +93,35 @@ def _flags(mapping: dict[str, Any]) -> Iterator[tuple[str, str]]:
             yield flag, value if equals else following
 
 
-def _variable(mapping: dict[str, Any]) -> object:
+def _domain_variable(mapping: dict[str, Any]) -> object:
     """Returns the variable DOMAIN, since the plugin also reads its flags from the environment."""
     env = mapping.get("env")
-    named = {lowered(item).get("name"): lowered(item).get("value") for item in _list(env)}
+    named = {lowered(item).get("name"): lowered(item).get("value") for item in _as_list(env)}
     return (env if isinstance(env, dict) else named).get("DOMAIN")
 
 
-def _known(value: object, keys: Sequence[str], name: str, result: Result) -> dict[str, Any]:
+def _known_fields(value: object, keys: Sequence[str], name: str, result: Result) -> dict[str, Any]:
     """Returns the non-empty fields that ``keys`` names, and notes any unknown ones.
 
     The plugin reads keys in any case, and ignores unknown ones.
     """
-    given = lowered(value)
-    for key in given.keys() - {key.lower() for key in keys}:
+    values = lowered(value)
+    for key in values.keys() - {key.lower() for key in keys}:
         result.note(name, f"the key {key!r} is dropped; the plugin ignores it, too")
-    return {key: given[key.lower()] for key in keys if given.get(key.lower()) not in (None, "")}
+    return {key: values[key.lower()] for key in keys if values.get(key.lower()) not in (None, "")}
 
 
 def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any]]:
     """Yields the groups of a device that the driver accepts, and reports the others."""
-    groups = _list(_known(device, generic_device_plugin.DEVICE_KEYS, name, result).get("groups"))
+    entry = _known_fields(device, generic_device_plugin.DEVICE_KEYS, name, result)
+    groups = _as_list(entry.get("groups"))
     if not (name and groups):
         result.leave_out(name or f"{device!r:.60}", "a device needs 'name' and 'groups'")
         return
     for item in groups:
-        group = _known(item, generic_device_plugin.GROUP_KEYS, name, result)
+        group = _known_fields(item, generic_device_plugin.GROUP_KEYS, name, result)
         for key, read in (("paths", _paths), ("usb", _usb)):
-            if items := list(read(name, _list(group.pop(key, None)), result)):
+            if items := list(read(name, _as_list(group.pop(key, None)), result)):
                 group[key] = items
         if not group.keys() & {"paths", "usb"}:
             result.leave_out(name, "a group has neither device nodes nor USB IDs")
@@ -125,21 +132,24 @@ def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any
 def _paths(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
     """Yields the entries of ``paths`` that are device files, without their default values."""
     for item in items:
-        path = _known(item, generic_device_plugin.PATH_KEYS, name, result)
+        path = _known_fields(item, generic_device_plugin.PATH_KEYS, name, result)
         path = {
             key: value.strip() if isinstance(value, str) else value for key, value in path.items()
         }
-        place, read_only = str(path.get("path")), path.pop("readOnly", False)
-        if not place.startswith("/dev/") or place.split("/")[2] == "shm":
-            result.leave_out(name, f"{place} is no device node; give pods a hostPath volume for it")
+        host_path = str(path.get("path"))
+        read_only = path.pop("readOnly", False)
+        if not host_path.startswith("/dev/") or host_path.split("/")[2] == "shm":
+            result.leave_out(
+                name, f"{host_path} is no device node; give pods a hostPath volume for it"
+            )
             continue
         if path.get("type") == "Mount":
             result.note(
-                name, f"{place} is given as device nodes, not mounted: later ones are missing"
+                name, f"{host_path} is given as device nodes, not mounted: later ones are missing"
             )
             path |= {"type": "Device", "permissions": "r" if read_only else "rw"}
-        usual = {"type": "Device", "limit": 1, "optional": False, "mountPath": place}
-        yield {key: value for key, value in path.items() if usual.get(key) != value}
+        defaults = {"type": "Device", "limit": 1, "optional": False, "mountPath": host_path}
+        yield {key: value for key, value in path.items() if defaults.get(key) != value}
 
 
 def _usb(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
@@ -149,9 +159,8 @@ def _usb(name: str, items: Sequence[object], result: Result) -> Iterator[dict[st
             name, "each USB device is a device of its own; the plugin gives a pod all at once"
         )
     for item in items:
-        usb = {
-            k: str(v) for k, v in _known(item, generic_device_plugin.USB_KEYS, name, result).items()
-        }
+        entry = _known_fields(item, generic_device_plugin.USB_KEYS, name, result)
+        usb = {key: str(value) for key, value in entry.items()}
         if usb.keys() >= {"vendor", "product"}:
             yield usb | {key: hexadecimal(usb[key]) for key in ("vendor", "product")}
         else:
@@ -178,14 +187,17 @@ def _add(name: str, groups: list[dict[str, Any]], other_domain: str, result: Res
 
 def _as_set(groups: Sequence[dict[str, Any]]) -> dict[str, Any] | None:
     """Returns a set that means the same as the groups, if there is one."""
-    count, *others = {fields.shares(group.get("count") or 1) for group in groups}
+    count, *other_counts = {fields.shares(group.get("count") or 1) for group in groups}
     paths = [path for group in groups for path in group.get("paths", ())]
     usb = [generic_device_plugin.usb(item) for group in groups for item in group.get("usb", ())]
-    if others or any(len(group.get("paths", ())) > 1 for group in groups):
+    if other_counts or any(len(group.get("paths", ())) > 1 for group in groups):
         return None
     if any(path.keys() != {"path"} for path in paths):
         return None
-    values = {"nodes": [generic_device_plugin.pattern(path["path"]) for path in paths], "usb": usb}
-    return {
-        k: v for k, v in (values | {"give": ["usb"] if usb else [], "shares": count}).items() if v
+    values = {
+        "nodes": [generic_device_plugin.pattern(path["path"]) for path in paths],
+        "usb": usb,
+        "give": ["usb"] if usb else [],
+        "shares": count,
     }
+    return {key: value for key, value in values.items() if value}

@@ -10,18 +10,17 @@ from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered
 
 
 def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
-    found: dict[str, dict[str, Any]] = {}
-    for kind, item in _entries(mappings):
-        resource = str(item.get("resourcename"))
-        if item.get("disabled"):
+    set_by_resource: dict[str, dict[str, Any]] = {}
+    for kind, entry in _entries(mappings):
+        resource = str(entry.get("resourcename"))
+        if entry.get("disabled"):
             result.note(resource, "it is disabled, so it has no set")
-        elif item.get("externalresourceprovider"):
+        elif entry.get("externalresourceprovider"):
             result.leave_out(resource, "another device plugin provides it; convert that one")
         elif kind == "mediated":
             result.leave_out(resource, "sets cannot select mediated devices")
         else:
-            selector = str(item.get("pcivendorselector") or item.get("pcideviceselector") or "")
-            patterns = _pci(selector) if kind == "pci" else _usb(item.get("selectors"))
+            patterns = _pci_patterns(entry) if kind == "pci" else _usb_patterns(entry)
             if not patterns:
                 result.leave_out(resource, "it needs the IDs of vendor and product")
                 continue
@@ -30,36 +29,44 @@ def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
                 result.leave_out(resource, why)
             # The variable in which virt-launcher looks for the addresses of its devices.
             variable = f"{kind}_RESOURCE_{re.sub('[/.]', '_', resource)}".upper()
-            values = found.setdefault(resource, {"env": {variable: "${address}"}})
+            values = set_by_resource.setdefault(resource, {"env": {variable: "${address}"}})
             values.setdefault(kind, []).extend(patterns)
-            values |= {"give": ["usb"]} if kind == "usb" else {}
-    for resource, values in found.items():
+            if kind == "usb":
+                values["give"] = ["usb"]
+    for resource, values in set_by_resource.items():
         result.add(resource.rpartition("/")[2], values | {"resourceName": resource})
-    if found:
+    if set_by_resource:
         result.note("KubeVirt", "set externalResourceProvider: true for each of these resources")
 
 
 def _entries(mappings: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields each permitted device's kind (pci, usb or mediated) and entry."""
-    keys = {"pciHostDevices": "pci", "usb": "usb", "usbHostDevices": "usb"}
+    kind_by_key = {
+        "pciHostDevices": "pci",
+        "usb": "usb",
+        "usbHostDevices": "usb",
+        "mediatedDevices": "mediated",
+    }
     for mapping in mappings:
-        for key, kind in (keys | {"mediatedDevices": "mediated"}).items():
+        for key, kind in kind_by_key.items():
             items = mapping.get(key)
             for item in map(lowered, items if isinstance(items, list) else ()):
                 if "resourcename" in item:
                     yield kind, item
 
 
-def _pci(selector: str) -> list[dict[str, str]]:
+def _pci_patterns(entry: dict[str, Any]) -> list[dict[str, str]]:
     """Converts VENDOR:DEVICE to a pattern. KubeVirt offers only functions bound to vfio-pci."""
+    selector = str(entry.get("pcivendorselector") or entry.get("pcideviceselector") or "")
     vendor, _, device = map(hexadecimal, selector.partition(":"))
     return [{"vendor": vendor, "device": device, "driver": "vfio-pci"}] if vendor and device else []
 
 
-def _usb(selectors: object) -> list[dict[str, str]]:
+def _usb_patterns(entry: dict[str, Any]) -> list[dict[str, str]]:
     """Converts USB selectors to patterns. Returns none if any of them lacks an ID."""
+    selectors = entry.get("selectors")
     items = map(lowered, selectors if isinstance(selectors, list) else ())
-    found = [
+    patterns = [
         {key: hexadecimal(item.get(key, "")) for key in ("vendor", "product")} for item in items
     ]
-    return found if all(all(item.values()) for item in found) else []
+    return patterns if all(all(item.values()) for item in patterns) else []

@@ -8,7 +8,7 @@ from typing import Any, Final
 from dra_cli.inputs.device_plugins.result import Result, lowered, parsed
 
 #: The driver runs only on Linux anyway.
-_SYSTEM: Final = ("kubernetes.io/os", "beta.kubernetes.io/os")
+_OS_LABELS: Final = ("kubernetes.io/os", "beta.kubernetes.io/os")
 _WHY: Final = (
     "the set would apply on every node of the driver; the chart's driver.nodeSelector limits all "
     "sets at once, so use a second Helm release: see "
@@ -26,7 +26,7 @@ def _limits(mapping: dict[str, Any]) -> Iterator[str]:
     """Describes each node selector, node name and required affinity in the mapping."""
     selector = parsed(mapping.get("nodeSelector"))
     if isinstance(selector, dict):
-        labels = [f"{key}={value}" for key, value in selector.items() if key not in _SYSTEM]
+        labels = [f"{key}={value}" for key, value in selector.items() if key not in _OS_LABELS]
         if labels:
             yield f"nodeSelector {', '.join(labels)}"
     if mapping.get("nodeName") and "containers" in mapping:
@@ -35,11 +35,11 @@ def _limits(mapping: dict[str, Any]) -> Iterator[str]:
         required = lowered(affinity).get("requiredduringschedulingignoredduringexecution")
         if required and kind != "nodeaffinity":
             yield "the affinity to other pods"
-        elif keys := sorted(set(_keys(required)).difference(_SYSTEM)):
+        elif keys := sorted(set(_affinity_keys(required)).difference(_OS_LABELS)):
             yield f"the node affinity for {', '.join(keys)}"
 
 
-def _keys(required: object) -> Iterator[str]:
+def _affinity_keys(required: object) -> Iterator[str]:
     for term in _items(required, "nodeselectorterms"):
         for item in (*_items(term, "matchexpressions"), *_items(term, "matchfields")):
             yield str(lowered(item).get("key"))

@@ -52,17 +52,20 @@ class Result:
         if values.get("shares") == 1:
             del values["shares"]
         base = re.sub("[^a-z0-9]+", "-", wanted.lower())[: sets.NAME_MAX - 4].strip("-") or "device"
-        name, number = base if resource else wanted, 2
-        # A default set keeps its name, and so its pods their resource.
+        name = base if resource else wanted
+        number = 2
+        # The names of default sets are not reused, so that their pods keep their resources.
         taken = {*self.sets, *(d["name"] for d in self.devices), *sets.DEFAULT_NAMES}
         while resource and name in taken:
             name = f"{base}-{number}"
             number += 1
-        twin = next(
-            (s for s in self.sets.values() if resource and s.get("resourceName") == resource), None
-        )
-        if twin := twin or self.sets.get(name):
-            if twin != values:
+        existing = self.sets.get(name)
+        for other in self.sets.values():
+            if resource and other.get("resourceName") == resource:
+                existing = other
+                break
+        if existing:
+            if existing != values:
                 self.leave_out(subject, "it is defined twice; the first definition is kept")
         elif self.is_valid(subject, {"sets": {name: values}}):
             self.sets[name] = values
@@ -83,9 +86,11 @@ class Result:
     def text(self) -> str:
         """Returns the sets as YAML, with the remarks as comments above them."""
         content = {"domain": self.domain, "sets": self.sets, "devices": self.devices}
-        given = {key: value for key, value in content.items() if value}
+        fields = {key: value for key, value in content.items() if value}
         flow = None if self.sets or self.devices else False
-        body = yaml.dump(given, Dumper=_Dumper, sort_keys=False, default_flow_style=flow, width=120)
+        body = yaml.dump(
+            fields, Dumper=_Dumper, sort_keys=False, default_flow_style=flow, width=120
+        )
         return "".join(f"# {line}\n" for line in self.remarks()) + body
 
 

@@ -31,8 +31,11 @@ def convert(
     ``text`` is the whole input: pods in it tell which resources are in use.
     """
     used = re.findall(rf"{_PREFIX}([\w.-]+)", text)
-    for entry in filter(lambda entry: "devicematch" in entry, map(lowered, mappings)):
-        pattern, count = str(entry["devicematch"]), entry.get("nummaxdevices")
+    for entry in map(lowered, mappings):
+        if "devicematch" not in entry:
+            continue
+        pattern = str(entry["devicematch"])
+        count = entry.get("nummaxdevices")
         subject = f"devicematch {pattern}"
         try:
             expression = re.compile(pattern.replace("[:digit:]", "0-9"))
@@ -45,10 +48,11 @@ def convert(
         if not count:
             result.leave_out(subject, "without nummaxdevices it offers nothing")
             continue
-        guessed = list(itertools.islice(_expanded(expression.pattern), _NAMES_MAX))
+        guessed = list(itertools.islice(_likely_names(expression.pattern), _NAMES_MAX))
         exact = re.fullmatch(r"\^([\w/-]|\\\W)+\$", pattern)
-        known = [next(filter(expression.search, (n, n.replace("_", "/"))), "") for n in used]
-        candidates = [*(_files(dev) if dev and not exact else guessed), *known]
+        # In a resource's name, "_" may stand for the "/" of a path.
+        in_use = [next(filter(expression.search, (n, n.replace("_", "/"))), "") for n in used]
+        candidates = [*(_files(dev) if dev and not exact else guessed), *in_use]
         files = [name for name in dict.fromkeys(candidates) if name and expression.search(name)]
         if not files:
             result.leave_out(subject, "no file is known to match; name a node's folder with --dev")
@@ -68,7 +72,7 @@ def _files(dev: Path) -> list[str]:
     return sorted(str(path.relative_to(dev)) for path in entries)
 
 
-def _expanded(pattern: str) -> Iterator[str]:
+def _likely_names(pattern: str) -> Iterator[str]:
     """Yields names that the pattern is likely to be meant for."""
     for branch in re.split(r"\|(?![^(]*\))", pattern):
         tokens = _TOKEN.findall(branch.removeprefix("^").removesuffix("$"))
@@ -82,15 +86,18 @@ def _expanded(pattern: str) -> Iterator[str]:
 def _choices(atom: str, repeat: str) -> Sequence[str]:
     """Returns likely texts for one atom of a regular expression, given its quantifier."""
     if atom.startswith("("):
-        found = list(itertools.islice(_expanded(atom[1:-1].removeprefix("?:")), _NAMES_MAX))
-    elif atom == ".":
-        found = ["", *_NUMBERS] if repeat == "*" else list(_NUMBERS) if repeat else ["."]
+        texts = list(itertools.islice(_likely_names(atom[1:-1].removeprefix("?:")), _NAMES_MAX))
+    elif atom == "." and repeat == "*":
+        texts = ["", *_NUMBERS]
+    elif atom == "." and repeat:
+        texts = list(_NUMBERS)
     elif atom.startswith(("[", "\\")):
         try:
-            found = [character for character in _CHARACTERS if re.fullmatch(atom, character)]
+            texts = [character for character in _CHARACTERS if re.fullmatch(atom, character)]
         except re.error:
             return ()
-        found = found[: len(_NUMBERS)] if repeat else found
+        if repeat:
+            texts = texts[: len(_NUMBERS)]
     else:
-        found = [atom]
-    return ["", *found] if repeat == "?" else found
+        texts = [atom]
+    return ["", *texts] if repeat == "?" else texts
