@@ -27,7 +27,8 @@ from dra_core.wire.metadata import annotation_of, created_at, label_of
 
 #: The label that marks a DeviceMaintenance as a cordon. Its value is LATCHED or WIPED.
 CORDON_LABEL: Final = f"{GROUP}/cordon"
-LATCHED, WIPED = "latched", "wiped"
+LATCHED = "latched"
+WIPED = "wiped"
 #: The annotation of a policy by which a person dismisses latches: their names, or a time.
 DISMISSED: Final = "dragoman/dismissed"
 #: The most latches per policy, because the size of its status is limited.
@@ -35,7 +36,7 @@ LATCHES_MAX: Final = 500
 _TAINTS: Final = f"{GROUP}/wiped-taints"
 #: The annotation in which a cordon keeps a copy of its latch, in case the policy loses its status.
 _LATCH: Final = f"{GROUP}/latch"
-_WAITS: Final = "waits for repair: "
+_REASON_PREFIX: Final = "waits for repair: "
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +76,7 @@ class Latch:
 
     def cordon(self, policy: str) -> JSON:
         """Returns the manifest of the DeviceMaintenance that cordons the card."""
-        body = _cordon(self.name, policy, LATCHED, self.holds, f"{_WAITS}{self.fault}")
+        body = _cordon(self.name, policy, LATCHED, self.holds, f"{_REASON_PREFIX}{self.fault}")
         body["metadata"]["annotations"] = {_LATCH: json.dumps(self.to_json())}
         return body
 
@@ -90,11 +91,12 @@ class Latch:
         except (LookupError, TypeError, ValueError, RecursionError):
             holds = tuple(map(Selector.read, data["spec"]["devices"]))
             card = holds[0]
+            _, _, fault = data["spec"].get("reason", "").partition(_REASON_PREFIX)
             latch = cls(
                 device=DeviceId._make((card.driver, card.pool, card.device or card.uuid)),
                 node=card.node or card.pool,
                 holds=holds,
-                fault=data["spec"].get("reason", "").partition(_WAITS)[2] or "a latched fault",
+                fault=fault or "a latched fault",
                 since=created_at(data),
                 latest=times.FIRST,
                 from_pods=False,
@@ -170,7 +172,10 @@ def wiped_taints(data: Mapping[str, Any]) -> list[DeviceTaint]:
     """Returns the taints that a cordon has kept; none if somebody has damaged the record."""
     try:
         rows = json.loads(data["metadata"]["annotations"][_TAINTS])
-        return [DeviceTaint(str(k), str(e), str(v), times.parse(t)) for k, e, v, t in rows]
+        return [
+            DeviceTaint(str(key), str(effect), str(value), times.parse(added))
+            for key, effect, value, added in rows
+        ]
     except (KeyError, TypeError, ValueError, RecursionError):
         return []
 

@@ -53,10 +53,10 @@ def hold_seconds(spec: Spec, job: Job) -> int:
 
 def gate(template: JSON, policy: str, repair: Repair, seconds: int, priority_class: str) -> JSON:
     """Returns the manifest of the gate pod. ``seconds`` is the lifetime of the holder pod."""
-    pod = _sleeper(template, policy, repair, Role.GATE, seconds + RETURN_SECONDS)
+    pod = _placeholder_pod(template, policy, repair, Role.GATE, seconds + RETURN_SECONDS)
     if priority_class:
         pod["spec"]["priorityClassName"] = priority_class
-    _keep_off(pod, _term("DoesNotExist") | {"namespaceSelector": {}})
+    _add_anti_affinity(pod, _term("DoesNotExist") | {"namespaceSelector": {}})
     return pod
 
 
@@ -64,9 +64,9 @@ def holder(
     template: JSON, policy: str, repair: Repair, seconds: int, clients: Iterable[str]
 ) -> JSON:
     """Returns the manifest of the holder pod."""
-    pod = _sleeper(template, policy, repair, Role.HOLDER, seconds)
+    pod = _placeholder_pod(template, policy, repair, Role.HOLDER, seconds)
     pod["spec"]["priorityClassName"] = "system-node-critical"
-    _keep_off(pod, _clients_term(clients))
+    _add_anti_affinity(pod, _clients_term(clients))
     return pod
 
 
@@ -81,7 +81,7 @@ def adapt_reset(pod: JSON, node: str, clients: Iterable[str], priority_class: st
     spec["nodeName"] = node
     if priority_class:
         spec.setdefault("priorityClassName", priority_class)
-    _keep_off(pod, _clients_term(clients))
+    _add_anti_affinity(pod, _clients_term(clients))
 
 
 def keeps_clients_off(pod: Mapping[str, Any]) -> bool:
@@ -112,7 +112,7 @@ def check_harmless(admitted: Mapping[str, Any]) -> None:
             )
 
 
-def _sleeper(template: JSON, policy: str, repair: Repair, role: Role, seconds: int) -> JSON:
+def _placeholder_pod(template: JSON, policy: str, repair: Repair, role: Role, seconds: int) -> JSON:
     """Returns the part of the manifest that the gate and the holder have in common."""
     spec = repair_pods.sleeping(template, seconds)["spec"]
     spec["nodeName"] = repair.node
@@ -137,7 +137,7 @@ def _term(operator: str) -> JSON:
     return {"topologyKey": TOPOLOGY_KEY, "labelSelector": selector}
 
 
-def _keep_off(pod: JSON, term: JSON) -> None:
+def _add_anti_affinity(pod: JSON, term: JSON) -> None:
     rules = pod["spec"].setdefault("affinity", {}).setdefault("podAntiAffinity", {})
     rules.setdefault("requiredDuringSchedulingIgnoredDuringExecution", []).append(term)
 

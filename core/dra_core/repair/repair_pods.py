@@ -91,7 +91,7 @@ def pod(
     if not repair.pod.is_probe:
         spec |= {"restartPolicy": "Never", "activeDeadlineSeconds": job.timeout}
     if repair.node:
-        _bind(spec, repair.node)
+        _pin_to_node(spec, repair.node)
     metadata = _metadata(policy, repair)
     metadata["labels"] = (template_metadata.get("labels") or {}) | metadata["labels"]
     metadata["annotations"] = (template_metadata.get("annotations") or {}) | metadata["annotations"]
@@ -173,7 +173,7 @@ def own_containers(pod: Mapping[str, Any]) -> list[JSON]:
     ]
 
 
-def _bind(spec: JSON, node: str) -> None:
+def _pin_to_node(spec: JSON, node: str) -> None:
     """Pin a pod to a node with node affinity, as a DaemonSet does, and tolerate all taints.
 
     With ``nodeName``, the pod would bypass the scheduler, and its claims would not be allocated.
@@ -260,10 +260,13 @@ def claim(
     InvalidValue if no attribute distinguishes the card from one of the others.
     """
     driver = repair.device.driver
-    terms = [f"device.driver == {json.dumps(driver)}", *_terms(tested.devices, neighbours, repair)]
+    terms = [
+        f"device.driver == {json.dumps(driver)}",
+        *_selector_terms(tested.devices, neighbours, repair),
+    ]
     request = {
         "deviceClassName": tested.device_class,
-        **({"count": len(tested.devices)} if tested.devices[1:] else {}),
+        **({"count": len(tested.devices)} if len(tested.devices) > 1 else {}),
         "selectors": [{"cel": {"expression": " && ".join(terms)}}],
         # Before 1.38, Kubernetes does not take a toleration without an effect for NoExecute.
         "tolerations": [{"operator": "Exists", "effect": e} for e in ("NoSchedule", "NoExecute")],
@@ -273,7 +276,7 @@ def claim(
     return {**kind, "metadata": _metadata(policy, repair), "spec": spec}
 
 
-def _terms(
+def _selector_terms(
     wanted: Sequence[PublishedDevice], neighbours: Sequence[PublishedDevice], repair: Repair
 ) -> Iterator[str]:
     """Yields CEL conditions that match the wanted devices, and no device outside the repair.
@@ -281,35 +284,41 @@ def _terms(
     A selector cannot see a device's name, so its attributes must rule out the others. The UUID or
     address is always the first condition, because an index can come to mean another card.
     """
-    driver, every = repair.device.driver, [_scalars(device) for device in wanted]
-    own = {
-        name: value for name, value in every[0].items() if all(o.get(name) == value for o in every)
+    driver = repair.device.driver
+    per_device = [_scalars(device) for device in wanted]
+    common = {
+        name: value
+        for name, value in per_device[0].items()
+        if all(values.get(name) == value for values in per_device)
     }
-    left = {other.id: _scalars(other) for other in neighbours if other not in wanted}
-    naming = (
+    not_excluded = {other.id: _scalars(other) for other in neighbours if other not in wanted}
+    identifiers = (
         name if "/" in name else f"{driver}/{name}"
         for name in cards.naming(driver, wanted[0].device)
     )
-    first = next((name for name in naming if name in own), "")
+    identifier = next((name for name in identifiers if name in common), "")
 
     def rank(name: str) -> tuple[bool, int, bool]:
         """Prefers attributes that are not booleans, then the most selective, then strings.
 
         A flag such as ``healthy`` can change, and a number is more likely to than a string.
         """
-        others = sum(found.get(name) == own[name] for found in left.values())
-        return own[name] in ("true", "false"), others, not own[name].startswith('"')
+        others = sum(scalars.get(name) == common[name] for scalars in not_excluded.values())
+        return common[name] in ("true", "false"), others, not common[name].startswith('"')
 
-    while own and (left or first):
-        name = first or min(own, key=rank)
-        value = own.pop(name)
-        same = {other: found for other, found in left.items() if found.get(name) == value}
-        if first or len(same) < len(left):
+    while common and (not_excluded or identifier):
+        name = identifier or min(common, key=rank)
+        value = common.pop(name)
+        still_matching = {
+            other: scalars for other, scalars in not_excluded.items() if scalars.get(name) == value
+        }
+        if identifier or len(still_matching) < len(not_excluded):
             domain, key = map(json.dumps, name.split("/"))
             attributes = f"device.attributes[{domain}]"
             yield f"{key} in {attributes} && {attributes}[{key}] == {value}"
-        left, first = same, ""
-    if twins := sorted(left.keys() - repair.device_ids):
+        not_excluded = still_matching
+        identifier = ""
+    if twins := sorted(not_excluded.keys() - repair.device_ids):
         raise InvalidValue(
             f"no attribute tells the device from {twins[0]}, so no claim can ask for it; remove "
             "spec.test.deviceClassName, and let the test find the device by its name"

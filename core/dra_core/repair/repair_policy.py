@@ -140,7 +140,7 @@ class Spec:
             relapse_window=_seconds("relapseWindow", spec["relapseWindow"]),
             repeated_faults=RepeatedFaults(**repeated) if repeated else None,
             retest_after_reboot=spec["retestAfterReboot"],
-            wait_timeout=_limit("waitTimeout", spec["waitTimeout"]),
+            wait_timeout=_time_limit("waitTimeout", spec["waitTimeout"]),
             max_unavailable=_number_or_share("maxUnavailable", spec["maxUnavailable"]),
             max_failed=_number_or_share("maxFailed", spec["maxFailed"]),
             mass_fault_percent=int(share.removesuffix("%")),
@@ -252,7 +252,7 @@ def _selectors(items: Sequence[Mapping[str, str]]) -> tuple[Selector, ...]:
     return selectors
 
 
-def _limit(name: str, text: str) -> int:
+def _time_limit(name: str, text: str) -> int:
     """Parses a time limit into seconds, and rejects zero."""
     if not (seconds := _seconds(name, text)):
         raise InvalidField(f"spec.{name}", "is zero; use at least 1s")
@@ -262,7 +262,7 @@ def _limit(name: str, text: str) -> int:
 def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
     if name not in spec:
         return None
-    timeout = _limit(f"{name}.timeout", POLICY[name].with_defaults(spec[name])["timeout"])
+    timeout = _time_limit(f"{name}.timeout", POLICY[name].with_defaults(spec[name])["timeout"])
     return Job(spec[name]["template"], timeout, spec[name].get("deviceClassName", ""))
 
 
@@ -323,8 +323,10 @@ class Policy:
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
-        metadata, status = data["metadata"], data.get("status") or {}
-        spec, mistake = None, ""
+        metadata = data["metadata"]
+        status = data.get("status") or {}
+        spec = None
+        mistake = ""
         try:
             spec = Spec.read(data)
         except InvalidValue as error:

@@ -67,8 +67,9 @@ class AlertPattern:
     @classmethod
     def read(cls, item: Mapping[str, Any], path: str) -> Self:
         """Parses the entry at the field ``path``. Raises InvalidField."""
-        for name in (name for name, value in item.get("matchLabels", {}).items() if not value):
-            raise InvalidField(f"{path}.matchLabels.{name}", "is empty; give it a value")
+        for name, value in item.get("matchLabels", {}).items():
+            if not value:
+                raise InvalidField(f"{path}.matchLabels.{name}", "is empty; give it a value")
         item = POLICY["when"]["alerts"].with_defaults(item)
         card_labels = item["uuidLabel"], item["pciAddressLabel"], item["nodeLabel"]
         return cls(item["name"], item.get("matchLabels", {}), _needs(item, path), *card_labels)

@@ -128,7 +128,7 @@ def stops_driver_next(repair: Repair, spec: Spec, *, has_fault_taint: bool) -> b
 def after_pod(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair | Wait:
     """Returns the next state of a repair whose pod has ended."""
     if repair.pod.rerun_reason:
-        return _after_void_pod(repair, spec, now)
+        return _after_discarded_pod(repair, spec, now)
     if repair.pod.is_probe:
         return _after_probe(repair, spec, end, now)
     remedy = spec.exit_codes.get(end.exit_code)
@@ -141,7 +141,7 @@ def after_pod(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair 
     return _after_reset(repair, spec, end.time, now)
 
 
-def _after_void_pod(repair: Repair, spec: Spec, now: datetime) -> Repair:
+def _after_discarded_pod(repair: Repair, spec: Spec, now: datetime) -> Repair:
     """Repeats a pod whose result does not count, with a backoff after too many runs."""
     if repair.attempt.run >= _RUNS_MAX:
         return postpone(repair, repair.pod.rerun_reason, now)

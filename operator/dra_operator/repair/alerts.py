@@ -67,15 +67,16 @@ def read(answer: Answer, fleet: Fleet) -> Alerts:
     evaluated = min(answer.evaluated.get(name, answer.time) for name in names)
     result = Alerts(min(answer.time, evaluated), problems=list(dict.fromkeys(problems)))
     result.blind_alert = fleet.spec.blind_alert
-    for alert, pattern, cards in _placed(answer, fleet.spec.alerts, fleet):
+    for alert, pattern, cards in _alerts_with_cards(answer, fleet.spec.alerts, fleet):
         if len(cards) == 1:
             (card,) = cards
             result.active |= dict.fromkeys(card.devices, alert.name)
-            if alert.is_firing and (device := fleet.selected(card.devices)):
+            device = fleet.selected(card.devices) if alert.is_firing else None
+            if device:
                 symptom = Symptom(alert.since, device, _describe(alert), needs=pattern.needs)
                 result.symptoms.append(symptom)
         elif alert.is_firing:
-            why = _why(alert, pattern, len(cards))
+            why = _why_no_single_card(alert, pattern, len(cards))
             result.warnings.append(f"alert {alert.name} starts nothing: {why}")
             if not cards:
                 result.unplaced.append(alert)
@@ -88,7 +89,7 @@ def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
     problems = list(alerts.problems)
     warnings = list(alerts.warnings)
     unmonitored: set[Card] = set()
-    for alert, _, cards in _placed(answer, [pattern], fleet):
+    for alert, _, cards in _alerts_with_cards(answer, [pattern], fleet):
         if unseen := alert.labels.get(_BLIND_TO):
             warnings.append(f"the policy cannot see {printable(unseen)}: {_describe(alert)}")
             continue
@@ -109,12 +110,14 @@ def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
     )
 
 
-def _placed(
+def _alerts_with_cards(
     answer: Answer, patterns: Sequence[AlertPattern], fleet: Fleet
 ) -> Iterator[tuple[Alert, AlertPattern, set[Card]]]:
     """Yields each alert that matches a pattern, with the cards that its labels name."""
     matching = [
-        (alert, pattern) for alert in answer.alerts for pattern in _gravest(alert, patterns)
+        (alert, pattern)
+        for alert in answer.alerts
+        for pattern in _matching_patterns(alert, patterns)
     ]
     names = {
         spelling(alert.labels.get(label, ""))
@@ -128,10 +131,10 @@ def _placed(
         node = alert.labels.get(pattern.node_label, "")
         by_uuid = cards_by_name.get(spelling(uuid), set())
         by_address = cards_by_name.get(spelling(address), set())
-        yield alert, pattern, _choose(by_uuid, by_address, node, has_uuid=bool(uuid))
+        yield alert, pattern, _choose_cards(by_uuid, by_address, node, has_uuid=bool(uuid))
 
 
-def _gravest(alert: Alert, patterns: Sequence[AlertPattern]) -> list[AlertPattern]:
+def _matching_patterns(alert: Alert, patterns: Sequence[AlertPattern]) -> list[AlertPattern]:
     """Returns the patterns that match an alert, without those for a reset if others need more."""
     matching = [item for item in patterns if item.matches(alert.name, alert.labels)]
     return [item for item in matching if item.needs is not Remedy.RESET] or matching
@@ -141,23 +144,29 @@ def _describe(alert: Alert) -> str:
     return f"alert {alert.name}: {alert.summary}".removesuffix(": ")
 
 
-def _why(alert: Alert, pattern: AlertPattern, count: int) -> str:
+def _why_no_single_card(alert: Alert, pattern: AlertPattern, count: int) -> str:
     """Explains why an alert's labels identify ``count`` cards instead of one."""
     names = pattern.uuid_label, pattern.address_label, pattern.node_label
-    if alert.labels.keys().isdisjoint(names[:2]):
+    if alert.labels.keys().isdisjoint((pattern.uuid_label, pattern.address_label)):
         present_labels = printable(listed(sorted(alert.labels), 12))
         fix = "set uuidLabel or pciAddressLabel"
-        return f"it has no label {names[0]} or {names[1]}, only {present_labels}; {fix}"
+        expected = f"{pattern.uuid_label} or {pattern.address_label}"
+        return f"it has no label {expected}, only {present_labels}; {fix}"
     shown = ", ".join(f"{name}={shorten(alert.labels.get(name, ''))}" for name in names)
     return f"{shown} names {counted(count, 'card') if count else 'no published card'}"
 
 
-def _choose(by_uuid: set[Card], by_address: set[Card], node: str, *, has_uuid: bool) -> set[Card]:
+def _choose_cards(
+    by_uuid: set[Card], by_address: set[Card], node: str, *, has_uuid: bool
+) -> set[Card]:
     """Returns the cards that an alert refers to: by UUID, or else by PCI address and node.
 
     An alert with a UUID never refers to a card with another UUID in the same slot. The node label
     is used only where it is needed, because an exporter may put the name of its pod there.
     """
     if by_uuid:
-        return (by_uuid if len(by_uuid) == 1 else {c for c in by_uuid if c.node == node}) or by_uuid
+        if len(by_uuid) == 1:
+            return by_uuid
+        on_node = {card for card in by_uuid if card.node == node}
+        return on_node or by_uuid
     return {card for card in by_address if card.node == node and not (has_uuid and card.uuids)}

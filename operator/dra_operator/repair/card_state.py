@@ -45,16 +45,18 @@ def holders(
     """
     taints = (item.taint for device in devices for item in state.taints_of(device))
     pools = {"", *(device.pool for device in devices)}
-    names = {taint.value for taint in taints if taint.key == TAINT_KEY} | {
-        name
-        for name, data in maintenances.items()
-        if not data["spec"].get("dryRun")
-        and (data.get("status") or {}).get("phase") != maintenance.Phase.REFUSED.value
-        for item in data["spec"]["devices"]
-        if (item.get("pool") or "") in pools
-        and not (selector := Selector.read(item)).expression
-        and not selector.among(cards).isdisjoint(devices)
-    }
+    names = {taint.value for taint in taints if taint.key == TAINT_KEY}
+    for name, data in maintenances.items():
+        if data["spec"].get("dryRun"):
+            continue
+        if (data.get("status") or {}).get("phase") == maintenance.Phase.REFUSED.value:
+            continue
+        for entry in data["spec"]["devices"]:
+            if (entry.get("pool") or "") not in pools:
+                continue
+            selector = Selector.read(entry)
+            if not selector.expression and not selector.among(cards).isdisjoint(devices):
+                names.add(name)
     return {name for name in names if name in maintenances and not cordon_kind(maintenances[name])}
 
 
@@ -269,7 +271,8 @@ class CardState:
     def _faults(self, spec: Spec) -> Iterator[EffectiveTaint]:
         """Yields the taints that keep the card from returning to service."""
         for item in (t for device in sorted(self.published) for t in self.state.taints_of(device)):
-            taint, effect = item.taint, item.taint.known_effect
+            taint = item.taint
+            effect = taint.known_effect
             evicts = effect is Effect.NO_EXECUTE and item.source.kind == "ResourceSlice"
             if (
                 spec.is_fault(taint)

@@ -19,7 +19,7 @@ from dra_operator.repair.reboot_queue import RequestState, state_of
 from dra_operator.repair.status import Plan
 
 
-def with_calls(observed: Observed, plan: Plan) -> Plan:
+def with_escalations(observed: Observed, plan: Plan) -> Plan:
     """Returns the plan with an up-to-date ``needs_person`` in each repair."""
     repairs = []
     awaiting_replacement = 0

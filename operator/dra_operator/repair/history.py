@@ -34,6 +34,8 @@ _PRUNE: Final = 3600.0
 
 
 class History:
+    """Reads and writes the DeviceRepair objects (*records*) of all policies."""
+
     def __init__(self, dependencies: Dependencies) -> None:
         self._dependencies = dependencies
         self._client = dependencies.client
@@ -43,7 +45,7 @@ class History:
         #: By policy: why one of its records could not be written at its last step.
         self.errors: dict[str, str] = {}
 
-    # -- questions; they raise ApiError
+    # -- queries, which raise ApiError
 
     def unclosed(self) -> list[DeviceRepair]:
         return list(self._client.device_repairs(device_repair.NOT_CLOSED))
@@ -55,13 +57,13 @@ class History:
         """
         label = device_repair.labels_of(spec)[CARD_LABEL]
         pool = spec["card"]["driver"], spec["card"]["pool"]
-        found = [
+        records = [
             record
             for record in self._client.device_repairs(f"{CARD_LABEL}={label}")
             if record.device.pool_id == pool
             if record.phase != Outcome.REFUSED and not record.is_request
         ]
-        return sorted(found, key=lambda record: (record.time, created_at(record.data)))
+        return sorted(records, key=lambda record: (record.time, created_at(record.data)))
 
     def of_node(self, node: str) -> list[DeviceRepair]:
         label = f"{device_repair.NODE_LABEL}={device_repair.label_value(node)}"
@@ -72,6 +74,7 @@ class History:
         return list(self._client.device_repairs(f"{POLICY_LABEL}={policy},{outcome}"))
 
     def departed(self, policy: str) -> Iterator[DeviceRepair]:
+        """Lists a policy's records whose card was replaced, or whose node was deleted."""
         state = f"{STATE_LABEL}={State.CARD_GONE}"
         return self._client.device_repairs(f"{POLICY_LABEL}={policy},{state}")
 
@@ -80,7 +83,10 @@ class History:
     def record(
         self, observed: Observed, repairs: Sequence[Repair], answers: Mapping[str, Report]
     ) -> None:
-        """Bring the records of a policy up to its stored status. ``answers`` are for requests."""
+        """Update the records of a policy to match its stored status.
+
+        ``answers`` has the status for each manual request that has not started.
+        """
         policy = observed.policy
         self.errors.pop(policy.name, None)
         others = dict(observed.records)
@@ -88,28 +94,31 @@ class History:
             record = others.pop(repair.name, None)
             if record or repair.is_open or repair not in policy.repairs:
                 paused = "the policy is a dry run" if observed.is_paused(repair) else ""
-                with self._isolated(policy.name, repair.name):
+                with self._catching_errors(policy.name, repair.name):
                     record = record or self._create(policy.name, repair)
                     report = record_status.of_repair(repair, paused)
                     self._write(record, report, observed.maintenances, observed.pods)
         for name, record in others.items():
-            with self._isolated(policy.name, name):
+            with self._catching_errors(policy.name, name):
                 if name in answers:
                     self._write(record, answers[name], {}, None)
                 elif record_status.is_settled(record) or name not in observed.maintenances:
                     self._close(record)
 
     def record_idle(self, records: Sequence[DeviceRepair], problems: Mapping[str, str]) -> None:
-        """For records that no policy carries on; ``problems`` says why not. Raises ApiError."""
+        """Update the records whose policy is missing or refused. Raises ApiError.
+
+        ``problems`` has the message for each refused policy.
+        """
         store = self._dependencies.store
         with store.lock:
             maintenances = {item.name: item.data for item in store.maintenances.all()}
         if any(not (record.is_request or record.name in maintenances) for record in records):
-            maintenances = self._client.maintenances()  # before a record is closed for it
+            maintenances = self._client.maintenances()  # do not close a record on cached data
         for record in records:
             problem = problems.get(record.policy, "does not exist")
             why = f"DeviceRepairPolicy {record.policy} {problem}"
-            with self._isolated(record.policy, record.name):
+            with self._catching_errors(record.policy, record.name):
                 if record.is_request:
                     report = Report(device_repair.PENDING, why, paused_message=why)
                     self._write(record, report, {}, None)
@@ -119,8 +128,8 @@ class History:
                     self._write(record, record_status.of_repair(repair, why), maintenances, None)
 
     @contextmanager
-    def _isolated(self, policy: str, name: str) -> Iterator[None]:
-        """A record that cannot be written stops no repair. The next step tries again."""
+    def _catching_errors(self, policy: str, name: str) -> Iterator[None]:
+        """Catch and remember an ApiError, so that it stops no repair. The next step retries."""
         try:
             yield
         except ApiError as error:
@@ -136,6 +145,7 @@ class History:
             return self._client.device_repair(repair.name)
 
     def _close(self, record: DeviceRepair) -> None:
+        """Close the record of an ended repair. A restored one first waits for its maintenance."""
         if record_status.is_settled(record):
             self._write_labels(record)
         elif not record.is_request:
@@ -150,15 +160,18 @@ class History:
         maintenances: Mapping[str, JSON],
         pods: Mapping[str, JSON] | None,
     ) -> None:
+        """Write a record's status and labels, if they have changed."""
         name = record.name
-        own = [
+        repair_maintenances = [
             data
             for key, data in maintenances.items()
             if key.startswith(name) and name in (key, repair_name(key))
         ]
         if pods is not None:
             pods = {key: pod for key, pod in pods.items() if repair_pods.repair_of(pod) == name}
-        status = record_status.status(record, report, own, pods, self._dependencies.clock.now())
+        status = record_status.status(
+            record, report, repair_maintenances, pods, self._dependencies.clock.now()
+        )
         if status != record.status:
             record = self._client.write_device_repair_status(record, status)
         self._write_labels(record)
@@ -178,7 +191,10 @@ class History:
             self._prune_at = float("-inf")
 
     def prune(self) -> float:
-        """Returns the seconds until the next call. Raises ApiError."""
+        """Delete old records if that is due. Returns the seconds until the next call.
+
+        Raises ApiError.
+        """
         now = self._dependencies.clock.monotonic()
         if now >= self._prune_at:
             self._prune_at = now + _PRUNE
@@ -187,19 +203,24 @@ class History:
         return _PRUNE_SOON
 
     def _delete_old(self) -> bool:
-        """Delete what is too old or too much. Returns whether more is left. Raises ApiError."""
+        """Delete a batch of closed records beyond the age or count limit. Raises ApiError.
+
+        Cards with an open record keep their history. Returns whether more records are due.
+        """
         settings = self._dependencies.settings
-        out = set()
+        cards_in_repair = set()
         closed = []
         for record in self._client.device_repairs(STATE_LABEL):
             card = label_of(record.data, CARD_LABEL)
             if record.is_closed:
                 closed.append((record.closed_at, record.name, card))
             else:
-                out.add(card)
+                cards_in_repair.add(card)
         oldest = times.add_seconds(self._dependencies.clock.now(), -settings.history_days * DAY)
         excess = len(closed) - settings.history_limit
-        deletable = sorted((time, name) for time, name, card in closed if card not in out)
+        deletable = sorted(
+            (time, name) for time, name, card in closed if card not in cards_in_repair
+        )
         due = [name for at, (time, name) in enumerate(deletable) if at < excess or time < oldest]
         for name in due[:_PRUNE_MAX]:
             self._client.delete_device_repair(name)

@@ -59,11 +59,12 @@ class Latches:
         """Yields the faults on record, for their cards as they are published now."""
         records: list[tuple[Sequence[Selector], Symptom]] = []
         records += [([latch.card], _symptom(latch)) for latch in self.items]
-        records += [(item.card, s) for item in self.wiped for s in item.symptoms(fleet.spec)]
+        for cordon in self.wiped:
+            records += [(cordon.card, symptom) for symptom in cordon.symptoms(fleet.spec)]
         for card, symptom in records:
             if device := fleet.selected(fleet.among(card), symptom.device):
                 uuid = card[0].uuid
-                is_replaced = _differ(uuid, fleet.cards(device.pool_id)[device].uuid)
+                is_replaced = _uuids_differ(uuid, fleet.cards(device.pool_id)[device].uuid)
                 yield symptom._replace(device=device, replaced_uuid=uuid if is_replaced else "")
 
     def of_unpublished_cards(
@@ -138,7 +139,7 @@ class LatchReader:
         kept = []
         dismissed = []
         expired = []
-        for latch in map(self._with_node, self._known(inherited)):
+        for latch in map(self._with_node, self._stored_latches(inherited)):
             is_uncordoned = latch.maintenance_uid and latch.name not in self.maintenances
             if self.now >= times.add_seconds(latch.node_deleted or self.now, NODE_GRACE):
                 expired.append(latch)
@@ -147,14 +148,14 @@ class LatchReader:
             else:
                 kept.append(latch)
         merged = _merged(kept, noted, self.fleet)
-        outlived = list(self._outlived(merged, {symptom.device for symptom in reported}))
+        outlived = list(self._ended_by_reboot(merged, {symptom.device for symptom in reported}))
         expired += outlived
         merged = [latch for latch in merged if latch not in outlived]
         stored = set(self.policy.latched)
         items = [self._completed(latch, latch in stored) for latch in merged[:LATCHES_MAX]]
         return Latches(items, dismissed, expired, len(merged) - len(items), list(self._wiped()))
 
-    def _outlived(self, known: Sequence[Latch], reported: set[DeviceId]) -> Iterator[Latch]:
+    def _ended_by_reboot(self, known: Sequence[Latch], reported: set[DeviceId]) -> Iterator[Latch]:
         """Yields the latches that a reboot has made obsolete.
 
         Their cards had only a "needs reboot" flag that several cards of the node shared. A card
@@ -188,9 +189,9 @@ class LatchReader:
         """Returns whether the latch's own card is published. A replacement needs a test instead."""
         devices = self.fleet.among([latch.card])
         uuids = {self.fleet.cards(device.pool_id)[device].uuid for device in devices}
-        return bool(devices) and not any(_differ(latch.card.uuid, uuid) for uuid in uuids)
+        return bool(devices) and not any(_uuids_differ(latch.card.uuid, uuid) for uuid in uuids)
 
-    def _known(self, inherited: Iterable[Latch]) -> Iterable[Latch]:
+    def _stored_latches(self, inherited: Iterable[Latch]) -> Iterable[Latch]:
         """Returns the stored and inherited latches, plus those rebuilt from their cordons.
 
         A policy that was recreated or restored has lost the latches of its status.
@@ -257,13 +258,13 @@ def _symptom(latch: Latch) -> Symptom:
 
 
 def _is_same(latch: Latch, sighting: Latch, fleet: Fleet) -> bool:
-    if latch.needs is not sighting.needs or _differ(latch.card.uuid, sighting.card.uuid):
+    if latch.needs is not sighting.needs or _uuids_differ(latch.card.uuid, sighting.card.uuid):
         return False
     if latch.card == sighting.card:
         return True
     return bool(fleet.among([latch.card]) & fleet.among([sighting.card]))
 
 
-def _differ(uuid: str, other: str) -> bool:
+def _uuids_differ(uuid: str, other: str) -> bool:
     """Returns whether two UUIDs are both known, and differ."""
     return bool(uuid and other) and spelling(uuid) != spelling(other)

@@ -37,7 +37,7 @@ class MovedCards:
         #: The records of cards that have left without a repair.
         self._departed: list[DeviceRepair] = []
         #: The cached results of _has_later_repair, by the name of the repair and the device.
-        self._followed: dict[tuple[str, DeviceId], bool] = {}
+        self._later_repairs: dict[tuple[str, DeviceId], bool] = {}
 
     def refresh(self) -> None:
         """Reload the records of removed cards if the history has changed, or after a minute."""
@@ -45,7 +45,7 @@ class MovedCards:
         if self._version != self._history.version or now >= self._read_at + _REREAD:
             records = self._history.departed(self._policy)
             self._departed = [item for item in records if item.uuid and _was_broken(item)]
-            self._followed.clear()
+            self._later_repairs.clear()
             self._version = self._history.version
             self._read_at = now
 
@@ -53,7 +53,7 @@ class MovedCards:
         """Yields the old fault of each card that is back in its pool."""
         for record in self._departed:
             device = fleet.selected(fleet.among([record.card]))
-            if device and not self._is_followed(record.name, record.uuid, record.time, device):
+            if device and not self._has_later_repair(record.name, record.uuid, record.time, device):
                 needs = Remedy.REPLACEMENT if record.is_condemned else Remedy.RESET
                 text = f"the card of {record.name} is back without a repair"
                 since = record.closed_at
@@ -72,21 +72,21 @@ class MovedCards:
             cards = published.get(spelling(item.uuid), ())
             for card in _elsewhere(cards, item.node):
                 device = min(card.devices)
-                if not self._is_followed(item.name, card.uuid, since, device):
+                if not self._has_later_repair(item.name, card.uuid, since, device):
                     yield (
                         f"the card {item.uuid} has failed on node {item.node} ({item.name}), and "
                         f"node {card.node} publishes it; to take it out there, run: "
                         f"dra drain {shlex.quote(card.uuid)} --node {card.node}"
                     )
 
-    def _is_followed(self, name: str, uuid: str, since: datetime, device: DeviceId) -> bool:
+    def _has_later_repair(self, name: str, uuid: str, since: datetime, device: DeviceId) -> bool:
         """Returns whether the card has had another repair after ``since`` in the device's pool."""
-        if (name, device) not in self._followed:
+        if (name, device) not in self._later_repairs:
             spec = {"policy": self._policy, "card": device_repair.card_of(device, "", uuid, "")}
             records = self._history.of_card(spec)
             later = (item for item in records if item.name != name and item.time > since)
-            self._followed[name, device] = any(later)
-        return self._followed[name, device]
+            self._later_repairs[name, device] = any(later)
+        return self._later_repairs[name, device]
 
 
 def _was_broken(item: Repair | DeviceRepair) -> bool:

@@ -1,4 +1,4 @@
-"""Polls nodes and the pods on them for repairs, since the operator's cache lacks them."""
+"""Polls Nodes, and the full list of pods on a node, for repairs."""
 
 from __future__ import annotations
 
@@ -176,19 +176,19 @@ class Polled(Generic[T]):
         self._request = request
         self._clock = clock
         #: By node: the monotonic time of the last request, and its answer.
-        self._known: dict[str, tuple[float, T]] = {}
+        self._answers: dict[str, tuple[float, T]] = {}
 
     def last(self, name: str) -> T | None:
-        return self._known[name][1] if name in self._known else None
+        return self._answers[name][1] if name in self._answers else None
 
     def forget(self, name: str) -> None:
-        self._known.pop(name, None)
+        self._answers.pop(name, None)
 
     def recent(self, name: str) -> T:
         """Returns the cached answer, or requests a new one if it is too old."""
-        if name in self._known:
-            read_at, answer = self._known[name]
-            if self._clock.monotonic() < read_at + max(_RECHECK, len(self._known)):
+        if name in self._answers:
+            read_at, answer = self._answers[name]
+            if self._clock.monotonic() < read_at + max(_RECHECK, len(self._answers)):
                 return answer
         return self.fresh(name)
 
@@ -196,6 +196,10 @@ class Polled(Generic[T]):
         """Requests a new answer, and caches it."""
         answer = self._request(name)
         now = self._clock.monotonic()
-        self._known = {key: item for key, item in self._known.items() if now < item[0] + _FORGET}
-        self._known[name] = now, answer
+        self._answers = {
+            node: (read_at, cached)
+            for node, (read_at, cached) in self._answers.items()
+            if now < read_at + _FORGET
+        }
+        self._answers[name] = now, answer
         return answer

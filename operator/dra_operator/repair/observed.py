@@ -27,13 +27,16 @@ from dra_operator.repair.faults import Fault, Symptom, Target
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.latching import Latches
 from dra_operator.repair.nodes import NodePods, NodeState
-from dra_operator.repair.reboot_queue import RebootLine
+from dra_operator.repair.reboot_queue import RebootQueue
 
 T = TypeVar("T")
 
 
 class NotRead(AssertionError):
-    """A bug in the operator: a decision needs data that was not read, and may not be empty."""
+    """A bug in the operator: a decision needs data that the observer has not read.
+
+    Treating that data as empty could lead to a harmful decision.
+    """
 
     def __init__(self, what: str) -> None:
         super().__init__(f"a decision needs {what}, which repair/observer.py has not read")
@@ -136,7 +139,7 @@ class Observed:
     node_pods: Answers[NodePods]
     #: By ``namespace/name``: the pods whose status can say that a fault has gone.
     workloads: Answers[JSON | None]
-    reboots: RebootLine
+    reboots: RebootQueue
 
     # -- for new repairs
     setup: Setup = Setup()

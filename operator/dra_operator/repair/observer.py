@@ -28,7 +28,7 @@ from dra_operator.repair.history import History
 from dra_operator.repair.latching import LatchReader
 from dra_operator.repair.moved_cards import MovedCards
 from dra_operator.repair.observed import Answers, Observed
-from dra_operator.repair.reboot_queue import RebootLine
+from dra_operator.repair.reboot_queue import RebootQueue
 from dra_operator.repair.recent_faults import RecentFaults
 from dra_operator.repair.sources import DeviceTaints, Sources
 
@@ -75,7 +75,7 @@ class Observer:
         name: str,
         dependencies: Dependencies,
         history: History,
-        reboots: Callable[[], RebootLine],
+        reboots: Callable[[], RebootQueue],
     ) -> None:
         self._reboots = reboots
         self._dependencies = dependencies
@@ -224,7 +224,7 @@ class Observer:
                 (repair.node for repair in (*stopping_driver, *awaiting_driver)),
             ),
             reboots=self._reboots(),
-            workloads=Answers("the pod", reads.workload, _witnesses(repairs, pools)),
+            workloads=Answers("the pod", reads.workload, _pods_reporting_health(repairs, pools)),
         )
 
     def _layouts_of(self, policy: Policy) -> Layouts:
@@ -346,7 +346,9 @@ def _needs_classes(repair: Repair) -> bool:
     return repair.phase is Phase.TESTING and not repair.pod.uid
 
 
-def _witnesses(repairs: Iterable[Repair], pools: Mapping[PoolId, PoolState]) -> Iterator[str]:
+def _pods_reporting_health(
+    repairs: Iterable[Repair], pools: Mapping[PoolId, PoolState]
+) -> Iterator[str]:
     """Yields the pods whose status could show that a fault has gone, and so cancel its repair."""
     for repair in repairs:
         pool = pools[repair.device.pool_id]

@@ -65,7 +65,8 @@ class Pauses:
         driver = pause.clients[-1]
         others = [name for name in self._clients if name != driver]
         step = self._keep_off(job) or restarts.count_stop(self._repair, self._now)
-        step = step or self._evict(others)
+        if step is None:
+            step = self._evict(others)
         # The driver can add a taint until it has stopped.
         cordoning = restarts.cordon_neighbours(self._observed, card)
         if step and cordoning:
@@ -182,11 +183,15 @@ class Pauses:
             return None
         pods = {name: self._on_node.of(name) for name in pause.clients}
         waited = (self._now - pause.ended_at).total_seconds()
-        clients_are_scheduled = all(not all(map(is_deleting, own)) for own in pods.values())
+        clients_are_scheduled = all(
+            not all(map(is_deleting, client_pods)) for client_pods in pods.values()
+        )
         deletions = self._deletions(Role.HOLDER)
         if clients_are_scheduled or waited >= min(pauses.RETURN_SECONDS, self._spec.wait_timeout):
             deletions += self._deletions(Role.GATE)
-        unready = [name for name, own in pods.items() if not any(map(is_ready, own))]
+        unready = [
+            name for name, client_pods in pods.items() if not any(map(is_ready, client_pods))
+        ]
         return Step(self._after_pause(unready, waited), deletions)
 
     def _after_pause(self, unready: list[str], waited: float) -> Repair:

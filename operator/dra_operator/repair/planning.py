@@ -40,11 +40,11 @@ def moves(observed: Observed) -> dict[Repair, Step]:
             step = RepairReconciler(observed, repair).decide()
             if step.actions or step.result != repair:
                 steps[repair] = step
-                observed = _after(observed, step)
+                observed = _with_step_applied(observed, step)
     return steps
 
 
-def _after(observed: Observed, step: Step) -> Observed:
+def _with_step_applied(observed: Observed, step: Step) -> Observed:
     """Adds a step's pods and result to the snapshot, so that the following repairs see them."""
     bodies = [action.body for action in step.actions if isinstance(action, CreatePod)]
     pods = {**observed.pods, **{body["metadata"]["name"]: body for body in bodies}}
@@ -61,7 +61,7 @@ def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
     """
     spec = observed.spec
     repairs = list(filter(None, (results.get(repair, repair) for repair in adopted(observed))))
-    released = cordons.released(observed, _dealt_with(results))
+    released = cordons.released(observed, _back_in_service(results))
     inherited = adoption.inherited(observed, repairs)
     running = [item for item in repairs if item.is_out and item.phase is not Phase.FAILED]
     plan = Plan(
@@ -77,17 +77,17 @@ def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
         hints=tuple(map(" ".join, repair_sources.items_without_effects(spec.taints))),
         daemon_sets=tuple(_stopped_daemon_sets(observed)),
         moved=tuple(observed.moved),
-        hanging=tuple(_hanging(observed)),
+        hanging=tuple(_hanging_resets(observed)),
         reboots=_reboots(observed, repairs),
         alerts_error=next(iter(observed.alerts.problems), ""),
     )
     plan = plan.with_details(*_details(observed, inherited), *cordons.details(observed, plan))
-    plan = escalation.with_calls(observed, RepairStarter(observed).start(plan))
+    plan = escalation.with_escalations(observed, RepairStarter(observed).start(plan))
     plan = plan.with_details(*cordons.without_source(observed, plan))
     return replace(plan, to_cordon=cordons.to_cordon(observed, plan))
 
 
-def _dealt_with(results: Mapping[Repair, Repair | None]) -> Iterator[Repair]:
+def _back_in_service(results: Mapping[Repair, Repair | None]) -> Iterator[Repair]:
     """Yields the repairs whose card has returned, also by hand."""
     for before, after in results.items():
         has_ended = after is None or not after.is_open
@@ -158,7 +158,7 @@ def _without_old_returns(repairs: Sequence[Repair], observed: Observed) -> tuple
     return *(repair for repair in repairs if repair.is_open), *returned[-RETURNED_MAX:]
 
 
-def _hanging(observed: Observed) -> Iterator[str]:
+def _hanging_resets(observed: Observed) -> Iterator[str]:
     """Yields the resets that the kubelet cannot end, and that keep the clients off their node."""
     for pod in observed.pods.values():
         if label_of(pod, LABEL) != observed.policy.name or repair_pods.role_of(pod) != Role.REPAIR:

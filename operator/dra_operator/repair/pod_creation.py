@@ -51,7 +51,8 @@ def _claim(observed: Observed, job: Job, card: CardState, classes: Sequence[Devi
     card_devices = [item for item in neighbours if item.id in card.own]
     preferred_classes = [item for item in classes if item.metadata.name == job.device_class]
     tested = repair_pods.tested_devices(preferred_classes, card_devices, repair)
-    tested = tested or repair_pods.tested_devices(classes, card_devices, repair)
+    if not tested:
+        tested = repair_pods.tested_devices(classes, card_devices, repair)
     if not tested:
         raise InvalidValue("no DeviceClass selects a device of the card, so no claim can get it")
     if repair.node:

@@ -124,7 +124,7 @@ class PodRun:
 
     @property
     def _may_have_run(self) -> bool:
-        """Whether the pod may have run, since no error was seen to keep it pending.
+        """Whether the pod may have run: nothing was seen that kept it from starting.
 
         A node can go down before it has reported that the pod runs.
         """
@@ -159,7 +159,7 @@ class PodRun:
     def _delete_claim(self) -> Step | None:
         if not self._is_test or self._name not in self._observed.claims:
             return None
-        wait = Wait(f"claim {self._name} is being deleted{self._was_pending}")
+        wait = Wait(f"claim {self._name} is being deleted{self._pending_note}")
         return Step(wait, [DeleteClaim(self._name)])
 
     def _start(self) -> Step:
@@ -246,12 +246,12 @@ class PodRun:
             return repair
         if not repair.pod.started_at:
             return repair.with_pod(started_at=self._now)
-        if self._is_late and self._is_reported and not self._has_rebooted:
+        if self._is_late and self._is_status_current and not self._has_rebooted:
             return repair.with_pod(has_overrun=True)
         return repair
 
     @property
-    def _is_reported(self) -> bool:
+    def _is_status_current(self) -> bool:
         """Whether the node has been ready long enough for the pod's status to be current."""
         return self._node.is_steady(self._now, self._repair.since)
 
@@ -259,9 +259,10 @@ class PodRun:
         """Waits for a pod that has not ended, and deletes it if it is late or no longer needed."""
         repair = self._repair
         if is_deleting(pod):
-            text = f"pod {self._name} is terminating{sidecars.note_for(pod)}{self._was_pending}"
+            text = f"pod {self._name} is terminating{sidecars.note_for(pod)}{self._pending_note}"
             return Step(Wait(text, blames_card=self._is_test and repair.pod.has_overrun))
-        if not (self._is_reported or repair.pod.rerun_reason):  # deleting would lose its result
+        # Deleting a pod whose status is out of date would lose its result.
+        if not (self._is_status_current or repair.pod.rerun_reason):
             return Step(Wait(f"node {repair.node} does not report on pod {self._name}"))
         is_over = self._is_late or repair.pod.rerun_reason or self._has_probed
         is_waiting = not (is_over or pod_results.has_started(pod))
@@ -306,7 +307,7 @@ class PodRun:
         return self._now >= times.add_seconds(since, self._time_limit + _GRACE)
 
     @property
-    def _was_pending(self) -> str:
+    def _pending_note(self) -> str:
         """A suffix for messages that says why a late pod was pending, or ""."""
         why = self._repair.pod.pending_reason
         return f"; it was pending: {why}" if why and self._is_late else ""
@@ -316,16 +317,16 @@ class PodRun:
         pod = self._pod
         has_overrun = self._repair.pod.has_overrun
         if pod and phase_of(pod) == "Failed":
-            failure = f"pod {self._name} {pod_results.describe(pod)}{self._was_pending}"
+            failure = f"pod {self._name} {pod_results.describe(pod)}{self._pending_note}"
             is_own = has_overrun or pod_results.has_failed_by_itself(pod) or self._had_its_time(pod)
             return PodEnd(self._now, failure, pod_results.verdict_code(pod), blames_card=is_own)
         # A test that is told to stop may end with 0.
         if pod and not (self._is_test and pod_results.is_disrupted(pod)):
             return PodEnd(pod_results.ended_between(pod, self._repair.since, self._now))
         outcome = "was deleted"
-        if has_overrun or self._was_pending:
+        if has_overrun or self._pending_note:
             sidecar_note = sidecars.note_in(self._repair.message)
-            outcome = f"did not end within {self._time_limit} s{sidecar_note}{self._was_pending}"
+            outcome = f"did not end within {self._time_limit} s{sidecar_note}{self._pending_note}"
         return PodEnd(self._now, f"pod {self._name} {outcome}", blames_card=has_overrun)
 
     def _had_its_time(self, pod: JSON) -> bool:

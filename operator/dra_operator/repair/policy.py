@@ -1,10 +1,10 @@
 """Carries out one DeviceRepairPolicy: observe, decide, act, store.
 
-A step decides from the store. If that would write anything, it reads from the API server and
-decides again, and only the second decision is carried out (ADR 28).
+A step decides from the store. If that would change a repair, a cordon or the policy's status, it
+reads from the API server and decides again. Only the second decision is carried out (ADR 28).
 
-Writing the status with the resourceVersion that was read enforces ``maxUnavailable``: two
-instances cannot both start a repair in the last free place. The DeviceRepairs follow it.
+Writing the status with the resourceVersion that was read enforces ``maxUnavailable``: two instances
+cannot both start the last repair that it allows. The DeviceRepairs are written afterwards.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
 from dra_operator.repair.observed import Observed, Setup
 from dra_operator.repair.observer import Observer, Reads
-from dra_operator.repair.reboot_queue import RebootLine
+from dra_operator.repair.reboot_queue import RebootQueue
 from dra_operator.repair.reconciler import RepairReconciler
 from dra_operator.repair.reporting import Reporter
 from dra_operator.repair.setup_checks import SetupChecks
@@ -51,7 +51,7 @@ class PolicyRunner:
         name: str,
         dependencies: Dependencies,
         history: History,
-        reboots: Callable[[], RebootLine],
+        reboots: Callable[[], RebootQueue],
     ) -> None:
         self._name = name
         self._dependencies = dependencies
@@ -87,7 +87,7 @@ class PolicyRunner:
         moves = planning.moves(observed)
         if not moves:
             observed, plan = self._plan(observed, reads, {})
-            if not _writes(observed, plan):
+            if not _needs_write(observed, plan):
                 return self._finish(observed, plan)
         with self._dependencies.write_lock:
             return self._act(observed, reads, list(moves))
@@ -116,7 +116,8 @@ class PolicyRunner:
         created = []
         for action in step.actions:
             needs = action.needs if isinstance(action, CreatePod) else None
-            if needs and (doubt := self._dependencies.confirmations.doubt(needs)):
+            doubt = self._dependencies.confirmations.doubt(needs) if needs else None
+            if doubt:
                 return repair if doubt.is_brief else reconciler.outcome(Wait(doubt.message))
             if not self._dependencies.may_write():
                 return repair
@@ -150,7 +151,8 @@ class PolicyRunner:
         for latch in plan.to_cordon:
             try:
                 cordon = observed.maintenances.get(latch.name)
-                cordon = cordon or self._client.create_maintenance(latch.cordon(self._name))
+                if not cordon:
+                    cordon = self._client.create_maintenance(latch.cordon(self._name))
             except ApiError as error:
                 plan = plan.with_details(f"{latch.device}: not cordoned: {error}")
                 break
@@ -210,7 +212,7 @@ class PolicyRunner:
         return True
 
 
-def _writes(observed: Observed, plan: Plan) -> bool:
+def _needs_write(observed: Observed, plan: Plan) -> bool:
     """Returns whether the plan needs a write that must first be confirmed by fresh reads."""
     if plan.cordons_to_delete or plan.to_cordon:
         return True

@@ -27,7 +27,9 @@ _log = structlog.get_logger(__name__)
 
 NAME: Final = "alerts"
 #: The most that an answer may take, in seconds and in bytes, and the most alerts of one name.
-_SECONDS, _BYTES, _ALERTS_MAX = 10.0, 16 * 2**20, 5000
+_SECONDS: Final = 10.0
+_BYTES: Final = 16 * 2**20
+_ALERTS_MAX: Final = 5000
 #: Seconds for which an answer counts, and a name is read after a policy has asked for it.
 _FORGET: Final = 120.0
 _TEXT_MAX: Final = 200
@@ -82,7 +84,10 @@ class Prometheus:
     """
 
     def __init__(self, url: str, token: Path | None, ca: Path | None, clock: Clock) -> None:
-        self._url, self._token, self._ca, self._clock = url.rstrip("/"), token, ca, clock
+        self._url = url.rstrip("/")
+        self._token = token
+        self._ca = ca
+        self._clock = clock
         #: The monotonic time at which a policy last asked for each name.
         self._wanted: dict[str, float] = {}
         self._answer = Answer()
@@ -98,7 +103,8 @@ class Prometheus:
 
     def poll(self) -> bool:
         """Ask for the wanted alerts. Returns whether the state of all of them is known."""
-        oldest, asked = self._clock.monotonic() - _FORGET, self._clock.now()
+        oldest = self._clock.monotonic() - _FORGET
+        asked = self._clock.now()
         names = sorted(name for name, at in self._wanted.copy().items() if at > oldest)
         try:
             answer = _read(self._get(names), names) if names else Answer()
@@ -118,7 +124,8 @@ class Prometheus:
         active = {alert.key: alert for alert in answer.alerts}
         episodes = {}
         for key, episode in self._episodes.items():
-            if answer.problems.get(key[0]):
+            name, _ = key
+            if answer.problems.get(name):
                 episodes[key] = episode
             elif now <= times.add_seconds(episode.last_seen, _REMEMBER):
                 episodes[key] = episode._replace(has_ended=True)
@@ -156,9 +163,11 @@ class Prometheus:
 
     def _get(self, names: Collection[str]) -> Mapping[str, Any]:
         """Fetches the alerting rules. It follows no redirect, which could leak the token."""
-        (tls, headers), server = self._credentials(), f"Prometheus at {self._url}"
+        tls, headers = self._credentials()
+        server = f"Prometheus at {self._url}"
         query = [("type", "alert"), *(("rule_name[]", name) for name in names)]
-        deadline, content = time.monotonic() + _SECONDS, bytearray()
+        deadline = time.monotonic() + _SECONDS
+        content = bytearray()
         try:
             with urllib3.PoolManager(ssl_context=tls, retries=False, timeout=_SECONDS) as pool:
                 url = f"{self._url}/api/v1/rules"
@@ -176,9 +185,8 @@ class Prometheus:
                                 f"{server} needs more than {limits} for its answer"
                             )
         except (urllib3.exceptions.HTTPError, OSError) as error:
-            cause = error.__cause__ or next(
-                (a for a in error.args if isinstance(a, OSError)), error
-            )
+            os_errors = (arg for arg in error.args if isinstance(arg, OSError))
+            cause = error.__cause__ or next(os_errors, error)
             why = getattr(cause, "strerror", "") or cause
             raise ApiUnavailable(f"{server} does not answer: {why}") from error
         return json_object(server, bytes(content))

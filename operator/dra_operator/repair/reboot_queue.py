@@ -52,7 +52,7 @@ class ConditionChange(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class RebootLine:
+class RebootQueue:
     """The state of the queue of nodes that need a reboot, and the conditions to write."""
 
     #: If these are written in order, the number of open requests never exceeds the limit.
@@ -87,7 +87,7 @@ def decide(
     refused_at: Mapping[str, datetime],
     limit: int,
     now: datetime,
-) -> RebootLine:
+) -> RebootQueue:
     """Decides which requests to make or withdraw, so that at most ``limit`` are open.
 
     ``nodes`` has the nodes that need a reboot or have an unsettled condition. ``refused_at`` says
@@ -103,12 +103,12 @@ def decide(
         if state is not state_of(nodes[name]):
             changes.append(ConditionChange(name, state, "no repair asks for a reboot"))
 
-    def place(name: str) -> datetime:
+    def queued_at(name: str) -> datetime:
         """Sorts by waiting time. A node that gave way, or could not be written, goes last."""
         moments = wanted[name].repair.since, _since(nodes[name]), refused_at.get(name, times.FIRST)
         return max(moments)
 
-    queue = sorted(wanted, key=place)
+    queue = sorted(wanted, key=queued_at)
     asked = [name for name in queue if state_of(nodes[name]) is RequestState.ASKED]
     waiting = [name for name in queue if name not in asked]
     overdue = [n for n in asked if now >= times.add_seconds(_since(nodes[n]), wanted[n].timeout)]
@@ -127,7 +127,7 @@ def decide(
         if nodes[name].is_out:
             unavailable.add(name)
     is_halted = len(unavailable) >= limit + _SPARE
-    return RebootLine(
+    return RebootQueue(
         changes, _messages(queue, asked, sorted(unavailable), is_halted) | held_up, is_halted
     )
 

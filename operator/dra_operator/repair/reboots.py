@@ -19,7 +19,7 @@ from dra_operator.cache.custom_objects import CustomObject, policies_of
 from dra_operator.repair import reboot_queue
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.nodes import NodeState, Polled
-from dra_operator.repair.reboot_queue import ConditionChange, RebootLine, RequestState, state_of
+from dra_operator.repair.reboot_queue import ConditionChange, RebootQueue, RequestState, state_of
 from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
@@ -36,7 +36,7 @@ class RebootRequests:
         #: The nodes whose condition may be unsettled.
         self._unsettled: set[str] = set()
         self._refused_at: dict[str, datetime] = {}
-        self.line = RebootLine()
+        self.line = RebootQueue()
 
     def reconcile(self) -> None:
         """Decide from cached data. If a condition must change, decide afresh and write it."""
@@ -57,7 +57,7 @@ class RebootRequests:
 
     def _decide(
         self, policies: Sequence[Policy], read: Callable[[str], NodeState], limit: int
-    ) -> tuple[Mapping[str, NodeState], RebootLine]:
+    ) -> tuple[Mapping[str, NodeState], RebootQueue]:
         names = self._unsettled | {wish.repair.node for wish in reboot_queue.wishes(policies)}
         nodes = {name: read(name) for name in sorted(names)}
         self._refused_at = {name: at for name, at in self._refused_at.items() if name in names}

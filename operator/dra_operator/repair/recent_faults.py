@@ -27,7 +27,7 @@ class RecentFaults:
         self._nodes: dict[Selector, str] = {}
         #: By driver: when it had the most cards, and how many. The current number would be too low
         #: while a driver restarts, because its slices vanish.
-        self._most: dict[str, tuple[datetime, int]] = {}
+        self._peak_sizes: dict[str, tuple[datetime, int]] = {}
 
     def messages(
         self, faults: Sequence[Fault], repairs: Sequence[Repair], fleet: Fleet, now: datetime
@@ -37,28 +37,42 @@ class RecentFaults:
         percent = fleet.spec.mass_fault_percent
         oldest = times.add_seconds(now, -mass_faults.WINDOW)
         self._failed = {key: since for key, since in self._failed.items() if since > oldest}
-        self._failed |= {k: t for f in faults if f.has_lasted for k, t in f.failed.items()}
+        for fault in faults:
+            if fault.has_lasted:
+                self._failed |= fault.failed
         sizes = fleet.card_counts()
-        self._most = {name: known for name, known in self._most.items() if known[0] > oldest}
-        self._most |= {n: (now, s) for n, s in sizes.items() if s >= self._most.get(n, (now, 0))[1]}
+        self._peak_sizes = {
+            driver: (seen_at, peak)
+            for driver, (seen_at, peak) in self._peak_sizes.items()
+            if seen_at > oldest
+        }
+        for driver, size in sizes.items():
+            _, peak = self._peak_sizes.get(driver, (now, 0))
+            if size >= peak:
+                self._peak_sizes[driver] = now, size
         failed = {
             fleet.card_key(repair.device, repair.uuid): repair.fault.began_at
             for repair in repairs
             if repair.fault.began_at
             and (repair.fault.began_at > oldest or repair.phase is not Phase.RETURNED)
         }
-        failed |= self._failed | {k: t for fault in faults for k, t in fault.failed.items()}
+        failed |= self._failed
+        for fault in faults:
+            failed |= fault.failed
         self._nodes = {key: node for key, node in self._nodes.items() if key in failed}
         self._nodes |= _rebooting_cards(faults, repairs, fleet)
         by_driver: dict[str, list[datetime]] = {}
         for key, since in self._each_node_once(failed).items():
             by_driver.setdefault(key.driver, []).append(since)
-        return {
-            driver: f"{count} of {max(cards, count)} cards of {driver} have failed within an hour"
-            for driver, moments in by_driver.items()
-            for cards in [self._most.get(driver, (now, 0))[1]]
-            if (count := mass_faults.mass_fault_size(moments, cards, percent))
-        }
+        messages = {}
+        for driver, failure_times in by_driver.items():
+            _, peak = self._peak_sizes.get(driver, (now, 0))
+            if count := mass_faults.mass_fault_size(failure_times, peak, percent):
+                total = max(peak, count)
+                messages[driver] = (
+                    f"{count} of {total} cards of {driver} have failed within an hour"
+                )
+        return messages
 
     def _each_node_once(self, failed: dict[Selector, datetime]) -> dict[Selector, datetime]:
         """Counts all cards of a node that needs a reboot as one failure.

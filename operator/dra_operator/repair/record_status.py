@@ -200,7 +200,9 @@ def _run(pod: JSON) -> JSON:
     if (code := pod_results.exit_code(pod)) is not None:
         run["exitCode"] = code
     message = pod_results.last_words(pod) or pod_results.pending_reason(pod)
-    if message := message or pod.get("status", {}).get("message"):
+    if not message:
+        message = pod.get("status", {}).get("message")
+    if message:
         run["message"] = truncate(message)
     return run
 
@@ -227,11 +229,11 @@ def labels(record: DeviceRepair) -> dict[str, str]:
         device_repair.STATE_LABEL: state.value,
         device_repair.OUTCOME_LABEL: record.phase if record.phase in tuple(Outcome) else "",
         device_repair.REASON_LABEL: record.reason,
-        device_repair.BOOT_LABEL: _boot_to_end(progress),
+        device_repair.BOOT_LABEL: _boot_id_label(progress),
     }
 
 
-def _boot_to_end(repair: Repair | None) -> str:
+def _boot_id_label(repair: Repair | None) -> str:
     """Returns the value of the ``boot-id`` label, or "" if there is to be none.
 
     A boot ID that is no valid label value is left out, since a shortened one would look like a

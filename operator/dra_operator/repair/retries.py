@@ -77,7 +77,9 @@ def resume_due(observed: Observed, plan: Plan) -> Plan:
             why = _why_not_yet(observed, repair) or _why_clients_hinder(observed, repair)
         except (ApiError, InvalidValue) as error:
             why = str(error)
-        if why := why or _why_no_room(plan, resumed):
+        if not why:
+            why = _why_no_room(plan, resumed)
+        if why:
             plan = plan.with_details(f"{repair.device}: its retry waits: {why}")
             continue
         plan = resumed

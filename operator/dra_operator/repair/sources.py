@@ -113,14 +113,14 @@ class Sources:
         present = alerts.read(self._prometheus(spec.alert_names), fleet)
         if any(repair.restart.driver_pod_uid for repair in (*repairs, *other_repairs)):
             self._unplaced_until = self._clock.monotonic() + _REPUBLISH
-        self._place_late(fleet, present.unplaced)
-        self._place_lost(fleet, present.unplaced, (*repairs, *other_repairs))
+        self._match_after_restart(fleet, present.unplaced)
+        self._match_lost_cards(fleet, present.unplaced, (*repairs, *other_repairs))
         symptoms = [item for item in present.symptoms if not _is_repaired(item, fleet, repairs)]
         for symptom in symptoms:
             self._note(fleet, symptom)
         return replace(present, symptoms=symptoms)
 
-    def _place_late(self, fleet: Fleet, unplaced: Sequence[Alert]) -> None:
+    def _match_after_restart(self, fleet: Fleet, unplaced: Sequence[Alert]) -> None:
         """Keep the alerts that match no card during a driver restart, and match them later.
 
         Without its driver a card is not published, and its alert may end before it is.
@@ -134,7 +134,7 @@ class Sources:
         for symptom in late.symptoms:
             self._note(fleet, symptom)
 
-    def _place_lost(
+    def _match_lost_cards(
         self, fleet: Fleet, unplaced: Sequence[Alert], repairs: Iterable[Repair]
     ) -> None:
         """Match alerts that need a reboot against the last complete version of pools in repair.

@@ -48,9 +48,10 @@ class RepairStarter:
         for record in sorted(self._observed.records.values(), key=lambda item: item.time):
             if record.is_request and record.name not in started:
                 plan = self._admit_request(plan, record)
-        return (
-            plan if plan.refusal else self._admit_faults(retries.resume_due(self._observed, plan))
-        )
+        if plan.refusal:
+            return plan
+        plan = retries.resume_due(self._observed, plan)
+        return self._admit_faults(plan)
 
     def _new_repair(self, target: Target, cause: Cause) -> Repair:
         policy = self._observed.policy

@@ -23,7 +23,7 @@ from dra_operator.repair.record_status import Report
 from dra_operator.repair.unavailable_cards import Brake, failed_places, places
 from dra_service.kube.events import truncate
 
-_CALM: Final = "no device has failed"
+_ALL_CLEAR: Final = "no device has failed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +120,7 @@ def status(policy: Policy, plan: Plan, now: datetime) -> JSON:
     data: JSON = {
         "observedGeneration": policy.generation,
         "phase": phase.value,
-        "message": truncate(_message(policy, plan, phase) or next(iter(details), _CALM)),
+        "message": truncate(_message(policy, plan, phase) or next(iter(details), _ALL_CLEAR)),
         "inRepair": len(plan.out) - plan.failed,
         "failed": plan.failed,
         "waiting": plan.waiting,

@@ -62,6 +62,7 @@ class Brake:
             elif allowance:
                 cards[place] = 0
                 allowance -= 1
+        # The unary plus drops the places that maxFailed covers completely.
         unavailable = cards.total() if self.limit_is_share else len(+cards)
         return Count(unavailable, set_aside=self.failed_limit - allowance)
 
