@@ -191,6 +191,8 @@ class HealthMonitor:
         if tainted != self._tainted:
             self._tainted = tainted
             self._pools_changed()
+        if _has_fault(states) and not _has_fault(self._states):
+            self._faults_total.inc()
         if new_faults or states != self._states or was_hanging:
             self._announce(states, new_faults)
             self._states = states
@@ -282,12 +284,14 @@ class HealthMonitor:
                 continue
             before = self._states.get((pool, device))
             was_unhealthy = before is not None and before.state == UNHEALTHY
-            if not was_unhealthy:
-                self._faults_total.inc()
             if not was_unhealthy or (pool, device) in new_faults:
                 _log.warning("device unhealthy", pool=pool, device=device, reason=health.message)
                 note = f"device {pool}/{device} is unhealthy: {health.message or 'no reason given'}"
                 self._report("DeviceUnhealthy", note)
+
+
+def _has_fault(states: Mapping[Key, Health]) -> bool:
+    return any(health.state == UNHEALTHY for health in states.values())
 
 
 def _keys(pools: Iterable[Any]) -> list[Key]:

@@ -70,7 +70,8 @@ class Metrics(MetricSet):
             "device_health", "Devices by state of health, if the profile reports it.", "state"
         )
         self.device_faults_total = self.counter(
-            "device_faults_total", "Times that a device has become Unhealthy."
+            "device_faults_total",
+            "Times that a device has become Unhealthy. Faults that overlap in time count once.",
         )
         self.leading = self.gauge(
             "publisher_leading",

@@ -162,3 +162,18 @@ def test_an_unplugged_device_that_no_claim_has_is_not_counted_as_unhealthy(tmp_p
         health.pools()
         wait_for_metric(metrics, "device_health/Unhealthy", 0)
         wait_for_metric(metrics, "device_faults_total", 1)
+
+
+def test_a_fault_that_spreads_to_other_devices_counts_once(tmp_path):
+    """Otherwise DevicesFaulty would mistake it for a device that keeps failing."""
+    metrics = Metrics()
+    pools = [api.Pool("node-1", (api.Device("gpu-0"), api.Device("gpu-1")))]
+    driver = Mock(pools=lambda: pools, health=dict)
+    steps = [(["gpu-0"], 1), (["gpu-0", "gpu-1"], 1), ([], 1), (["gpu-0", "gpu-1"], 2)]
+    with running(driver, tmp_path, metrics=metrics) as health:
+        health.pools()
+        for unhealthy, faults in steps:
+            driver.health = Mock(return_value=dict.fromkeys(unhealthy, api.Health("Unhealthy")))
+            health.refresh()
+            wait_for_metric(metrics, "device_health/Unhealthy", len(unhealthy))
+            wait_for_metric(metrics, "device_faults_total", faults)
