@@ -43,17 +43,17 @@ def sandbox() -> None:
       eval "$(dra sandbox up)"
 
       # Run a driver with simulated GPUs on its first node
-      dra-driver --profile gpu &
+      dra-driver --profile gpu & driver_pid=$!
 
       # Create the DeviceClass gpu.example.com, and two pods that use it
       kubectl apply -f manifests/examples/deviceclasses.yaml
       kubectl apply -k manifests/examples/two-pods
 
       # Run the operator, which "dra drain" needs
-      dra-operator &
+      dra-operator & operator_pid=$!
 
       # Stop the driver, the operator and the sandbox
-      kill %dra-driver %dra-operator
+      kill "$driver_pid" "$operator_pid"
       dra sandbox down
     """
 
