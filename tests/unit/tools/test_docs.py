@@ -38,6 +38,13 @@ def test_links_and_mentions_of_pages_lead_somewhere():
     assert [f"{f.relative_to(ROOT)}: {link}" for f in ours for link in links.broken(f, ROOT)] == []
 
 
+def test_examples_stop_programs_by_process_id():
+    """In a dash script, killing a job fails, and its program keeps running."""
+    pages = [ROOT / "README.md", *ROOT.glob("examples/*/README.md")]
+    pages += [*ROOT.glob("docs/**/*.md"), *ROOT.glob("manifests/**/*.md")]
+    assert [page for page in pages if re.search(r"\bkill (-\w+ )?%", page.read_text())] == []
+
+
 def test_the_pages_that_released_messages_and_alerts_name_stay():
     pages = {
         "build": "binding claims health publishing",
