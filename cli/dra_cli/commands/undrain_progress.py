@@ -74,7 +74,8 @@ def _why_tainted(stored: JSON | None) -> str:
         return text
     return (
         "the DeviceTaintRules were not deleted; check that kube-controller-manager is running, and "
-        "that no admission policy, webhook or finalizer blocks their deletion"
+        "that no admission policy, webhook or finalizer blocks their deletion; Kubernetes may "
+        "take minutes to try again"
     )
 
 

@@ -7,7 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_cli.doctor import components, reboots
+from dra_cli.doctor import components, orphaned_rules, reboots
 from dra_cli.doctor.findings import HOW_TO_MOVE_PODS, Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core.cluster import driver_pods, failed_recoveries, health, repair_phases, terminating
@@ -177,6 +177,7 @@ def tainted(view: View) -> Iterator[Finding]:
             taints[device.id] = device_taints
     if not taints:
         return
+    orphans = dict(orphaned_rules.by_rule(view))
     # Both are keyed by driver, pool and taint.
     devices_by_taint: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     sources: dict[tuple[str, str, str], dict[str, str]] = defaultdict(dict)
@@ -191,7 +192,7 @@ def tainted(view: View) -> Iterator[Finding]:
             if taint.known_effect is not Effect.NONE and not tolerated and not needs_reboot:
                 key = result.driver, result.pool, f"{taint.key}:{taint.effect}"
                 devices_by_taint[key].append(f"{result.device} of claim {claim}")
-                source, advice = _source_and_advice(taint, rule)
+                source, advice = _source_and_advice(taint, rule, is_orphan=rule in orphans)
                 sources[key][source] = advice
     for (driver, pool, name), devices in devices_by_taint.items():
         advice_by_source = sources[driver, pool, name]
@@ -201,7 +202,7 @@ def tainted(view: View) -> Iterator[Finding]:
         yield Finding(Code.TAINTED_IN_USE, f"pool {pool} of driver {driver}", text, advice)
 
 
-def _source_and_advice(taint: DeviceTaint, rule: str) -> tuple[str, str]:
+def _source_and_advice(taint: DeviceTaint, rule: str, *, is_orphan: bool) -> tuple[str, str]:
     """Returns what has set a taint, and what to do. ``rule`` is "" for a taint in a slice."""
     if taint.key == UNREGISTERED_KEY:
         return (
@@ -210,6 +211,8 @@ def _source_and_advice(taint: DeviceTaint, rule: str) -> tuple[str, str]:
         )
     if not rule:
         return "the driver", "see the driver's log; if the device is faulty, run dra drain on it"
+    if is_orphan:
+        return f"DeviceTaintRule {rule}", f"see the finding {Code.RULE_ORPHANED.value} of this rule"
     if taint.key == TAINT_KEY and rule.startswith(RULE_PREFIX):
         advice = f"see why the pods remain: kubectl describe devicemaintenance {taint.value}"
         return f"DeviceMaintenance {taint.value}", advice

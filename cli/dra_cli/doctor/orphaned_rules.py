@@ -13,12 +13,18 @@ from dra_core.control.maintenance import RULE_PREFIX
 _KIND: Final = "DeviceMaintenance"
 _NOT_COLLECTED: Final = (
     "check that kube-controller-manager is running, and that no admission policy, webhook or "
-    "finalizer blocks the rule's deletion"
+    "finalizer blocks the rule's deletion; Kubernetes may take minutes to try again"
 )
 
 
 def find(view: View) -> Iterator[Finding]:
-    """Reports the rules of drains whose maintenance does not exist.
+    """Reports the rules of drains whose maintenance does not exist."""
+    for _, finding in by_rule(view):
+        yield finding
+
+
+def by_rule(view: View) -> Iterator[tuple[str, Finding]]:
+    """Yields the name and the finding of each orphaned rule.
 
     A restore drops the owners of rules, and a maintenance that is restored too adopts its own.
     A rule that still has its owner reference should have been garbage collected.
@@ -37,9 +43,9 @@ def find(view: View) -> Iterator[Finding]:
         subject = f"DeviceTaintRule {name}"
         text = f"keeps its device out for DeviceMaintenance {owner}, which was not found"
         if not rule.metadata.unknown.get("ownerReferences"):
-            yield Finding(Code.RULE_ORPHANED, subject, text)
+            yield name, Finding(Code.RULE_ORPHANED, subject, text)
         elif _includes_maintenances(cluster):
-            yield Finding(Code.RULE_ORPHANED, subject, text, _NOT_COLLECTED)
+            yield name, Finding(Code.RULE_ORPHANED, subject, text, _NOT_COLLECTED)
 
 
 def _was_listing_forbidden(cluster: ClusterSnapshot) -> bool:
@@ -49,7 +55,10 @@ def _was_listing_forbidden(cluster: ClusterSnapshot) -> bool:
 
 
 def _includes_maintenances(cluster: ClusterSnapshot) -> bool:
-    """Returns whether the input would contain a maintenance. Snapshots do from format 2."""
+    """Returns whether the input contains every maintenance.
+
+    Snapshots do from format 2. Other files may hold only some of them.
+    """
     if cluster.header:
         return bool(cluster.header.get("format", 1) >= 2)
-    return cluster.knows(_KIND)
+    return cluster.whole

@@ -188,6 +188,18 @@ def test_the_source_of_a_taint_decides_the_advice(objects, source, advice):
 
 def test_a_rule_is_no_orphan_because_the_files_lack_maintenances():
     assert doctor(SLICE, DRAIN_RULE).rows == ["no problems"]
+    other = resource("DeviceMaintenance", "other", {"devices": [DEVICE]}, KIND["apiVersion"])
+    text = doctor(SLICE, DRAIN_RULE, other, claim()).out
+    assert "it comes from DeviceMaintenance fan" in text
+    assert "rule-orphaned" not in text
+
+
+def test_the_advice_for_an_orphaned_taint_does_not_lead_to_its_missing_maintenance():
+    restored = rule("dragoman-maintenance-1", key=TAINT_KEY, value="fan")
+    text = doctor(SLICE, restored, claim()).out
+    assert "fix: see the finding rule-orphaned of this rule" in text
+    assert "[rule-orphaned]" in text
+    assert "describe devicemaintenance" not in text
 
 
 @pytest.mark.parametrize(("name", "is_reported"), [("dragoman-probe-1", False), ("mine", True)])
