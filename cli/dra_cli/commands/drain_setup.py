@@ -27,7 +27,7 @@ from dra_service.kube import snapshots
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: Without one of these flags a command does more, or does it in another cluster or as another user.
+#: Flags that must not be empty, because a command selects more without them.
 _NOT_EMPTY: Final = ("node", "driver", "name", "policy")
 _DRY_RUNS: Final = ("client", "server", "none")
 

@@ -31,13 +31,13 @@ class Target:
 
     card: Card
     device: DeviceId
-    #: All that the policy drains with the device.
+    #: The named device, and those that the policy drains together with it.
     devices: frozenset[DeviceId]
     policy: Policy
     spec: Spec
 
 
-def find(  # noqa: PLR0917 - the words of the command line
+def find(  # noqa: PLR0917 - one parameter for each command-line argument
     client: ApiClient,
     snapshot: ClusterSnapshot,
     name: str,
@@ -74,10 +74,12 @@ def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[Publishe
         Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")
     ]
     matching = [item for item in policies if name in ("", item.name) and _selects(item, devices)]
-    pool = dict.fromkeys(card.devices, card)
-    holding = [item for item in matching if any(r.is_out and r.among(pool) for r in item.repairs)]
+    card_by_device = dict.fromkeys(card.devices, card)
+    repairing = [
+        item for item in matching if any(r.is_out and r.among(card_by_device) for r in item.repairs)
+    ]
     valid = [item for item in matching if item.spec]
-    matching = holding or valid or matching
+    matching = repairing or valid or matching
     if not matching:
         which = f"DeviceRepairPolicy {name!r}" if name else "DeviceRepairPolicy"
         names = listed((item.name for item in policies), 10) or "none"
@@ -103,15 +105,19 @@ def _selects(policy: Policy, devices: Sequence[PublishedDevice]) -> bool:
 
 
 def running_repair(client: ApiClient, target: Target) -> DeviceRepair | None:
-    pool = dict.fromkeys(target.card.devices, target.card)
+    """Returns the DeviceRepair of the target's card that has no outcome yet, if there is one."""
+    card_by_device = dict.fromkeys(target.card.devices, target.card)
     for record in _records(client, device_repair.NOT_CLOSED):
-        if record.phase not in tuple(Outcome) and record.card.among(pool):
+        if record.phase not in tuple(Outcome) and record.card.among(card_by_device):
             return record
     return None
 
 
 def stopped_pods(client: ApiClient, target: Target, *, only_driver: bool) -> list[str]:
-    """Returns the pods of the driver and its clients that the repair takes off the node."""
+    """Returns the pods of the driver and its clients that the repair takes off the node.
+
+    The result is for display. Pods whose names are unknown are described in words.
+    """
     if not target.spec.replaces_driver_pod:
         return []
     daemon_sets = target.policy.status.get("daemonSets", ())
@@ -141,6 +147,7 @@ def history(client: ApiClient, card: str | None, node: str, policy: str) -> list
 
 
 def _is_named(record: DeviceRepair, text: str) -> bool:
+    """Returns whether ``text`` names the repair's card by UUID, PCI address or device name."""
     card = Selector(uuid=record.uuid, address=record.spec["card"].get("pciAddress", ""))
     return is_card_of(card, text) or f"/{record.device}".endswith(f"/{text}")
 

@@ -29,8 +29,10 @@ from dra_core.wire.versions import GROUP, VERSIONS, version_of
 
 #: Maximum seconds of processor time for evaluating all selectors on all devices.
 _SELECTOR_SECONDS: Final = 10.0
+#: The kind in resource.k8s.io that is skipped.
 _NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
-#: Who turns these on before Kubernetes 1.37 has also enabled the version with DeviceTaintRules.
+#: Before Kubernetes 1.37, a cluster with one of these feature gates is assumed to also serve the
+#: API version that has DeviceTaintRules.
 _RULE_GATES: Final = ("DRADeviceTaints", "DRADeviceTaintRules")
 
 
@@ -66,7 +68,10 @@ class Target:
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
-    """Returns whether the object's API group is resource.k8s.io, or a misspelling of it."""
+    """Returns whether the object is validated as one of resource.k8s.io.
+
+    That includes DRA kinds with a missing or misspelt API group, but no ResourcePoolStatusRequest.
+    """
     api = data.get("apiVersion")
     group, _, version = str(api).partition("/")
     if group == GROUP:
@@ -114,14 +119,15 @@ def find(
                 errors = ((at, Code.INVALID_PARAMETERS, message) for at, message in refused)
         elif kind := custom_resources.kind_of(obj):
             errors = list(custom_resources.errors(obj, kind, schema_of(kind), target.server))
-            doubts = [] if errors else list(custom_resources.warnings(obj, kind))
+            warnings = [] if errors else list(custom_resources.warnings(obj, kind))
             if not errors and (pod_templates or sources[index].in_tree):
-                doubts += custom_resources.missing_templates(obj, pod_templates)
-            findings += [Finding("warning", index, _name(obj), *doubt) for doubt in doubts]
+                warnings += custom_resources.missing_templates(obj, pod_templates)
+            findings += [Finding("warning", index, _name(obj), *warning) for warning in warnings]
         else:
             errors = _pod_errors(obj, target.server)
         findings += [Finding("error", index, _name(obj), *error) for error in errors]
-    # A misspelt or misplaced field is why no container seems to use a claim.
+    # An invalid object gets no warning about unused claims: a misspelt or misplaced field may be
+    # why no container seems to use them.
     invalid = {finding.index for finding in findings if finding.level == "error"}
     findings += (
         finding
@@ -132,6 +138,7 @@ def find(
 
 
 def _in_namespace(obj: Mapping[str, Any], namespace: str) -> Mapping[str, Any]:
+    """Gives a claim, claim template or workload with claims the namespace, if it has none."""
     metadata = obj.get("metadata")
     if not namespace or not isinstance(metadata, Mapping) or metadata.get("namespace"):
         return obj
@@ -288,9 +295,9 @@ def _check_dra_object(
         findings.append(finding("warning", "apiVersion", Code.VERSION_NOT_SERVED, detail))
     try:
         data = wire.to_v1(pruned)
-        decoded, wrong = gates.read(kind, data, server)
-        if wrong:
-            findings += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
+        decoded, undecodable = gates.read(kind, data, server)
+        if undecodable:
+            findings += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in undecodable]
             return findings, None
         problems = objects.validate_create(data, server, admin_namespace=bool(admin))
         kept = gates.drop_disabled(kind, data, None, server, decoded=decoded)
@@ -304,10 +311,12 @@ def _check_dra_object(
         admin_problems = [
             p for p in problems if ADMIN_LABEL in p.detail and p.field.endswith(".adminAccess")
         ]
-        for doubt in admin_problems:
-            problems.remove(doubt)
-            detail = f"{doubt.detail}, which is not among the files; add the Namespace to check it"
-            findings.append(finding("warning", doubt.field, Code.UNKNOWN_NAMESPACE, detail))
+        for problem in admin_problems:
+            problems.remove(problem)
+            detail = (
+                f"{problem.detail}, which is not among the files; add the Namespace to check it"
+            )
+            findings.append(finding("warning", problem.field, Code.UNKNOWN_NAMESPACE, detail))
     findings += [finding("error", p.field, p.type.value, p.detail) for p in problems]
     value, reason = _decode(data, kept)
     if value is None and not problems:

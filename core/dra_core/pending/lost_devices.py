@@ -58,14 +58,19 @@ def _has_sacrifice(finding: Finding) -> bool:
 
 
 def _suggesting_doctor(findings: Sequence[Finding]) -> list[Finding]:
-    """Suggests ``dra doctor`` at the first sacrifice: in the advice, or above a tried change."""
+    """Adds a suggestion to run ``dra doctor`` ahead of the first sacrifice.
+
+    Advice gets it as a prefix. For a tried change ("would fit with ..."), it is appended to the
+    finding that says why the request does not fit.
+    """
     changed = list(findings)
     index = next(index for index, item in enumerate(findings) if _has_sacrifice(item))
     finding = findings[index]
     if finding.code is Code.ADVICE:
         text = f"first {_DOCTOR}; if there are none, {finding.text}"
         changed[index] = replace(finding, text=text)
-    elif finding.is_sacrifice:  # a change to several requests follows these
+    elif finding.is_sacrifice:
+        # A change to several requests is listed after their findings. Take the last that fails.
         index = max(n for n, item in enumerate(findings[:index]) if item.code is not Code.FITS)
         changed[index] = _with_suggestion(findings[index])
     elif any(item.is_sacrifice and item.code is not Code.ADVICE for item in finding.details):

@@ -45,7 +45,10 @@ def with_volumes(pod: JSON, workload: JSON, ordinal: int, cluster: ClusterSnapsh
 
 
 class StatefulSet:
-    """Creates and replaces the pods of a StatefulSet in ``cluster``. ``pod`` is a new one."""
+    """Creates and replaces the pods of a StatefulSet in ``cluster``.
+
+    ``pod`` is a pod of the new template, and ``wanted`` is the number of replicas.
+    """
 
     def __init__(
         self,
@@ -144,7 +147,11 @@ def _backs_off(pod: JSON) -> bool:
 
 
 def hang(blocker: JSON, updated: int, *, is_planned: bool) -> Finding:
-    """Explains an OrderedReady update that waits for an old pod which is not ready."""
+    """Explains an OrderedReady update that waits for an old pod which is not ready.
+
+    ``updated`` counts the pods of the new revision. ``is_planned`` says that the update is only
+    simulated, so the text says "would hang".
+    """
     namespace, name = key_of(blocker)
     command = f"kubectl -n {namespace} delete pod {name}"
     summary = (
@@ -198,7 +205,11 @@ def _hang_finding(summary: str, updated: int, old: Sequence[JSON], fix: Finding)
 
 
 def hanging(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> Finding | None:
-    """Recognises a StatefulSet whose update waits for a pending pod."""
+    """Explains why a live StatefulSet's update waits for a pending pod, or returns None.
+
+    An old pending pod is explained by :func:`hang`, and a new one by :func:`stall`. Updates with a
+    partition are not examined.
+    """
     if revisions.rolling_update(workload).get("partition"):
         return None
     old = revisions.outdated(workload, pods, cluster)

@@ -54,11 +54,13 @@ class Recoverer:
         self._locks = locks
         self._operations = operations
         self._failures = failures
+        #: Claims that had a checkpoint but no CDI file when the driver started.
         self._lacked_cdi_file: set[ClaimUID] = set()
+        #: Claims that a reinstalled kubelet will never unprepare; see :meth:`open`.
         self._abandoned: frozenset[ClaimUID] = frozenset()
         #: Claims from before the start, which are read before they are prepared again.
         self._inherited: set[ClaimUID] = set()
-        #: The claims that had ended when they were last read.
+        #: The claims that had lost their allocation when they were last read.
         self._ended: set[ClaimUID] = set()
 
     def open(self, *, directory_is_new: bool) -> None:
@@ -100,11 +102,15 @@ class Recoverer:
                 self.preparer.unprepare_claim(checkpoint.claim.reference)
 
     def _recover_from_checkpoint(self, checkpoint: Checkpoint) -> None:
-        """Recover a claim with a complete checkpoint: release it, or make sure it is prepared."""
+        """Recover a claim with a complete checkpoint: release it, or make sure it is prepared.
+
+        After a reboot, or while the checkpoint is unconfirmed, no container has the devices, so a
+        claim that has lost its allocation is released. Otherwise such a claim keeps its devices.
+        """
         reference = checkpoint.claim.reference
         rebooted = checkpoint.boot_id != self.preparer.boot_id
         if reference.uid in self._lacked_cdi_file and not (rebooted or checkpoint.unconfirmed):
-            self._prepared.write_cdi_file(checkpoint)  # the API server may take long
+            self._prepared.write_cdi_file(checkpoint)  # first, since the API server may be slow
             if self.is_orphan(reference, checkpoint):
                 self._prepared.report_orphan(reference)
         self._lacked_cdi_file.discard(reference.uid)
@@ -122,7 +128,7 @@ class Recoverer:
                 checkpoint = replace(checkpoint, unconfirmed=False)
                 self._prepared.write_checkpoint(checkpoint)
         elif self._is_first_recovery(checkpoint) and self._read_whether_ended(checkpoint):
-            # It stays outdated, because it can get the same devices for another pod.
+            # The claim stays outdated, because it can get the same devices for another pod.
             self._prepared.write_cdi_file(checkpoint)
             _log.info("claim not prepared again", reason="it has lost its allocation")
             return

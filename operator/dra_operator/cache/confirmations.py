@@ -25,10 +25,11 @@ from dra_service.process.retries import Retry
 
 #: Seconds between two reads, at least. Drains that end in this time share the next one.
 _INTERVAL: Final = 1.0
-#: Seconds for which a wait for another one's read is not worth a message.
+#: Seconds for which a caller's wait for the next read is too brief to report.
 _BRIEF: Final = 5.0
-#: Seconds for which an answer is kept for its asker, and a question that nobody repeats.
+#: Seconds after its end for which a read can still confirm a statement.
 _ANSWER_AGE: Final = 10.0
+#: Seconds after which a statement that nobody asks about again is forgotten.
 _QUESTION_AGE: Final = 60.0
 _WAITING: Final = "waiting for the API server to confirm that no claim has the devices"
 
@@ -56,6 +57,7 @@ Statement = Drained | AllClaimsCached
 
 
 def taints_of(rules: Iterable[DeviceTaintRule]) -> frozenset[tuple[str, DeviceId]]:
+    """Returns the UID and the device of each NoSchedule rule that names a single device."""
     taints = set()
     for rule in rules:
         device = single_device(rule.spec)
@@ -167,6 +169,7 @@ class Confirmations:
             return question
 
     def _has_answer(self, question: _Question) -> bool:
+        """Returns whether the last read is recent, and began after the question and its backoff."""
         is_recent = self._clock.monotonic() <= self._ended_at + _ANSWER_AGE
         return is_recent and self._latest.begun_at >= max(question.asked_at, question.retry.due_at)
 
@@ -212,6 +215,7 @@ class Confirmations:
         self._ended_at = self._clock.monotonic()
 
     def _compare(self, drained: Drained, read: _Read) -> Doubt | None:
+        """Returns why the read contradicts that the devices are drained, or None if it agrees."""
         if missing := drained.taints - read.taints:
             _, device = min(missing)
             text = f"the API server has no DeviceTaintRule for {device}"

@@ -125,9 +125,8 @@ def nodes_of_unpublished(
     for name in _without_repair(policy, maintenances):
         selector = Selector.read(maintenances[name]["spec"]["devices"][0])
         if not fleet.cards(pool_of(selector)):
-            nodes[name] = (
-                selector.node or selector.pool.partition("/")[0]
-            )  # pools are named after nodes
+            # Pools are named after nodes.
+            nodes[name] = selector.node or selector.pool.partition("/")[0]
     return nodes
 
 

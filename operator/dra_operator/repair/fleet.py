@@ -30,11 +30,11 @@ class _Layout:
         if not spec.by_card:
             links = {d.id: spec.links(d) for item in pool.current for d in item.devices()}
         self._groups = hardware.together(links)
-        #: Whether a device has one of ``spec.together.attributes``.
+        #: Whether a device has one of ``spec.together.attributes``, whose links start with "=".
         self.has_attribute = any(link.startswith("=") for own in links.values() for link in own)
         self.group_count = len(set(map(self.group, self.selected)))
         self.card_count = len({self.cards[device] for device in self.selected})
-        #: Each step asks the same about each faulty card, so the answers are kept.
+        #: Caches of :meth:`matches` and :meth:`selectors`, which each step calls for faulty cards.
         self._matches: dict[Selector, frozenset[DeviceId]] = {}
         self._selectors: dict[DeviceId, tuple[Selector, ...]] = {}
 
@@ -137,7 +137,11 @@ class Fleet:
         return device in self._layout(device.pool_id).selected
 
     def cards_named(self, names: set[str]) -> dict[str, set[Card]]:
-        """Returns the cards with each UUID or address, given in :func:`cards.spelling`."""
+        """Indexes cards by UUID and PCI address, for looking up ``names``.
+
+        The names must be in :func:`cards.spelling`. The index also has the other cards of their
+        pools.
+        """
         if not names:
             return {}
         pools = (pool for pool in self._pools.values() if pool.identities & names)
@@ -164,7 +168,7 @@ class Fleet:
         held = self.among(repair.selectors)
         members = own if repair.selectors[0].is_card else held
         group = frozenset().union(*map(layout.group, members))
-        if not repair.holds:
+        if not repair.holds:  # an earlier release started it, and stored only device names
             return tuple(dict.fromkeys([*layout.covering(group, own), *repair.selectors]))
         if group <= held:
             return repair.holds

@@ -2,7 +2,7 @@
 
 An island is a set of devices that are linked by values of constraints or by counter sets, such as
 the CPUs of a NUMA node or the partitions of a GPU. Islands that differ only in these values and
-names are interchangeable, so a dead end on one of them is one on all.
+names are interchangeable, so a search that fails on one of them fails on all.
 
 A *link* is one such value or counter set. A device's *traits* are all that the search can observe
 of it, and an island's *shape* is the traits of its devices. Both are numbered, so that they compare
@@ -34,12 +34,13 @@ class Symmetry:
         self._islands = _islands(links)
         #: The island of each link, and its number there.
         self._link_ids: dict[Hashable, tuple[int, int]] = {}
-        sizes: Counter[int] = Counter()
+        link_counts: Counter[int] = Counter()
         for island, device_links in zip(self._islands, links, strict=True):
             for link in (link for link in device_links if link not in self._link_ids):
-                self._link_ids[link] = island, sizes[island]
-                sizes[island] += 1
+                self._link_ids[link] = island, link_counts[island]
+                link_counts[island] += 1
         numbers: dict[Hashable, int] = {}
+        #: The traits of each device, by position. Equal traits get the same number.
         self._traits = [
             numbers.setdefault(position if ordered else self._describe(position), len(numbers))
             for position in range(len(links))
@@ -47,11 +48,13 @@ class Symmetry:
         members: dict[int, Counter[int]] = defaultdict(Counter)
         for island, traits in zip(self._islands, self._traits, strict=True):
             members[island][traits] += 1
+        #: The shape of each island. Equal shapes get the same number.
         self._shapes = {
             island: numbers.setdefault(frozenset(trait_counts.items()), len(numbers))
             for island, trait_counts in members.items()
         }
         #: The kind of each device, by position. Devices of one kind are interchangeable.
+        #: Devices without links share the island -1, so only their traits tell them apart.
         self.kinds = [
             (island if device_links else -1, traits)
             for island, device_links, traits in zip(self._islands, links, self._traits, strict=True)
@@ -61,7 +64,7 @@ class Symmetry:
         """Yields the counter sets and constraint values that link a device to others."""
         for demand in self._demands:
             if offer := demand.offers[position]:
-                yield from (budget[:2] for budget, _ in offer.counters)
+                yield from (budget[:2] for budget, _ in offer.counters)  # pool and counter set
                 yield from (key for key, _ in offer.groups)
                 for rule, values in zip(demand.rules, offer.values, strict=False):
                     sorted_values = () if isinstance(values, Aborted) else sorted(values, key=repr)
@@ -113,10 +116,10 @@ class Symmetry:
                 position in shared_positions,
             )
             islands[self._islands[position]][use] += 1
-        for number, rule in enumerate(rules):
+        for rule_number, rule in enumerate(rules):
             for value in chosen.values.get(rule) or ():
-                island, name = self._link_ids[rule.attribute, value]
-                islands[island][number, name] += 1
+                island, link_number = self._link_ids[rule.attribute, value]
+                islands[island][rule_number, link_number] += 1
         shapes = ((self._shapes[island], frozenset(use.items())) for island, use in islands.items())
         return chosen.counts.get(demand.claim, 0), frozenset(Counter(shapes).items())
 

@@ -2,7 +2,8 @@
 
 The API server sets a missing ``timeAdded`` to the present time on each write. That would restart
 ``tolerationSeconds``, therefore every write includes the known time. A taint is unchanged if its
-key, value and effect are the same. A taint that was removed and added again gets a new time.
+key, value and effect are the same; for a NoExecute health taint, the value may differ. A taint that
+was removed and added again gets a new time.
 """
 
 from __future__ import annotations
@@ -58,5 +59,5 @@ def _with_time(device: Device, taint: DeviceTaint, known_times: Times) -> Device
 
 def _identity(device: Device, taint: DeviceTaint) -> tuple[DeviceName, str, str, str]:
     # The value of a health taint follows the fault, which must not put off an eviction.
-    is_timed = taint.effect == "NoExecute" and taint.key.endswith(f"/{TAINT_NAME}")
-    return device.name, taint.key, "" if is_timed else taint.value, taint.effect
+    ignores_value = taint.effect == "NoExecute" and taint.key.endswith(f"/{TAINT_NAME}")
+    return device.name, taint.key, "" if ignores_value else taint.value, taint.effect
