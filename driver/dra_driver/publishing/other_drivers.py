@@ -25,7 +25,7 @@ from dra_service.kube.client import JSON, ApiClient
 #: Seconds for which a discovery waits for the first list of slices.
 _LIST_TIMEOUT: Final = 10.0
 
-#: By UUID or PCI address.
+#: Devices by *identity*: a UUID or PCI address, as :func:`hardware.identity` spells it.
 _Index = dict[str, dict[DeviceId, Device]]
 
 
@@ -39,8 +39,9 @@ class OtherDrivers:
         self._api = api
         self._changed = changed
         self._listed = threading.Event()
-        #: By name of the slice. The thread of the watch replaces the dictionary as a whole.
+        #: The index of each slice, by name. The watch's thread replaces the dictionary as a whole.
         self._slices: Mapping[str, _Index] = {}
+        #: The identities that the last :meth:`find` asked for, and the devices that it found.
         self._wanted: frozenset[str] = frozenset()
         self._last: _Index = {}
         self._usage: dict[DriverName, DeviceUsage] = {}
@@ -67,21 +68,26 @@ class OtherDrivers:
         Only the thread of the discovery may call this. Raises ApiUnavailable.
         """
         check_tuple("the UUIDs and PCI addresses to find", wanted)
-        names = {text: name for text in wanted if (name := hardware.identity(text))}
-        if names and not self._listed.wait(_LIST_TIMEOUT):
+        identities = {text: identity for text in wanted if (identity := hardware.identity(text))}
+        if identities and not self._listed.wait(_LIST_TIMEOUT):
             raise ApiUnavailable("the ResourceSlices of other drivers are not listed yet")
-        self._wanted = frozenset(names.values())
+        self._wanted = frozenset(identities.values())
         matches = _devices_with_identities(self._wanted, self._slices)
-        vanished = {
-            d for name in matches for d in self._last.get(name, ()) if d not in matches[name]
-        }
+        vanished: set[DeviceId] = set()
+        for identity, devices in matches.items():
+            vanished |= self._last.get(identity, {}).keys() - devices.keys()
         used = self._in_use(vanished)
-        for name, devices in matches.items():
-            devices.update(item for item in self._last.get(name, {}).items() if item[0] in used)
+        for identity, devices in matches.items():
+            for device_id, device in self._last.get(identity, {}).items():
+                if device_id in used:
+                    devices[device_id] = device
         self._last = matches
-        return {text: matches[name] for text, name in names.items() if matches[name]}
+        return {
+            text: matches[identity] for text, identity in identities.items() if matches[identity]
+        }
 
     def _in_use(self, devices: Collection[DeviceId]) -> set[DeviceId]:
+        """Returns those of the vanished devices that a claim may still have."""
         self._usage = {
             driver: self._usage.get(driver)
             or DeviceUsage(dict, AllocationClient(self._api, driver), time.monotonic)
@@ -95,10 +101,12 @@ class OtherDrivers:
 
 
 def _devices_with_identities(wanted: Collection[str], slices: Mapping[str, _Index]) -> _Index:
-    return {
-        name: {key: d for index in slices.values() for key, d in index.get(name, {}).items()}
-        for name in wanted
-    }
+    matches: _Index = {}
+    for identity in wanted:
+        matches[identity] = {}
+        for index in slices.values():
+            matches[identity].update(index.get(identity, {}))
+    return matches
 
 
 def _index(item: JSON) -> _Index:
@@ -108,6 +116,6 @@ def _index(item: JSON) -> _Index:
         with contextlib.suppress(DraError):  # one device must not hide the others
             device = wire.device_from_json({k: data.get(k) for k in ("name", "attributes")})
             key = DeviceId(spec["driver"], spec["pool"]["name"], device.name)
-            for name in hardware.identities(device):
-                index.setdefault(name, {})[key] = device
+            for identity in hardware.identities(device):
+                index.setdefault(identity, {})[key] = device
     return index
