@@ -60,7 +60,7 @@ UNLIMITED: dict[str, Any] = {"pods_per_second": 1000.0, "pool_share": 1.0, "hold
 class Harness:
     """An eviction controller with a virtual clock and a fake API server."""
 
-    def __init__(self, **limits: Any) -> None:
+    def __init__(self, submit_attempt=lambda work: work(), **limits: Any) -> None:
         self.seconds = 0.0
         #: Seconds, call and pod.
         self.calls: list[tuple[float, str, str]] = []
@@ -85,6 +85,7 @@ class Harness:
                 metrics=self.exported,
                 clock=self,
                 submit=lambda work: work(),
+                submit_attempt=submit_attempt,
                 mode=lambda: self.mode,
                 may_write=lambda: self.leading,
                 wake=self._wake,
@@ -404,6 +405,26 @@ def test_the_order_also_holds_across_pools_and_namespaces(separated_by):
     harness.update(a_rule())
     harness.run(10)
     assert harness.evicted == ["poor", "young", "old", "vip"]
+
+
+@pytest.mark.parametrize(
+    ("priority_of_b", "order"), [(0, ["a1", "b1", "a2"]), (1000, ["a1", "a2", "b1"])]
+)
+def test_namespaces_take_turns_only_among_pods_of_equal_priority(priority_of_b, order):
+    attempts = []
+    harness = Harness(submit_attempt=attempts.append)  # the requests stay in flight
+    for uid, namespace, priority in (("a1", "a", 0), ("a2", "a", 0), ("b1", "b", priority_of_b)):
+        harness.update(
+            a_claim(uid, device=uid, name=uid, uid=uid, namespace=namespace),
+            a_pod(uid, claims=(PodClaim(uid),), priority=priority, namespace=namespace),
+        )
+    harness.update(a_rule())
+
+    harness.run(10)
+    for attempt in attempts:
+        attempt()
+
+    assert harness.evicted == order
 
 
 def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
