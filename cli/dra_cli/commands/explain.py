@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import cluster, gated_fields, options, subjects
+from dra_cli.inputs import cluster, gated_fields, object_arguments, options
 from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
@@ -44,7 +44,7 @@ def _complete_names(context: click.Context, _: click.Parameter, incomplete: str)
     params = context.params
     try:
         client, default = connect(params)
-        kind = subjects.kind_of(params["what"])
+        kind = object_arguments.kind_of(params["what"])
         names = cluster.names(client, kind, params.get("namespace") or default) if kind else []
     except (DraError, LookupError):
         return []
@@ -113,10 +113,10 @@ def explain(
       # Explain two pods from the saved state of a cluster
       dra explain pod trainer-0 trainer-1 -f cluster.json
     """
-    named = list(subjects.parse([] if what is None else [what, *names]))
+    named = list(object_arguments.parse([] if what is None else [what, *names]))
     if named and (all_namespaces or selector is not None):
         raise click.UsageError("-A and -l list pods; leave out the name, or use NAMESPACE/NAME")
-    labels = subjects.label_selector(selector or "")
+    labels = object_arguments.label_selector(selector or "")
     snapshot = ClusterSnapshot(whole=not files, now=datetime.now(UTC))
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:

@@ -10,7 +10,7 @@ from dra_cli.lint.references import generated_templates
 from dra_core import wire
 from dra_core.allocation.reasons import Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
-from dra_core.pending import omissions
+from dra_core.pending import not_modelled
 from dra_core.simulation import compute_domains
 from dra_core.wire import JSON
 from dra_core.workloads import workloads
@@ -54,7 +54,7 @@ def stand_ins(workload: JSON, snapshot: ClusterSnapshot) -> Iterator[Finding]:
         template = snapshot.find(_TEMPLATE, namespace_of(workload), name) or {}
         if maker := template.get(_MAKER):
             text = f"the devices of template {name}, which is yet to be made for {maker}"
-            yield omissions.omission("generated-template", text, template=name)
+            yield not_modelled.omission("generated-template", text, template=name)
 
 
 def _template_entries(workload: JSON) -> list[JSON]:
@@ -86,7 +86,7 @@ def with_group_claims(workload: JSON, snapshot: ClusterSnapshot) -> tuple[JSON, 
         if claim:
             del entry["resourceClaimTemplateName"]
             entry["resourceClaimName"] = claim
-    return workload, [omissions.omission("pod-group", text, group=group) for text in doubts]
+    return workload, [not_modelled.omission("pod-group", text, group=group) for text in doubts]
 
 
 def _claim_of_group(

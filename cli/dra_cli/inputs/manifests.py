@@ -32,9 +32,9 @@ from dra_core.allocation.placement.inter_pod_rules import selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidField, listed
-from dra_core.pending import omissions
+from dra_core.pending import not_modelled
 from dra_core.schema.servers import GATES, Server, nearest
-from dra_core.simulation import custom_omissions
+from dra_core.simulation import custom_caveats
 from dra_core.simulation.outcomes import Wanted
 from dra_core.simulation.simulation import REPLICAS_MAX
 from dra_core.validation import objects
@@ -455,10 +455,10 @@ def _wanted_by_role(
         if part.obstacles:
             return Wanted(item, obstacles=part.obstacles)
         parts.append(part)
-    caveats = list(custom_omissions.of_workload(item, kind, [part.workload for part in parts]))
+    caveats = list(custom_caveats.of_workload(item, kind, [part.workload for part in parts]))
     if paths:
         text = f"the pods of {listed(paths)}, which are not counted"
-        caveats.append(omissions.omission("pod-template", text, paths=paths))
+        caveats.append(not_modelled.omission("pod-template", text, paths=paths))
     return Wanted(item, caveats=caveats, parts=parts)
 
 
@@ -484,12 +484,12 @@ def _pod_set(
         *_unchecked_access(claim_keys, snapshot),
         *generated_claims.stand_ins(item, snapshot),
     ]
-    caveats += omissions.overdue_pods(item, snapshot)
+    caveats += not_modelled.overdue_pods(item, snapshot)
     if stored:
         caveats += reapplying.caveats(item, stored)
     compared = pod_templates.compare(item, stored, snapshot)
     if compared.doubt:
-        caveats.append(omissions.omission("template", compared.doubt))
+        caveats.append(not_modelled.omission("template", compared.doubt))
     item, doubts = generated_claims.with_group_claims(item, snapshot)
     caveats += doubts
     return Wanted(item, stored, obstacles, caveats, compared.up_to_date, compared.is_unchanged)

@@ -12,7 +12,7 @@ from typing import Final
 from dra_cli.inputs.deploy_tools import spec_managers
 from dra_cli.inputs.pod_templates import LAST_APPLIED
 from dra_core.allocation.reasons import Finding
-from dra_core.pending import omissions
+from dra_core.pending import not_modelled
 from dra_core.wire import JSON
 from dra_core.workloads import templates, workloads
 
@@ -91,13 +91,13 @@ def caveats(item: JSON, stored: JSON) -> Iterator[Finding]:
             f"{workloads.replicas(stored)} to 1, since the last manifest had replicas and this one "
             "has none"
         )
-        yield omissions.omission("apply", text)
+        yield not_modelled.omission("apply", text)
     if _recreates(item) and not _recreates(stored) and summary(stored).get("isServerSide"):
         text = (
             "server-side apply, as in Helm 4, refuses the change to type: Recreate if it leaves "
             "the defaults in spec.strategy.rollingUpdate; use maxUnavailable: 100% instead"
         )
-        yield omissions.omission("apply", text)
+        yield not_modelled.omission("apply", text)
 
 
 def _recreates(workload: JSON) -> bool:

@@ -20,7 +20,7 @@ from dra_core.allocation.placement.inter_pod_rules import applies, required_term
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import InvalidValue
-from dra_core.pending import advice, dropped_fields, kueue, omissions, other_factors
+from dra_core.pending import advice, dropped_fields, kueue, not_modelled, other_factors
 from dra_core.pending.equivalent_workloads import UnstartedWorkloads
 from dra_core.pending.pod_sizes import PodSizes, exact_size, without_size
 from dra_core.pending.progress import explain_pod
@@ -321,7 +321,7 @@ def _shape(
     remarks = (
         *other_factors.autoscaler(pod, cluster),
         *kueue.admission(pod, cluster),
-        *omissions.of_pod(pod, cluster),
+        *not_modelled.of_pod(pod, cluster),
     )
     surroundings = [list(_reasons(remark, pod)) for remark in remarks]
     return json.dumps(

@@ -27,7 +27,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
-from dra_core.pending import dropped_fields, kueue, lost_devices, omissions, other_factors
+from dra_core.pending import dropped_fields, kueue, lost_devices, not_modelled, other_factors
 from dra_core.pending.binding import explain_binding
 from dra_core.pending.starting import devices_of, explain_on_node, failed_container
 from dra_core.wire import JSON
@@ -82,7 +82,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     if cause_of(details) and not admitted.refusals:
         details += admitted.changes
     details += other_factors.autoscaler(pod, cluster)
-    details += omissions.of_pod(admitted.pod, cluster)
+    details += not_modelled.of_pod(admitted.pod, cluster)
     details.sort(key=lambda item: item.code in (Code.SCHEDULER, Code.NO_CLAIMS))
     if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
         text = (
@@ -176,7 +176,7 @@ def _explain_unscheduled(
         item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME)
         for item in findings
     ):
-        findings += omissions.of_unschedulable(claims, cluster)
+        findings += not_modelled.of_unschedulable(claims, cluster)
     if any(item.facts.get("topic") == "preemption" for item in findings):
         findings = [item for item in findings if item.code is not Code.NO_PREEMPTION]
     return findings

@@ -13,7 +13,7 @@ from dra_core.allocation.placement.inter_pod_rules import required_terms
 from dra_core.allocation.placement.nodes import parts_requests
 from dra_core.allocation.reasons import Code, Finding, without_advice
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
-from dra_core.pending import omissions, stalled_rollouts
+from dra_core.pending import not_modelled, stalled_rollouts
 from dra_core.pending.advice import PodSet, Replicated
 from dra_core.pending.progress import explain_new_pod
 from dra_core.simulation.outcomes import Outcome, Wanted
@@ -124,7 +124,7 @@ class Application:
         evictions.evict(pods, self._cluster, for_good=True)
 
     def _add_caveat(self, topic: str, text: str) -> None:
-        self.outcome.caveats.append(omissions.omission(topic, text))
+        self.outcome.caveats.append(not_modelled.omission(topic, text))
 
     def scale_down(self) -> list[JSON]:
         """Removes the pods that are too many, and returns them."""
@@ -344,7 +344,7 @@ class Application:
         pod = self.admitted.pod
         explained = [role for role in self.roles if not role.outcome.fits][:_EXPLAINED_ROLES]
         if self not in explained or (outcome.hangs and not self._lacks_room):
-            findings = list(omissions.of_pod(self._with_used_volumes(pod), self._cluster))
+            findings = list(not_modelled.of_pod(self._with_used_volumes(pod), self._cluster))
         else:
             findings = self._why_not()
         if any(item.code is Code.SLOW_SEARCH for item in findings):
@@ -354,17 +354,17 @@ class Application:
         outcome.reasons.sort(key=lambda item: item.code is not Code.RIVAL)
         outcome.caveats += (item for item in findings if item.code in _CAVEATS)
         if outcome.hangs and not self._lacks_room:
-            outcome.caveats += omissions.of_unschedulable(
+            outcome.caveats += not_modelled.of_unschedulable(
                 pod_claims(pod, self._cluster, planned=True), self._cluster
             )
-        outcome.caveats += omissions.before_scheduling(self._workload, pod)
+        outcome.caveats += not_modelled.before_scheduling(self._workload, pod)
         used = ((p.node, device["driver"]) for p in outcome.placed for device in p.devices)
-        outcome.caveats += omissions.on_nodes(used, self._cluster)
+        outcome.caveats += not_modelled.on_nodes(used, self._cluster)
         concurrent = [placed.pod for placed in outcome.placed]
-        outcome.caveats += omissions.refused_binding(concurrent, self._cluster)
+        outcome.caveats += not_modelled.refused_binding(concurrent, self._cluster)
         if outcome.rollout and outcome.rollout.facts["maxSurge"]:
             concurrent += self._previous_pods
-        outcome.caveats += omissions.shared_volumes(concurrent, self._cluster)
+        outcome.caveats += not_modelled.shared_volumes(concurrent, self._cluster)
         outcome.caveats += self._item.caveats
 
     def _with_used_volumes(self, pod: JSON) -> JSON:

@@ -12,7 +12,7 @@ from typing import Final
 from dra_core.allocation.placement.inter_pod_rules import labels_of, required_terms
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, namespace_of
 from dra_core.errors import listed
-from dra_core.pending.omissions import omission
+from dra_core.pending.not_modelled import omission
 from dra_core.simulation.outcomes import Outcome
 from dra_core.wire import JSON, claim_from_json, to_v1
 

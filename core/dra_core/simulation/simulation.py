@@ -13,7 +13,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, Effect
-from dra_core.pending import omissions
+from dra_core.pending import not_modelled
 from dra_core.pools.taints import tolerates
 from dra_core.simulation import compute_domains
 from dra_core.simulation.applying import Application
@@ -105,7 +105,7 @@ class Simulation:
             for tie_breaks, others in alternatives.items():
                 if _verdict(others[index]) != _verdict(outcome):
                     text = f"{tie_breaks.text}; it may also be that {_verdict(others[index])}"
-                    outcome.caveats.append(omissions.omission(tie_breaks.topic, text))
+                    outcome.caveats.append(not_modelled.omission(tie_breaks.topic, text))
                     break
         return outcomes
 

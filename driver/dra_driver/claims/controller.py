@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dra_core.names import DriverName, NodeName
+from dra_driver.claims.call_priority import Turns
 from dra_driver.claims.cdi_directory import CdiDirectory
 from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.claims.claim_client import ClaimClient
@@ -24,7 +25,6 @@ from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.recovery_failures import RecoveryFailures
 from dra_driver.claims.recovery_loop import Recovery
 from dra_driver.claims.status_refusals import StatusRefusals
-from dra_driver.claims.turns import Turns
 from dra_driver.claims.vendor_calls import VendorCalls
 from dra_driver.interfaces import Driver
 from dra_driver.linux import files

@@ -18,7 +18,7 @@ from dra_core.errors import DraError
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Nodes, Pool, PublishedSlice
 from dra_driver.linux import files
-from dra_driver.publishing.rules import forms
+from dra_driver.publishing.rules import renamed_devices
 
 #: Seconds that a claim waits for an unknown device while ``pools()`` has never succeeded.
 _DISCOVERY_WAIT: Final = 3.0
@@ -107,7 +107,7 @@ class _PoolIndex:
     def __init__(self, pools: Sequence[Pool | PublishedSlice]) -> None:
         self.pools = pools
         self._hardware_by_device: dict[DeviceId, Hardware | None] = {}
-        self._origins: dict[DeviceId, forms.Origin | None] = {}
+        self._origins: dict[DeviceId, renamed_devices.Origin | None] = {}
 
     @cached_property
     def _devices(self) -> dict[tuple[str, str], tuple[Device, Pool | PublishedSlice]]:
@@ -135,13 +135,13 @@ class _PoolIndex:
     def has(self, wanted: DeviceId) -> bool:
         return (wanted.pool, wanted.device) in self._devices
 
-    def origin(self, wanted: DeviceId) -> forms.Origin | None:
+    def origin(self, wanted: DeviceId) -> renamed_devices.Origin | None:
         if wanted not in self._origins:
             origin = None
             for pool in self.pools:
                 if isinstance(pool, Pool) and pool.name == wanted.pool:
                     with contextlib.suppress(Exception):  # a vendor's, which the publisher reports
-                        origin = forms.origins(pool, [wanted.device]).get(wanted.device)
+                        origin = renamed_devices.origins(pool, [wanted.device]).get(wanted.device)
             self._origins[wanted] = origin
         return self._origins[wanted]
 

@@ -44,6 +44,7 @@ from dra_core.errors import (
 )
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName, NodeName
+from dra_driver.claims.call_priority import Turns
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.device_reservations import ReservedByOthers
@@ -51,7 +52,6 @@ from dra_driver.claims.device_statuses import DeviceStatuses
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import CallEnded, Check, ClaimOperations, ClaimResult, IsActive
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.turns import Turns
 from dra_driver.claims.vendor_calls import VendorCalls
 
 _log = structlog.get_logger(__name__)

@@ -18,7 +18,7 @@ import structlog
 
 from dra_core.errors import DraError, StorageError
 from dra_core.model.health import EFFECTS, HEALTHY, UNHEALTHY, Health
-from dra_driver.health.corrections import corrected
+from dra_driver.health.invalid_reports import corrected
 from dra_driver.linux import files
 
 _log = structlog.get_logger(__name__)

@@ -19,11 +19,11 @@ from dra_core.model.health import HEALTHY, TAINT_NAME, UNHEALTHY, UNKNOWN, Healt
 from dra_core.model.slices import Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName
-from dra_driver.health.corrections import corrected
 from dra_driver.health.faults import Faults, Key
+from dra_driver.health.invalid_reports import corrected
 from dra_driver.interfaces import HealthSource
 from dra_driver.process.metrics import Metrics
-from dra_driver.publishing.rules import forms
+from dra_driver.publishing.rules import renamed_devices
 
 _log = structlog.get_logger(__name__)
 
@@ -242,7 +242,7 @@ class HealthMonitor:
                 for (pool_name, name), health in states.items()
                 if pool_name == pool.name and not health
             ]
-            for name, origin in forms.origins(pool, unreported).items():
+            for name, origin in renamed_devices.origins(pool, unreported).items():
                 states[pool.name, name] = find(pool.name, origin.device.name)
         if discovered:
             self._report_strays(

@@ -10,7 +10,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName
 from dra_driver.process.metrics import Metrics
-from dra_driver.publishing.rules import forms
+from dra_driver.publishing.rules import renamed_devices
 
 #: Returns the prepared devices that may have moved into the network namespace of their pod.
 PodInterfaces = Callable[[], AbstractSet[DeviceId]]
@@ -76,5 +76,5 @@ def _reported_names(pool: Pool, names: set[DeviceName]) -> set[DeviceName]:
     reported = names.intersection(device.name for device in pool.devices)
     # A fallback can fail on an invalid device, which the publisher reports.
     with contextlib.suppress(Exception):
-        reported.update(forms.origins(pool, names - reported))
+        reported.update(renamed_devices.origins(pool, names - reported))
     return reported

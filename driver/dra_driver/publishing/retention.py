@@ -26,7 +26,7 @@ from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.model.taints import Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver.linux import files
-from dra_driver.publishing.rules import forms, removed_devices, steps
+from dra_driver.publishing.rules import removed_devices, renamed_devices, steps
 from dra_driver.publishing.usage import DeviceUsage, Results
 
 _log = structlog.get_logger(__name__)
@@ -222,7 +222,7 @@ class Retention:
     def _unreported(self, pool: Pool) -> set[DeviceName]:
         names = {d.name for d in self.last(pool.name).devices} - {d.name for d in pool.devices}
         # Which form a device has is known only when the pool is adapted to the API server.
-        return names - forms.origins(pool, names).keys()
+        return names - renamed_devices.origins(pool, names).keys()
 
     def _in_use(self, devices: Collection[DeviceId]) -> dict[DeviceId, Results]:
         """Returns the allocations of the devices that claims use, and forgets the others."""

@@ -18,9 +18,9 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName
 from dra_driver.publishing.rules import (
     features,
-    forms,
     node_allocatable,
     removed_devices,
+    renamed_devices,
     taint_times,
 )
 from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
@@ -57,7 +57,7 @@ class Facts:
     #: Devices that claims use and a draft lacked, each with the seconds since its removal.
     in_use: Mapping[DeviceName, float] = field(default_factory=dict)
     #: The allocations of these devices. Also has the devices that were published a moment ago.
-    allocations: forms.Allocations = field(default_factory=dict)
+    allocations: renamed_devices.Allocations = field(default_factory=dict)
     #: The driver cannot prepare claims, so it publishes only the devices in use.
     only_devices_in_use: bool = False
 
@@ -139,7 +139,9 @@ def subtract_use_of_former_forms(draft: Draft, facts: Facts) -> Draft:
     if not facts.allocations:
         return draft
     devices = {device.name: device for device in draft.pool.devices}
-    origins = forms.origins(facts.reported.pool, facts.allocations.keys() - devices.keys())
+    origins = renamed_devices.origins(
+        facts.reported.pool, facts.allocations.keys() - devices.keys()
+    )
     replaced: list[DeviceName] = []
     distinct_origins = {origin.device.name: origin for origin in origins.values()}
     for origin in distinct_origins.values():
@@ -147,7 +149,9 @@ def subtract_use_of_former_forms(draft: Draft, facts: Facts) -> Draft:
             former = {
                 name: facts.allocations[name] for name, other in origins.items() if other is origin
             }
-            remaining = {d.name: d for d in forms.remaining(origin, current, former, facts.in_use)}
+            remaining = {
+                d.name: d for d in renamed_devices.remaining(origin, current, former, facts.in_use)
+            }
             used_up = {d.name for d in current} - remaining.keys()
             devices = {
                 name: remaining.get(name, d) for name, d in devices.items() if name not in used_up
@@ -189,7 +193,7 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
     driver = facts.validator.driver
     reported = facts.reported
     missing = facts.in_use.keys() - {device.name for device in draft.pool.devices}
-    origins = forms.origins(reported.pool, missing)
+    origins = renamed_devices.origins(reported.pool, missing)
     retained: list[tuple[Device, DeviceTaint | None]] = []
     for device in facts.last.devices:
         name = device.name
@@ -210,7 +214,7 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
     for name in draft.replaced:
         # A copy is counted exactly while it is published, so another claim may get it.
         counted = name in origins[name].replacements
-        form = forms.former_form(origins[name], name, facts.last.devices)
+        form = renamed_devices.former_form(origins[name], name, facts.last.devices)
         form = removed_devices.marked(form, removed=False)
         retained.append((form, None if counted else removed_devices.replaced_taint(driver)))
     return retained

@@ -8,7 +8,7 @@ from typing import Final
 from dra_core.allocation.placement.inter_pod_rules import labels_of, selected_keys
 from dra_core.allocation.reasons import Finding
 from dra_core.errors import listed
-from dra_core.pending.omissions import omission
+from dra_core.pending.not_modelled import omission
 from dra_core.wire import JSON
 from dra_core.workloads import workloads
 from dra_core.workloads.custom_workloads import Kind
