@@ -34,7 +34,8 @@ class ClaimClient:
         try:
             claim = self._get(reference)
         except ApiNotFound as error:
-            if f'"{reference.name}" not found' not in str(error):  # from a proxy, or an old server
+            if f'"{reference.name}" not found' not in str(error):
+                # A 404 that does not name the claim comes from a proxy, or from an old API server.
                 advice = f"the API server must serve {wire.API_VERSION} (Kubernetes 1.34 or newer)"
                 raise ApiNotFound(f"{error}; {advice}") from error
             raise ClaimGone(f"claim {reference} does not exist") from error

@@ -64,7 +64,7 @@ class DeviceStatuses:
                 try:
                     threads.start("device-status", self._run)
                     self._running = True
-                except ThreadLimitReached as error:  # the next claim tries again
+                except ThreadLimitReached as error:  # the next update() tries to start the thread
                     _log.warning("failed to write device status", error=str(error))
 
     def stop(self) -> None:
@@ -108,7 +108,7 @@ class DeviceStatuses:
     def _schedule_retry(self, claim: ClaimReference, retry: Retry, error: Exception) -> None:
         retry.fail(time.monotonic(), error, _BACKOFF)
         text = str(error) if isinstance(error, DraError) else repr(error)
-        if retry.failures.bit_count() == 1:  # ever more rarely: 1, 2, 4, 8
+        if retry.failures.bit_count() == 1:  # log only failures 1, 2, 4, 8 and so on
             _log.warning("failed to write device status", claim=str(claim), error=text)
         temporary = isinstance(error, DraError) and error.retryable
         if retry.failures == _REPORT_AFTER_FAILURES or not temporary:

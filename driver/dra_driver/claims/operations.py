@@ -38,7 +38,7 @@ _log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 
-#: Seconds between the checks of a waiting operation whether it is still wanted.
+#: How often a waiting operation checks whether it should stop waiting, in seconds.
 _POLL_INTERVAL: Final = 0.1
 
 #: Tells whether the kubelet still waits for the result of a call.
@@ -81,7 +81,7 @@ class ClaimOperations:
         self._limit = limit
         self._queue = _OperationQueue()
         self._running: set[Future[Any]] = set()
-        #: Has the ``operation`` that a worker thread runs.
+        #: Its attribute ``operation`` is the operation that the current worker thread runs.
         self._thread_local = threading.local()
         self.workers = Workers()
         self._closed = False
@@ -112,7 +112,7 @@ class ClaimOperations:
         return self._queue.join(claim.uid, name, is_active, self._starter(name, work, claim))
 
     def wait_for(self, event: threading.Event, what: str, seconds: float = math.inf) -> None:
-        """Let the operation of this thread wait at most ``seconds``. Messages name it ``what``.
+        """Wait at most ``seconds`` for ``event``, which logs and errors describe as ``what``.
 
         Raises CallEnded once the kubelet has given up, the driver stops, or another operation is
         queued for the claim. So an unprepare never waits for the event.
@@ -306,7 +306,8 @@ class _Operation(Generic[T]):
         #: When the operation started; None while it waits for an earlier one or for a thread.
         self.started_at: float | None = None
         self.calls = [is_active]
-        #: Whether it was given up because no call waited. A new call then cannot join it.
+        #: Whether the operation was skipped because no call waited for it. A new call then cannot
+        #: join it.
         self.abandoned = False
         #: Whether no other operation is queued behind this one, interrupting or not.
         self.is_newest = True
@@ -335,7 +336,7 @@ class _Operation(Generic[T]):
         woken = asyncio.Event()
 
         def wake(_: object) -> None:
-            with contextlib.suppress(RuntimeError):  # the driver has stopped serving
+            with contextlib.suppress(RuntimeError):  # the event loop is closed after shutdown
                 loop.call_soon_threadsafe(woken.set)
 
         self.future.add_done_callback(wake)
@@ -344,7 +345,7 @@ class _Operation(Generic[T]):
             now = time.monotonic()
             if now >= deadline or (started_at is not None and now >= started_at + limit):
                 raise FutureTimeout
-            # Work that has not begun yet cannot exceed its limit any sooner.
+            # If the operation has not started, it cannot time out before `limit` seconds from now.
             end = min(deadline, (now if started_at is None else started_at) + limit)
             timer = loop.call_later(end - now, woken.set)
             try:
@@ -362,7 +363,8 @@ class _OperationQueue:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._newest: dict[ClaimUID, _Operation[Any]] = {}
-        #: Operations that a call gave up waiting for, until one for their claim succeeds.
+        #: The operation of each claim that a call timed out on. It is dropped at the next call of
+        #: its kind, or when an operation on the claim succeeds.
         self._timed_out: dict[ClaimUID, _Operation[Any]] = {}
 
     def join(
@@ -407,7 +409,7 @@ class _OperationQueue:
                 self._timed_out[uid] = operation
 
     def cancel_waiting(self) -> None:
-        """Answer the calls whose operation has not begun. No thread may become free for them."""
+        """Cancel each claim's newest operation unless it has begun; it may never get a thread."""
         with self._lock:
             operations = list(self._newest.values())
         for operation in operations:

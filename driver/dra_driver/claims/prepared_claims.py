@@ -35,7 +35,7 @@ _WHILE_OTHERS_RUN: Final = object()
 
 @dataclass(frozen=True, slots=True)
 class _FileState:
-    """What the files of a claim said when they had this ``stamp``."""
+    """The state of a claim's files at the last load. ``stamp`` changes whenever they do."""
 
     stamp: object
     intact: bool = False
@@ -68,7 +68,8 @@ class PreparedClaims:
         self._others_run = others_run
         self._report = report
         self._load_lock = threading.Lock()
-        #: The stamp of the driver's directory before the last load for a reservation.
+        #: The stamp of the plugin directory when it was last checked for changes by other
+        #: instances. ``_WHILE_OTHERS_RUN`` equals no stamp, so it forces a reload.
         self._plugin_dir_stamp: object = _WHILE_OTHERS_RUN
         #: Guards the fields below.
         self._lock = threading.Condition()
@@ -76,9 +77,10 @@ class PreparedClaims:
         #: Claims that this instance is changing, and those it has changed since a load began.
         self._changing: list[ClaimUID] = []
         self._changed: set[ClaimUID] = set()
-        #: Claims without a checkpoint that stay so until the kubelet calls.
+        #: Claims whose missing checkpoint the driver does not restore until the kubelet calls.
         self._without_checkpoint: dict[ClaimUID, ClaimReference] = {}
-        #: Claims whose devices only the API server names; they may be prepared on another node.
+        #: Claims whose devices are known only from the API server, not from local files. They may
+        #: be prepared on another node.
         self._presumed: set[ClaimUID] = set()
 
     def claims(self) -> frozenset[ClaimUID]:
@@ -289,7 +291,8 @@ class PreparedClaims:
 
     def _load_changes_of_other_instances(self) -> None:
         """Reload the files if another instance of the driver may have changed them."""
-        # An instance that came and went has left no lock, but has changed the driver's directory.
+        # An instance that has started and exited since the last check leaves no lock file, but it
+        # has changed the stamp of the plugin directory.
         plugin_dir_stamp = self._checkpoints.parent_stamp()
         others_run = self._others_run()
         if others_run or plugin_dir_stamp != self._plugin_dir_stamp:

@@ -25,9 +25,9 @@ class RecoveryFailures:
     def add(self, claim: ClaimReference, error: BaseException) -> None:
         if isinstance(error, DraError):
             cause = str(error)
-        else:  # its text may contain a secret
+        else:  # the text of an unexpected exception may contain a secret
             cause = f"the driver failed unexpectedly ({type(error).__name__}), see its log"
-        # `dra doctor` finds the claim by the UID in its text.
+        # `dra doctor` matches the Event to the claim by the UID, which str(claim) includes.
         note = f"cannot prepare claim {claim} again, so its devices may not work: {cause}"
         with self._lock:
             self._notes[claim.uid] = note

@@ -9,7 +9,7 @@ from dra_core.errors import DeviceAbsent, InvalidClaimParameters
 from dra_core.names import ClaimUID
 from dra_driver.process.metrics import Metrics
 
-#: Failures that are remembered; several times the pods of a node.
+#: The most failed operations to remember: several times the number of pods on a node.
 _REMEMBERED: Final = 1024
 
 

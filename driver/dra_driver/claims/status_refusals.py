@@ -1,4 +1,4 @@
-"""Tells the Node that the API server refuses a write of a claim's status."""
+"""Records an Event on the Node when a claim's status cannot be written."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dra_core.errors import ApiForbidden, DraError
 from dra_core.model.claims import ClaimReference
 from dra_service.kube.claim_status import UpdateForbidden
 
-#: Reported claims that are remembered; more than the pods of a node.
+#: The most reported claims to remember: more than the number of pods on a node.
 _REMEMBERED: Final = 256
 _ADVICE: Final = (
     "set driver.allowDeviceStatus or driver.allowConditions in the chart, or add "
@@ -25,7 +25,7 @@ class StatusRefusals:
     def __init__(self, report: Callable[[str, str], None]) -> None:
         self._report = report
         self._lock = threading.Lock()
-        #: None stands for all claims.
+        #: The claims that already have an Event. None stands for the Event about all claims.
         self._reported: deque[ClaimReference | None] = deque(maxlen=_REMEMBERED)
 
     def report(self, claim: ClaimReference, error: Exception) -> None:
@@ -35,7 +35,7 @@ class StatusRefusals:
             if subject in self._reported:
                 return
             self._reported.append(subject)
-        # `dra explain` finds the Event by the UID in the claim's text.
+        # `dra explain` matches the Event to the claim by the UID, which str(claim) includes.
         note = f"cannot write status.devices of claim {claim}"
         if concerns_all:
             note += f"; {_ADVICE}"

@@ -12,7 +12,7 @@ import structlog
 
 _log = structlog.get_logger(__name__)
 
-#: Bytes of the trial file; about those of a checkpoint.
+#: The size of the test file in bytes, which is about that of a checkpoint.
 _SIZE: Final = 4096
 #: Seconds between Events. The API server keeps one for an hour.
 _REPORT_INTERVAL: Final = 1800.0
@@ -39,7 +39,7 @@ class StorageCheck:
         self._clock = clock
         self._has_failed = True  # at the start, one failure is enough
         self._next_report = 0.0
-        #: Empty unless there is a fault.
+        #: The error message of the current fault; empty if there is none.
         self.error = ""
 
     def check(self) -> None:

@@ -23,7 +23,7 @@ _log = structlog.get_logger(__name__)
 #: Threads that start with the driver, so that it keeps serving at the process limit.
 _MIN_THREADS: Final = 2
 MAX_THREADS: Final = 256
-#: Seconds in which no waiting work has begun, after which the number of threads is doubled.
+#: If no queued task starts for this many seconds, the pool grows, at most to twice its size.
 _GROW_AFTER: Final = 0.025
 #: Seconds after which an additional thread without work ends.
 _IDLE_TIMEOUT: Final = 5.0

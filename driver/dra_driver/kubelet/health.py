@@ -17,9 +17,9 @@ from dra_protos import (
 )
 
 VERSIONS: Final = ("v1.DRAResourceHealth", "v1alpha1.DRAResourceHealth")
-#: Bytes of a message that the kubelet keeps.
+#: The longest health message that the kubelet keeps, in bytes.
 _MESSAGE_MAX: Final = 1024
-#: Devices in one response, which may have 4 MB.
+#: The most devices in one response, so that it stays within gRPC's limit of 4 MB.
 _DEVICES_MAX: Final = 2000
 
 #: Yields the health of all devices, by pool and name, until the driver stops.

@@ -29,7 +29,8 @@ from dra_protos import (
 
 _log = structlog.get_logger(__name__)
 
-#: Bytes of the error of a claim. The kubelet refuses an answer of over 4 MB, for all its claims.
+#: The longest error message for one claim, in bytes. The kubelet rejects a response of over 4 MB,
+#: which would fail all claims of the call.
 _ERROR_MAX: Final = 16384
 
 Context = grpc.aio.ServicerContext[Any, Any]

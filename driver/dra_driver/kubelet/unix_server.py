@@ -25,7 +25,7 @@ from dra_service.process import threads
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds that a server has to end after its grace period.
+#: How many seconds stop() waits for the server beyond its grace period.
 _MARGIN: Final = 5.0
 
 T = TypeVar("T")
@@ -69,7 +69,7 @@ class UnixServer:
         self._grace = grace
         self._prepare = prepare
         self._server: grpc.aio.Server | None = None
-        #: Each is done once the calls of a server have ended.
+        #: One future for each server that is shutting down. It completes when the calls have ended.
         self._stopping: list[Future[None]] = []
         self._socket: os.stat_result | None = None
         self._error = ""
@@ -79,8 +79,8 @@ class UnixServer:
         self._prepare()
         sockets.check_directory(self.path.parent)
         sockets.remove_stale(self.path)
-        # gRPC leaks the resources of a server that fails to start. So the directory and the path
-        # are checked before, and now whether a thread can be started.
+        # gRPC leaks the resources of a server that fails to start. That is why the directory and
+        # the path are checked above, and why this checks that a thread can be started.
         if self._server is None:
             threads.start("probe", lambda: None).join()
         self._replace(self._loop.run(self._serve()).result())

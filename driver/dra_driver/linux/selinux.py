@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Final
 
 _ATTRIBUTE: Final = "security.selinux"
-#: Types of the policy container-selinux. They have no categories, because pods can share a claim.
+#: Label suffixes with types from the container-selinux policy. They have no MCS categories, because
+#: pods can share a claim.
 _READ_ONLY: Final = b":container_ro_file_t:s0"
 _WRITABLE: Final = b":container_file_t:s0"
 

@@ -34,7 +34,8 @@ _CAP_SYS_ADMIN: Final = 1 << 21
 @contextlib.contextmanager
 def watching(control: Control) -> Iterator[None]:
     """Reveal the stack of a constructor that hangs in the ``with`` block, and let it be stopped."""
-    # This is the only trace of a hang in C that no thread watches and that SIGTERM does not end.
+    # If the constructor hangs in C code, where SIGTERM cannot interrupt it, and there is no watcher
+    # thread, this log line is the only clue.
     _log.debug("calling the driver's constructor")
     with contextlib.ExitStack() as stack:
         if not _may_enter_namespaces():
@@ -63,7 +64,8 @@ def _may_enter_namespaces() -> bool:
         return False
     if status.get("Seccomp") != _SECCOMP_FILTER:
         return True
-    if status.get("NoNewPrivs") != "1":  # not the chart's pod, so the filter may be lenient
+    if status.get("NoNewPrivs") != "1":
+        # The chart's pod sets NoNewPrivs. Another pod's seccomp filter may allow namespaces.
         return True
     return bool(int(status["CapBnd"], 16) & _CAP_SYS_ADMIN)
 
