@@ -59,7 +59,8 @@ from dra_service.process.probes import CheckResult
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds that ``prepare`` and ``unprepare`` have to end when the driver stops. Its pod has 40.
+#: Seconds that ``prepare`` and ``unprepare`` get to finish when the driver stops. The termination
+#: grace period of its pod is 40 seconds.
 _CLAIM_GRACE: Final = 25.0
 #: Seconds that the calls of each socket have to end when it is stopped or replaced.
 _REGISTRATION_GRACE: Final = 1.0
@@ -80,7 +81,8 @@ def main(
     0: stopped by a signal. 2: a setting is not valid, a directory cannot be used, or a socket is in
     use. 1: any other error.
     """
-    os.umask(os.umask(0o077) | 0o022)  # whoever may write a socket or a CDI file gets any device
+    # Deny writes to group and others: whoever can write a socket or a CDI file gets any device.
+    os.umask(os.umask(0o077) | 0o022)
     crashes.enable_tracebacks()
     known_profiles = Profiles(profiles, name, version)
     command_line = list(sys.argv[1:] if arguments is None else arguments)

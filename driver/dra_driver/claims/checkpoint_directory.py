@@ -26,9 +26,9 @@ _CHECKPOINT: Final = ".json"
 _UNDO: Final = ".undo"
 _DAMAGED: Final = ".damaged"
 _SUFFIXES: Final = (_CHECKPOINT, _UNDO, _DAMAGED)
-#: macOS, where the sandbox runs drivers too, lacks it.
+#: The errno for a corrupt file system. macOS, where the sandbox also runs drivers, lacks it.
 _EUCLEAN: Final = getattr(errno, "EUCLEAN", errno.EIO)
-#: Errors of a file whose content is lost or that is no file, while the rest of the disk works.
+#: These errors mean that one file is corrupt or not a regular file, while the disk still works.
 _DAMAGE_ERRNOS: Final = (errno.EIO, _EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP, errno.ENXIO)
 
 

@@ -71,7 +71,8 @@ class DeviceReservations:
         self._lock = threading.Lock()
         self._reservations: dict[ClaimUID, Reservation] = {}
         self._with_unknown_devices: set[ClaimUID] = set()
-        #: The names of the claims that were in the way since :meth:`pop_blocking_claims`.
+        #: The names of the claims that have blocked another claim since the last call of
+        #: :meth:`pop_blocking_claims`.
         self._blocking: set[str] = set()
 
     def reserve(self, uid: ClaimUID, reservation: Reservation, *, discovered: bool) -> bool:

@@ -158,7 +158,8 @@ def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
         )
         for claim in claims
     }
-    # A counter may have grown since a claim was prepared. Then only the older claims overrun it.
+    # A shared counter may have grown since a claim was prepared. Then only the older checkpoints
+    # show an overrun, so it is not reported if one of the other holders has no conflict.
     fitting = {claim.name for claim in claims if conflicts[claim.uid] is None}
 
     def checked(claim: ClaimFiles) -> ClaimFiles:

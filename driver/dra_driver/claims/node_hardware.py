@@ -140,7 +140,8 @@ class _PoolIndex:
             origin = None
             for pool in self.pools:
                 if isinstance(pool, Pool) and pool.name == wanted.pool:
-                    with contextlib.suppress(Exception):  # a vendor's, which the publisher reports
+                    with contextlib.suppress(Exception):
+                        # A vendor's fallback may raise; the publisher reports that.
                         origin = renamed_devices.origins(pool, [wanted.device]).get(wanted.device)
             self._origins[wanted] = origin
         return self._origins[wanted]

@@ -25,7 +25,8 @@ from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
-#: How many claims a check reads without a reason. An idle driver should send few requests.
+#: How many claims each check reads besides the suspected and blocking ones. The number is small,
+#: because an idle driver should send few requests.
 _ROUTINE_READS: Final = 3
 
 
@@ -76,7 +77,8 @@ class Orphans:
 
     def _confirm(self) -> None:
         """Recover the claims that the API server has not confirmed since a reboot."""
-        # One failure ends the round, to spare the API server; the order lets no claim block others.
+        # The first failed read ends the round, to spare the API server. The order is random, so
+        # that a claim that always fails cannot block the others.
         claims = self._prepared.unconfirmed()
         random.shuffle(claims)
         for checkpoint in filter(None, map(self._prepared.read, claims)):

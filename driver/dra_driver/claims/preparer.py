@@ -59,7 +59,7 @@ _log = structlog.get_logger(__name__)
 #: Seconds for which the driver retries to read a claim, unless the server says how long to wait.
 #: The kubelet would retry only after a minute or more.
 _READ_TIMEOUT: Final = 1.5
-#: Unprepared claims that are remembered; several times the pods of a node.
+#: The most unprepared claims to remember: several times the number of pods on a node.
 _UNPREPARED_MAX: Final = 1024
 
 
@@ -82,7 +82,7 @@ class ClaimFacts:
     claim: Claim
     checkpoint: Checkpoint | None
     boot_id: str
-    #: As :func:`checkpoints.allocated_at` gives it.
+    #: Identifies when the claim was allocated; see :func:`checkpoints.allocated_at`.
     allocated_at: str
     #: The API server has not confirmed the claim since a reboot; see :class:`.Checkpoint`.
     unconfirmed: bool
@@ -97,7 +97,7 @@ class ClaimFacts:
 class Step(Enum):
     """What :meth:`Preparer.ensure_prepared` has to do for a claim."""
 
-    #: What the node has is incomplete, or for another allocation.
+    #: The claim's files are from an unfinished operation, or from another allocation.
     UNPREPARE_FIRST = auto()
     ANSWER_FROM_CHECKPOINT = auto()
     #: All devices of the claim are of other drivers.
@@ -190,7 +190,8 @@ class Preparer:
         self._node = node
         self._hardware = hardware
         self.boot_id = boot_id
-        #: The claims that were unprepared last, oldest first. The call may have timed out.
+        #: Recently unprepared claims, oldest first. If the kubelet repeats a call that timed out,
+        #: the vendor is not called again for them.
         self._unprepared: dict[ClaimUID, None] = {}
         self._unprepared_lock = threading.Lock()
         self._outdated: set[ClaimUID] = set()
@@ -252,7 +253,9 @@ class Preparer:
     def _prepare_for_kubelet(self, reference: ClaimReference, check: Check) -> KubeletDevices:
         """Lock and read one claim of a kubelet's call, and prepare it if it is for this node."""
         names.check_uid("claim UID", reference.uid)
-        answered = self._answered  # a call can outlast its kubelet
+        # If the kubelet restarts during this call, registered() replaces the set, and this claim
+        # must not be added to the new one.
+        answered = self._answered
         with self._locks.hold(reference.uid, check):
             claim = self._read_claim(reference)
             if claim.results is None:
@@ -409,7 +412,7 @@ class Preparer:
                     self.unprepare_claim(reference)
                 return ()
             case Step.PREPARE_AFTER_REBOOT:
-                self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
+                self._prepared.remove_cdi_file(reference.uid)  # a reboot can change device numbers
                 return self._prepare_devices(facts, in_background=in_background)
             case Step.PREPARE:
                 return self._prepare_devices(facts, in_background=in_background)
@@ -474,7 +477,7 @@ class Preparer:
         """Keep containers from starting with the edits that a claim has."""
         if previous is None:
             self._prepared.block_cdi_file(claim)
-        elif previous.boot_id == self.boot_id:  # otherwise it has no CDI file
+        elif previous.boot_id == self.boot_id:  # after a reboot, the CDI file is already removed
             blocked = replace(previous, cdi=cdi.blocked(previous.cdi))
             self._prepared.write_cdi_file(blocked)
             self._prepared.write_checkpoint(blocked)
@@ -507,7 +510,9 @@ class Preparer:
         )
 
     def _update_status(self, checkpoint: Checkpoint) -> None:
-        if checkpoint.details.has_status or checkpoint.details.generation > 1:  # to clear old data
+        if checkpoint.details.has_status or checkpoint.details.generation > 1:
+            # A generation above 1 means that the details have changed, so the status may have old
+            # data to clear.
             self._with_status.add(checkpoint.claim.reference.uid)
             self._statuses.update(checkpoint.claim.reference)
 

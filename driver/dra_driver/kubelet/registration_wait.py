@@ -14,7 +14,7 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds within which a running kubelet registers a driver.
 _USUAL_REGISTRATION_TIME: Final = 5.0
-#: Seconds until the first Event, and between Events. The API server keeps one for an hour.
+#: Seconds until the first Event, and between Events. An Event expires after an hour.
 _FIRST_REPORT: Final = 30.0
 _REPORT_INTERVAL: Final = 1800.0
 

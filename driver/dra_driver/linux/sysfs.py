@@ -23,7 +23,7 @@ PCI_BUS_ID: Final = f"{STANDARD}pciBusID"
 NUMA_NODE: Final = f"{STANDARD}numaNode"
 #: Linux has at most this many NUMA nodes on any architecture (CONFIG_NODES_SHIFT is 10 at most).
 _NODES_MAX: Final = 1024
-#: NVML pads the domain to eight digits.
+#: A PCI bus ID, also in the spelling of NVML, which pads the domain to eight digits.
 _BUS_ID: Final = re.compile(r"(?:0000)?([0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f])")
 _RANGE: Final = re.compile(r"(\d+)(?:-(\d+))?")
 

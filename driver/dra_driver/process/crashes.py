@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
-#: faulthandler takes all of these signals, or none.
+#: faulthandler installs handlers for all of these signals; it cannot be limited to some.
 _SIGNALS: Final = (signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL)
 #: Bytes that are enough for a ``struct sigaction`` of any platform.
 _SIGACTION_SIZE: Final = 512

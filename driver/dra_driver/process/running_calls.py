@@ -64,7 +64,7 @@ class RunningCalls:
             if call.is_logged or time.monotonic() < call.began + SLOW:
                 continue
             stack = _stack_of(thread)
-            if self._by_thread.get(thread) is call:  # otherwise the stack is of later work
+            if self._by_thread.get(thread) is call:  # otherwise the call ended in the meantime
                 call.is_logged = True
                 _log.warning("driver call is still running", **_describe(call), stack=stack)
 

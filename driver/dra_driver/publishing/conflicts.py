@@ -40,7 +40,7 @@ NAMES_INTERVAL_ON_NODE: Final = 600.0
 MARK: Final = "dragoman/publisher"
 #: Seconds that an older publisher has to restore its mark.
 ANSWER_TIMEOUT: Final = 10.0
-#: If it does, seconds until the younger publisher replaces the mark again.
+#: Seconds until the younger publisher tests again, after the older one has restored its mark.
 RETRY_INTERVAL: Final = 300.0
 
 
@@ -89,10 +89,10 @@ class PoolNames:
         self._clock = clock
         self._node = node
         self._in_use: Mapping[str, str] = {}
-        self._names: frozenset[PoolName] = frozenset()  # of own pools that can be in conflict
+        self._names: frozenset[PoolName] = frozenset()  # own pool names that another node may own
         self._conflicts: frozenset[str] = frozenset()
         self._has_new = False
-        #: Whether this node has begun to use a name only just now.
+        #: Whether this node began to use a name so recently that another node may be racing for it.
         self._contested = False
         self._expires = float("-inf")
         self._interval = NAMES_INTERVAL
@@ -141,7 +141,8 @@ class PoolNames:
                 raise
             error = str(failure)
         self._events.log_new("failed to list pools of other nodes", {"pool names": error})
-        # A pool that is created later may own the name: in the same second, or on the named node.
+        # Check again soon after using a new name. A pool that is created later can still win it: if
+        # it is created in the same second, or on the node that the pool is named after.
         has_conflict = bool(self._names & self._in_use.keys())
         is_settled = self._node and not (error or self._has_new or has_conflict)
         longest_interval = NAMES_INTERVAL_ON_NODE * len(self._names)
@@ -173,7 +174,7 @@ def publisher_mark(item: Mapping[str, Any]) -> str:
 
 
 def _publisher_key(mark: str) -> tuple[str, ...]:
-    # Without the host name: a restarted pod has a new one.
+    # A mark is "START_TIME IDENTITY HOST". The host is ignored: a restarted pod has a new one.
     return tuple(mark.split(" ")[:2])
 
 

@@ -85,7 +85,8 @@ class SliceController:
         self._on_failure = on_failure
         slice_client = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slice_client.owner)
-        # Slices without nodeName can be those of a whole cluster.
+        # Listing slices without nodeName returns those of the whole cluster, so it is done at
+        # startup only if this publisher may have some.
         may_have_shared_slices = published_file is None or any(
             pool.nodes is not Nodes.THIS for pool in published_file.read()
         )
@@ -138,7 +139,7 @@ class SliceController:
         self.refresh = self._discovery.refresh
         #: Call it every few seconds, so that taints do not wait for a ``pools()`` that hangs.
         self.update_taints = self._discovery.update_taints
-        #: Ends the wait of ``awaits_registration``. Any thread may call this.
+        #: Tells the publisher that a kubelet has registered the driver. Any thread may call this.
         self.registered = self._publisher.registered
 
     def start(self) -> None:
@@ -151,7 +152,8 @@ class SliceController:
     def limit_to_devices_in_use(self, until: str, is_limited: bool) -> None:
         """Start or stop publishing only the devices that claims use, in their present state.
 
-        ``until`` tells the causes apart, and completes the sentence "withdrawn until …".
+        Several causes can limit the devices at once. ``until`` identifies the cause, and completes
+        the readiness message "unused devices are withdrawn until …".
         """
         if is_limited:
             self._limited_until |= {until}

@@ -35,7 +35,7 @@ SLOW: Final = 30.0
 _TAINTS_WAIT: Final = 1.0
 #: Seconds from ``pools_changed()`` to ``pools()``, so that several changes need only one call.
 DELAY: Final = 0.02
-#: The fewest seconds between two calls.
+#: The shortest pause between two calls of ``pools()``, in seconds.
 MIN_INTERVAL: Final = 0.2
 #: Pools are validated with the rules of Kubernetes 1.36 or newer. Older rules would reject devices
 #: that become valid when the pool is adapted to the API server.
@@ -57,7 +57,8 @@ class DiscoveryResult:
 class Discovery:
     """Asks the driver for its pools every ``rescan`` seconds, and earlier after a failure.
 
-    ``with_taints`` adds the present health to a pool. A fault may be why ``pools()`` fails.
+    ``with_taints`` adds the current health taints to a pool. If ``pools()`` fails, it is applied to
+    the previous pools, because a device fault may be the cause of the failure.
     """
 
     def __init__(
@@ -155,7 +156,7 @@ class Discovery:
         changed_at = {}
         for name, pool in pools.items():
             is_same = False
-            with contextlib.suppress(Exception):  # a vendor's value may refuse to be compared
+            with contextlib.suppress(Exception):  # comparing a vendor's value may raise
                 is_same = pool == self._previous_pools.get(name)
             changed_at[name] = self.changed_at(name) if is_same else self._clock()
         self._previous_pools = pools
@@ -200,7 +201,8 @@ class DesiredPools:
         self.invalid_count = 0
         #: Why some pools cannot be published as the driver reports them; empty if all can.
         self.last_error = ""
-        #: Why no device is valid; empty if one is, or if the driver has none. None before a report.
+        #: Why all devices are invalid. Empty if a device is valid or the driver has no devices, and
+        #: None until the driver's first report.
         self.all_invalid_reason: str | None = None
         self._last_report: DiscoveryResult | None = None
 

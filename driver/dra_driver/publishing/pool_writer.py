@@ -52,7 +52,7 @@ _REJECTED_VERSIONS_MAX: Final = 2
 _DEVICE_PATH: Final = re.compile(r"spec\.devices\[(\d+)\]")
 #: A log message lists at most this many changes of a pool.
 _LOGGED_CHANGES_MAX: Final = 20
-#: For devices with a problem: the log message, and reason and text of the Event.
+#: Each device problem is reported with a tuple of log message, Event reason and Event text.
 _REJECTED: Final = "device rejected", "DevicesRejected", "cannot be published"
 _RETAINED: Final = (
     "removed device in use",
@@ -69,7 +69,8 @@ class Attempt:
     draft: steps.Draft
     #: Devices that were published or are prepared, and that the draft lacks.
     missing: AbstractSet[DeviceName]
-    #: Whether the pool's features were tried recently, and whether in this attempt.
+    #: Whether dry runs have tested the pool's features recently. ``has_tried_features`` says
+    #: whether this attempt has tested them.
     features_are_known: bool
     has_tried_features: bool = False
     #: Devices whose claims have been looked up.
@@ -162,7 +163,8 @@ class _PoolMemory:
     changes: tuple[str, ...] = ()
     #: ``ServerFeatures.round`` when the pool's features were last tried.
     probed_round: int = -1
-    #: Whether the last publication had a device that is not rejected, and why the others are.
+    #: Whether the last publication had a device that was not rejected. ``reasons`` has a message
+    #: for each device that was.
     has_devices: bool = False
     reasons: tuple[str, ...] = ()
 
@@ -214,7 +216,7 @@ class PoolWriter:
         validator = PoolValidator(self._writer.driver, self._writer.node)
         initial_memory = _PoolMemory(validator, RejectedDevices(self._clock), minor)
         memory = self._memory.setdefault(pool.name, initial_memory)
-        if memory.minor != minor:  # another version may accept the devices
+        if memory.minor != minor:  # another Kubernetes version may accept the devices
             memory.minor = minor
             memory.rejected = RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", validated.rejected)
@@ -298,7 +300,8 @@ class PoolWriter:
         self._report_left_out(attempt.draft)
         plan = self._plan(pool)
         self.pacing.begin(pool.name, len(plan.writes))
-        for write in plan.writes:  # all trials first: the first write makes the pool incomplete
+        for write in plan.writes:
+            # All dry runs come first, because the first real write makes the pool incomplete.
             if self._try_on_server(write) is Outcome.DRAFT_AGAIN:
                 return Outcome.DRAFT_AGAIN
         for write in plan.writes:

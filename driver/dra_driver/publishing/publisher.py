@@ -105,7 +105,7 @@ class Publisher:
 
     ``holds_lock`` returns whether this instance may write now. ``watch_shared`` starts the watch of
     slices without ``nodeName``; it is called when the driver has a pool that needs such slices.
-    ``scopes`` are those that are listed before that.
+    Until then, only the slices in ``scopes`` have to be listed before publishing.
     ``changed_at`` returns when the driver last changed a pool, even if the change is still queued.
     With ``awaits_registration``, only pools that have slices are written until :meth:`registered`.
     """
@@ -133,7 +133,7 @@ class Publisher:
         self._clock = clock
         self._inbox = _Inbox(clock, awaits_registration=awaits_registration)
 
-        # What should be published, and what is.
+        # The desired pools, and the state of the cluster.
         self._desired = DesiredPools(driver, node, events)
         self._retention = retention
         self._store = SliceStore(scopes if node else (Scope.SHARED,))
@@ -146,7 +146,7 @@ class Publisher:
         self._pool_names = PoolNames(api.node_pool_names, events, clock, node)
         self._retries = RetrySchedule(clock)
 
-        # What writes.
+        # The writers of slices and pools, which share one rate limit.
         limit = TokenBucket(BURST, RATE, clock)
         self._writer = SliceWriter(
             driver,
@@ -171,7 +171,7 @@ class Publisher:
             strict=strict,
         )
 
-        # What it reports.
+        # Events, metrics and readiness.
         self._events = events
         self._metrics = metrics
         metrics.pools_rejected.set_function(lambda: self._desired.invalid_count)
@@ -342,7 +342,8 @@ class Publisher:
             [validated.pool for validated in validated_pools.values()], published_names
         )
         is_complete = True
-        # A kubelet deletes only the slices of drivers that it knows.
+        # Publish no new pool before registration. A kubelet cleans up only after drivers that it
+        # has registered, so the slices could be left behind.
         if self._inbox.awaits_registration:
             is_complete = all(pool.name in published_names for pool in pools)
             pools = [pool for pool in pools if pool.name in published_names]

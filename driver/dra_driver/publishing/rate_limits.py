@@ -16,7 +16,7 @@ RETRY_MAX: Final = 30.0
 BACKOFF: Final = JitteredBackoff(RETRY_MIN, RETRY_MAX)
 #: Writes that can be made without a pause. A pool of 10,000 devices has 79 slices.
 BURST: Final = 100.0
-#: Writes per second after a burst. Such a pool can be written again after three seconds.
+#: Writes per second after a burst. A pool of 79 slices can be rewritten after three seconds.
 RATE: Final = 30.0
 #: The longest pause after a change of a pool, in seconds. The pause is as long as the change took.
 PAUSE_MAX: Final = 5.0

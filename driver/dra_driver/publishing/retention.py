@@ -32,7 +32,8 @@ from dra_driver.publishing.usage import DeviceUsage, Results
 _log = structlog.get_logger(__name__)
 
 _FILE_VERSION: Final = 1
-#: A key of the file. Without it, the file was not written when a taint was lifted.
+#: The JSON key that marks the file's taints as up to date. Files without it were not rewritten when
+#: a taint was lifted, so their NoExecute taints are ignored.
 _TAINTS_CURRENT: Final = "taintsCurrent"
 #: Seconds between writes of the file if only attributes have changed.
 _ATTRIBUTES_INTERVAL: Final = 60.0
@@ -130,7 +131,7 @@ class Retention:
         #: When this process noticed that the driver no longer reports a device.
         self._removed_at: dict[DeviceId, float] = {}
         self._loaded = False
-        #: What the file has, or None if it must be written; and when it was written.
+        #: The pools that the file contains, or None if the file must be written.
         self._saved_pools: dict[PoolName, Pool] | None = None
         self._saved_at = -math.inf
         self.usage = usage
@@ -139,7 +140,8 @@ class Retention:
 
     def remember(self, published: Sequence[PublishedSlice]) -> None:
         """Remember the published devices, so that they can be restored if a slice is deleted."""
-        if not self._loaded:  # not earlier: another instance may have published until now
+        if not self._loaded:
+            # Read the file only now, because another instance may have been the publisher so far.
             self._last = {pool.name: pool for pool in self._file.read()} if self._file else {}
             self._loaded = True
         changed: dict[PoolName, list[PublishedSlice]] = {}
@@ -165,7 +167,7 @@ class Retention:
         self.usage.start_round()
         self.remember(published)
         self._remember_prepared()
-        # All at once, so that one list of claims answers for all pools.
+        # Look up the removed devices of all pools together, so that claims are listed only once.
         removed = {
             DeviceId(self._driver, name, device)
             for name in self._last.keys() - invalid
@@ -186,7 +188,7 @@ class Retention:
         for device, hardware in prepared_hardware.items():
             if (device.pool, device.device) not in remembered:
                 last = self._last.get(device.pool) or Pool(device.pool, (), nodes=hardware.nodes)
-                # What was published since takes precedence.
+                # Published data takes precedence, because it is newer than the checkpoint.
                 newer = PublishedSlice("", last.name, 1, 1, last.devices, last.shared_counters)
                 older = Pool(last.name, (hardware.device,), hardware.counter_sets)
                 merged = removed_devices.merge_published(older, [newer])
@@ -221,7 +223,8 @@ class Retention:
 
     def _unreported(self, pool: Pool) -> set[DeviceName]:
         names = {d.name for d in self.last(pool.name).devices} - {d.name for d in pool.devices}
-        # Which form a device has is known only when the pool is adapted to the API server.
+        # A name that a reported device can be published under is not removed. Which of its names
+        # the device gets is known only when the pool is adapted to the API server.
         return names - renamed_devices.origins(pool, names).keys()
 
     def _in_use(self, devices: Collection[DeviceId]) -> dict[DeviceId, Results]:

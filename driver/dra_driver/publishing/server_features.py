@@ -38,7 +38,7 @@ RETRY_DROPPED: Final = 600.0
 RETRY_REJECTED: Final = 60.0
 #: Seconds between attempts with node-allocatable resources after a kubelet has started.
 _NODE_RETRIES: Final = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
-#: Features that may make a server reject a slice. Each dry run leaves out those of one line.
+#: Features that may make a server reject a slice. Each dry run leaves out those of one tuple.
 _MAY_BE_REJECTED: Final = (
     (features.LISTS,),
     (features.NODE_ALLOCATABLE,),
@@ -62,7 +62,8 @@ class ServerFeatures:
         self._is_version_current = False
         self._node_retries: Iterator[float] = iter(())
         self._node_retry_at = math.inf
-        #: Counts the times that knowledge has expired, so that features must be tried again.
+        #: Increases whenever results of dry runs expire, so that each pool's features are tried
+        #: again.
         self.round = 0
         self._round_ends = clock() + RETRY_DROPPED
 
@@ -111,7 +112,8 @@ class ServerFeatures:
         """Try node-allocatable resources again, because the kubelet may have been restarted.
 
         A kubelet deletes all slices when it starts, and updates its declared features at about the
-        same time. So the first answer may be that for the last kubelet, and is checked again soon.
+        same time. The first dry run may therefore still see the previous kubelet's features, so it
+        is repeated soon.
         """
         gate = features.NODE_ALLOCATABLE
         if gate in self._available or gate in self.unavailable:
@@ -178,7 +180,7 @@ class ServerFeatures:
         self.unavailable = self.unavailable | {gate: self._clock() + seconds}
         was_reported = gate in self._reported
         self._reported[gate] = reason
-        if was_reported:  # reasons may differ each time
+        if was_reported:  # report only once, even if the text of the reason changes
             return
         fields = features.fields_of(gate)
         _log.warning("feature unavailable", feature=gate, fields=fields, reason=reason)

@@ -36,7 +36,8 @@ _TABLE: Final = "application/json;as=Table;g=meta.k8s.io;v=v1"
 class SliceClient:
     """Sends the API requests for one driver's ResourceSlices. All methods may raise ApiError.
 
-    If there are ``others``, lists and watches of the node pass them the slices of other drivers.
+    With ``others``, the node's list and watch cover all drivers, and the slices of other drivers
+    are stored in ``others``.
     """
 
     def __init__(
@@ -168,8 +169,8 @@ class SliceWatch:
     """Lists and watches the driver's slices: those of this node, or those without ``nodeName``.
 
     A watch for slices without ``nodeName`` receives such slices from the whole cluster. A driver on
-    a node therefore starts that watch only if it publishes such slices itself. It lists them before
-    that only if it is ``eager``, to find those that it published earlier.
+    a node therefore starts that watch only if it publishes such slices itself. With ``eager``, it
+    lists them at startup anyway, to find those that it published earlier.
     """
 
     def __init__(self, api: SliceClient, scope: Scope, *, eager: bool = True) -> None:

@@ -73,13 +73,14 @@ class SliceWriter:
         self._events = events
         self._conflicts = conflicts
         self._writes: dict[str, _Write] = {}
-        self._parsed: dict[str, tuple[object, PublishedSlice]] = {}  # by name, with its spec
+        # Maps a slice's name to the raw spec that was parsed, and the result.
+        self._parsed: dict[str, tuple[object, PublishedSlice]] = {}
         self._name_conflicts: dict[tuple[PoolName, int], int] = {}
         self._owner: Mapping[str, Any] | None = None
         self._owner_known = False
         self._dropped: set[str] = set()
         self._owner_dropped: set[str] = set()  # slices that were stored without an owner
-        self._uncertain = False  # whether a write may have been made although it failed
+        self._uncertain = False  # whether the API server may have applied a write that failed
         self.writes_made = 0
 
     def forget_owner(self) -> None:

@@ -27,9 +27,10 @@ from dra_service.process.retries import Again
 #: published, but it is forgotten only after a list of claims that was made at least this many
 #: seconds later: the scheduler may have allocated the device in the meantime.
 CHECK_INTERVAL: Final = 5.0
-#: After a request, the pause is this multiple of its duration while a device's use is unknown.
+#: After listing claims, wait this many times as long as the list took before listing again for a
+#: device whose use is unknown.
 _PAUSE_UNKNOWN: Final = 4.0
-#: The same multiple while its use is known.
+#: The corresponding factor for routine checks of devices whose use is already known.
 _PAUSE_KNOWN: Final = 50.0
 _GROUP: Final = f"/apis/{wire.API_VERSION}"
 
@@ -172,7 +173,7 @@ class DeviceUsage:
         self, devices: Collection[DeviceId], prepared: Mapping[ClaimUID, Results]
     ) -> dict[DeviceId, Results]:
         allocated = {claim.uid: results for claim, results in self._allocated.items()}
-        # A prepared claim holds its devices also if it was allocated others since.
+        # A prepared claim still holds its devices, even if it has since been allocated other ones.
         distinct_results = {
             (uid, result.device_id, result.share_id): result
             for source in (prepared, allocated)

@@ -15,17 +15,18 @@ _PCI_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
 _USB_HUB: Final = "09"
 _PCI_BRIDGE: Final = "0x0604"
 _VFIO_GROUP: Final = re.compile(r"/dev/vfio/(?:noiommu-)?(\d+)")
-#: Nodes that serve all devices of a kind, so that having them takes nothing from another pod.
+#: Device nodes that all devices of a kind share. Giving one to a pod takes nothing from others.
 COMMON_NODES: Final = re.compile(
     r"/dev/(kfd|vfio/vfio|snd/(timer|seq)|infiniband/rdma_cm|nvidia(ctl|-uvm.*|-modeset))"
 )
 _LINKS_MAX: Final = 8
-#: What the kernel numbers in the order in which it finds devices: ttyUSB0, pcmC1D0c, sdb.
+#: The part of a node's name that depends on the order in which the kernel finds devices: the 0 of
+#: ttyUSB0, the 1 of pcmC1D0c, the b of sdb.
 _ENUMERATED: Final = re.compile(r"(?<=^sd)[a-z]+\d*$|\d+")
-#: Attributes that tell apart equal nodes of one piece of hardware.
+#: The sysfs attributes that distinguish nodes of the same kind on one piece of hardware.
 _POSITIONS: Final = ("index", "device/port_number", "partition")
 
-#: Kind, major and minor number.
+#: A device number: its kind ("c" for character, "b" for block), major and minor.
 Number = tuple[str, int, int]
 
 
@@ -87,7 +88,8 @@ class Machine:
         Symbolic links are resolved. A folder stands for all device nodes in it, or else for the
         targets of its links. One with only common nodes, as /dev/snd without a card, is no match.
         """
-        # Not Path.glob: it leaves out absolute links, which lead nowhere where /dev is mounted.
+        # Path.glob would skip absolute symlinks, which dangle if the host's /dev is mounted at
+        # another path.
         names = glob.glob(pattern.removeprefix("/dev/"), root_dir=self._dev)  # noqa: PTH207
         paths = sorted((self._dev / name for name in names), key=_natural_order)
         matches = ((path, self._content(path)) for path in map(self._on_host, paths))

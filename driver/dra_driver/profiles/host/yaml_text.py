@@ -54,7 +54,8 @@ for _tag in ("int", "float", "timestamp"):
 
 def load_all(text: str) -> list[Any]:
     """Returns the documents that are not empty. Raises InvalidValue."""
-    if "\xa0" in text and re.search(r"^[ -]*\xa0", text, re.MULTILINE):  # it would parse, as keys
+    if "\xa0" in text and re.search(r"^[ -]*\xa0", text, re.MULTILINE):
+        # The parser would accept an indentation of no-break spaces, as part of the key.
         raise api.InvalidValue(f"the file is not valid YAML{_paste_hint(text)}")
     try:
         return [document for document in yaml.load_all(text, _Loader) if document is not None]

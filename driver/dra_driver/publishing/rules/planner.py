@@ -85,7 +85,8 @@ def plan(
     if not existing_slices and 0 < generation <= MAX_GENERATION:
         return _writes(pool, [], generation, _new_layout(pool), name)
 
-    # It stays if nothing changes, or, unless strict, if only one of several slices changes.
+    # The generation stays if nothing changes. Unless `strict`, it also stays if only one of several
+    # slices changes.
     contents = _layout_with_one_change(pool, current_slices)
     if contents is not None:
         update = _writes(pool, existing_slices, generation, contents, name)
@@ -93,7 +94,7 @@ def plan(
         if _only_updates(update, at_most=updates_allowed):
             return update
 
-    # It stays if the generation only lacks slices, and those that it has are right.
+    # The generation stays if some of its slices are missing and the existing ones are correct.
     contents = _layout_with_missing_slices(pool, current_slices)
     if contents is not None:
         completion = _writes(pool, existing_slices, generation, contents, name)
@@ -101,12 +102,12 @@ def plan(
         if not _changes_any(completion, current_slices):
             return completion
 
-    # It rises for any other change. A new pool thus gets generation 1.
+    # Any other change raises the generation. A new pool thus gets generation 1.
     next_generation = max(generation, last_generation) + 1
     if next_generation <= MAX_GENERATION:
         return _writes(pool, existing_slices, next_generation, _new_layout(pool), name)
 
-    # It starts again at 1 if there is no higher number. All slices are deleted first.
+    # At its maximum, the generation starts again at 1. All slices are deleted first.
     deletions = [Delete(item.name) for item in existing_slices]
     restart = _writes(pool, [], 1, _new_layout(pool), name)
     return Plan(1, (*deletions, *restart.writes))

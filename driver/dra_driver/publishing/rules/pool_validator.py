@@ -225,7 +225,8 @@ def _wrong_type(device: Device) -> str:
     return ""
 
 
-# -- quick check: most devices of a pool differ only in names and values; ten times faster ---------
+# Most devices of a pool differ only in their names and attribute values. The check below uses that,
+# and is ten times faster than a full validation.
 _other_fields = attrgetter(
     *(f.name for f in fields(Device) if f.name not in ("name", "attributes"))
 )

@@ -56,7 +56,8 @@ class Facts:
     reported: ValidatedPool
     #: Devices that claims use and a draft lacked, each with the seconds since its removal.
     in_use: Mapping[DeviceName, float] = field(default_factory=dict)
-    #: The allocations of these devices. Also has the devices that were published a moment ago.
+    #: The allocations of the devices in ``in_use``. Unused devices that were published until a
+    #: moment ago have an empty entry.
     allocations: renamed_devices.Allocations = field(default_factory=dict)
     #: The driver cannot prepare claims, so it publishes only the devices in use.
     only_devices_in_use: bool = False
@@ -84,9 +85,9 @@ class Draft:
     changes: tuple[str, ...] = ()
     withheld: Mapping[str, str] = field(default_factory=dict)
     rejected: Mapping[str, str] = field(default_factory=dict)
-    #: Devices in use whose hardware is published in another form now.
+    #: Devices in use whose hardware is now published under another name.
     replaced: tuple[DeviceName, ...] = ()
-    #: Removed devices in use that stay published, and those that cannot.
+    #: Removed devices that stay published because claims use them.
     retained: tuple[str, ...] = ()
     lost: Mapping[str, str] = field(default_factory=dict)
     #: Devices that are left out only because the driver cannot prepare claims.
@@ -188,7 +189,8 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
 def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTaint | None]]:
     """Returns each device to add back, and the taint that keeps further claims away from it.
 
-    While the driver reports the hardware, it has the reported taints and no others evict its pods.
+    If the driver still reports the hardware, the device gets the reported taints, and the added
+    taint never evicts its pods.
     """
     driver = facts.validator.driver
     reported = facts.reported
@@ -212,7 +214,8 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
         marked = removed_devices.marked(device, removed=features.TAINTS in facts.missing_gates)
         retained.append((replace(marked, taints=taints), taint))
     for name in draft.replaced:
-        # A copy is counted exactly while it is published, so another claim may get it.
+        # A copy made by a fallback needs no taint: its use is counted exactly while it is
+        # published, so another claim may get it.
         counted = name in origins[name].replacements
         form = renamed_devices.former_form(origins[name], name, facts.last.devices)
         form = removed_devices.marked(form, removed=False)

@@ -58,6 +58,7 @@ def _with_time(device: Device, taint: DeviceTaint, known_times: Times) -> Device
 
 
 def _identity(device: Device, taint: DeviceTaint) -> tuple[DeviceName, str, str, str]:
-    # The value of a health taint follows the fault, which must not put off an eviction.
+    # The value of a health taint changes with the fault. That must not reset timeAdded, which would
+    # postpone an eviction.
     ignores_value = taint.effect == "NoExecute" and taint.key.endswith(f"/{TAINT_NAME}")
     return device.name, taint.key, "" if ignores_value else taint.value, taint.effect
