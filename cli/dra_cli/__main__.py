@@ -25,7 +25,7 @@ def main() -> int:
         )
         return 2
     finally:
-        gc.freeze()  # or Python searches all objects of a large cluster before it exits
+        gc.freeze()  # spares the garbage collector a scan of a large cluster's objects at exit
 
 
 if __name__ == "__main__":

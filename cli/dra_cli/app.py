@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 PROGRAM = "dra"
 _USAGE = 2
 _INTERRUPTED = 130
-#: By task, as ``dra --help`` lists them: the module of each command in ``commands``, and a summary
-#: that fits on a line of 80 columns.
+#: The commands, grouped under the headings of ``dra --help``. Each has the name of its module in
+#: ``commands``, and a summary that fits on a line of 80 columns.
 _TASKS = {
     "Look at a cluster": {
         "devices": ("devices", "List devices and the pods that use them"),
@@ -61,7 +61,7 @@ _TASKS = {
     },
 }
 _COMMANDS = {name: entry for commands in _TASKS.values() for name, entry in commands.items()}
-#: Commands that run drivers, or lock their files.
+#: The unsupported commands, by ``sys.platform``. They run drivers, or lock drivers' files.
 _NOT_ON = {"win32": ("conformance", "demo", "sandbox", "state")}
 #: The flags without a value that can stand before a command.
 _SWITCHES = (
@@ -90,7 +90,7 @@ def _starts_sandbox(words: Sequence[str]) -> bool:
     return command == "sandbox" and action == "up"
 
 
-def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one for each error
+def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one return for each error
     """Runs a command line, prints any expected error, and returns the exit status."""
     try:
         result = cli.main(words, prog_name=PROGRAM, standalone_mode=False)
@@ -106,7 +106,7 @@ def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one for each error
         if error.errno != errno.ENOSPC:
             raise
         with contextlib.suppress(OSError):
-            sys.stdout.close()  # or Python would try again when it exits
+            sys.stdout.close()  # or Python would try to flush it again at exit
         return _print_error(f"cannot write {error.filename or 'the output'}: {error.strerror}")
     except MemoryError as error:
         error.__traceback__ = None  # Its frames hold the memory.
@@ -129,7 +129,7 @@ def _print_error(text: str) -> int:
         terminal.notice(" ".join(text.split()))
     except OSError:
         with contextlib.suppress(OSError):
-            sys.stderr.close()  # or Python would try again when it exits
+            sys.stderr.close()  # or Python would try to flush it again at exit
     return _USAGE
 
 
@@ -138,7 +138,8 @@ class _Commands(help_pages.Group):
 
     def __init__(self, *args: Any, **named: Any) -> None:
         super().__init__(*args, **named)
-        # Lists of commands and suggestions for a misspelt one need no more than these stand-ins.
+        # Placeholders are enough to list the commands and to suggest one after a typo.
+        # get_command() replaces a placeholder with the real command.
         for name, (_, summary) in _COMMANDS.items():
             self.add_command(click.Command(name, help=summary))
 
@@ -155,7 +156,7 @@ class _Commands(help_pages.Group):
         name, command, arguments = super().resolve_command(ctx, args)
         if command is not None:
             arguments = for_click(command, arguments)
-            if not ctx.resilient_parsing:  # as for completion
+            if not ctx.resilient_parsing:  # click sets this during shell completion
                 refuse_repeated(context_of(command, ctx, name), arguments)
         return name, command, arguments
 
@@ -184,8 +185,10 @@ class _Commands(help_pages.Group):
             if flag in ("-h", "--help", "--version", "--"):
                 return super().parse_args(ctx, args)
             has_value = "=" in flag or (len(flag) > 2 and not flag.startswith("--"))
-            is_last = at + 1 < len(args) and args[at + 1] in _COMMANDS and args[at + 2 :] == []
-            if has_value or is_last or flag in _SWITCHES:
+            only_command_follows = (
+                at + 1 < len(args) and args[at + 1] in _COMMANDS and args[at + 2 :] == []
+            )
+            if has_value or only_command_follows or flag in _SWITCHES:
                 at += 1
             else:
                 at += 2  # the next word is the flag's value

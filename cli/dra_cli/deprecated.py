@@ -1,9 +1,10 @@
-"""Old keys of JSON output, which stand beside the new ones."""
+"""Keeps the deprecated keys of JSON output beside the keys that replaced them."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+#: Maps each current key to its deprecated name.
 _OLD_KEYS: Final = {"issues": "faults", "skipped": "passedOver"}
 
 

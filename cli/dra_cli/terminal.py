@@ -1,7 +1,7 @@
 """Writes all output of ``dra``, so that text from a cluster or a file stays text.
 
-Control characters are written as escapes such as ``\\x1b``. They reach no terminal, and start no
-line of a CI log.
+Control characters are written as escapes such as ``\\x1b``, so they can neither control a terminal
+nor start a new line in a CI log.
 """
 
 from __future__ import annotations
@@ -24,16 +24,19 @@ import click
 _CONTROL: Final = re.compile(
     r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
 )
-#: GitHub Actions and Azure Pipelines obey this anywhere in a line; the former also ``::`` in front.
+#: The start of a CI logging command, such as ``##[`` or ``##vso[``. GitHub Actions and Azure
+#: Pipelines obey these anywhere in a line.
 _COMMAND: Final = re.compile(r"#(?=#(?:vso|teamcity)?\[)")
+#: GitHub Actions also takes a line that starts with ``::`` for a command.
 _LEADING_COMMAND: Final = re.compile(r"^(\s*):(?=:)")
+#: The start of a CSV cell that a spreadsheet would evaluate.
 _FORMULA: Final = re.compile(r"\s*[-+=@]")
 _NUMBER: Final = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?")
 #: Strings that every YAML parser reads as strings, or that PyYAML quotes by itself.
 _BARE: Final = re.compile(r"[A-Za-z/][A-Za-z0-9_./ -]+")
 #: Seconds after which progress is shown.
 _PATIENCE = 1.0
-#: Steps count as the same work if at most this many seconds lie between them.
+#: The progress timer runs on from one step to the next if at most this many seconds lie between.
 _GAP = 0.25
 
 
@@ -75,7 +78,7 @@ def lines(texts: Iterable[Line], *, err: bool = False) -> None:
 
 
 def text(block: str, *, err: bool = False) -> None:
-    """Prints text whose line breaks are its own, such as help or a generated file."""
+    """Prints text whose line breaks are trusted and kept, such as help or a generated file."""
     lines(block.removesuffix("\n").split("\n") if block else [], err=err)
 
 
@@ -95,7 +98,7 @@ def serialized(value: Any, output: str, indent: int | None = 2) -> str:
 
 
 def csv_line(cells: Iterable[str]) -> str:
-    """Returns a row in which a spreadsheet finds no formula: such a cell begins with ``'``."""
+    """Returns a CSV row. A cell that looks like a spreadsheet formula gets the prefix ``'``."""
 
     def cell(value: str) -> str:
         if _FORMULA.match(value) and not _is_number(value):
@@ -156,11 +159,11 @@ def _rendered(item: Line, *, colors: bool) -> str:
             click.style(plain(p), fg=p.color) if isinstance(p, Colored) and p.color else plain(p)
             for p in parts
         )
-    whole = plain("".join(parts))
-    if "##" not in whole and "::" not in whole:
-        return whole
-    whole = _COMMAND.sub(r"\\x23", whole)
-    return whole if isinstance(item, Annotation) else _LEADING_COMMAND.sub(r"\1\\x3a", whole)
+    escaped = plain("".join(parts))
+    if "##" not in escaped and "::" not in escaped:
+        return escaped
+    escaped = _COMMAND.sub(r"\\x23", escaped)
+    return escaped if isinstance(item, Annotation) else _LEADING_COMMAND.sub(r"\1\\x3a", escaped)
 
 
 def _json(value: Any, indent: int | None) -> str:
@@ -214,7 +217,7 @@ class _Progress:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self.began = self.ended = 0.0
-        self._shown = 0
+        self._shown = 0  # the length of the line that is on the screen
 
     def show(self, what: str, done: threading.Event) -> None:
         pause = max(0.05, self.began + _PATIENCE - time.monotonic())

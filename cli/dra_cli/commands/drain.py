@@ -169,9 +169,9 @@ def drain(
             if status == 0:
                 _print_forecast(client, selected, waits=wait, has_deadline=deadline is not None)
             return status
-        begun = _draining(existing).issuperset(parts)
-        harmless = wait and deadline is None
-        if not (yes or begun or harmless or _is_confirmed(client, selected)):
+        already_draining = _draining(existing).issuperset(parts)
+        evicts_nothing = wait and deadline is None
+        if not (yes or already_draining or evicts_nothing or _is_confirmed(client, selected)):
             _warn("nothing was changed")
             return 1
         for part in parts:
@@ -323,7 +323,7 @@ def _warn(text: str) -> None:
 
 
 def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int | None) -> None:
-    """Create or change the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
+    """Creates or changes the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
     metadata: JSON = {"name": name}
     deadline = _deadline(seconds, None)
     annotated = {"annotations": question()}
@@ -356,17 +356,18 @@ def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int 
 def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
     """Returns the field ``deadline`` to set, or nothing if a ``stored`` deadline is to stay.
 
-    It stays if it was set with the same duration. If that is not known, it is never put off.
+    The stored deadline stays if it was set with the same ``--deadline``. If the earlier value is
+    unknown, the deadline can move closer, but is never postponed.
     """
     if seconds is None:
         return {}
-    moment = times.add_seconds(datetime.now(UTC), seconds)
-    before = Maintenance.read(stored).deadline if stored else None
-    if stored and before:
+    new_deadline = times.add_seconds(datetime.now(UTC), seconds)
+    old_deadline = Maintenance.read(stored).deadline if stored else None
+    if stored and old_deadline:
         duration = (stored["metadata"].get("annotations") or {}).get(_DURATION)
-        if duration == str(seconds) or (duration is None and before <= moment):
+        if duration == str(seconds) or (duration is None and old_deadline <= new_deadline):
             return {}
-    return {"deadline": moment.strftime("%Y-%m-%dT%H:%M:%SZ")}
+    return {"deadline": new_deadline.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
 def _server_dry_run(

@@ -1,7 +1,8 @@
 """Follows a DeviceMaintenance for ``dra drain``, and notices when no operator answers.
 
-A status stays as it is when the operator dies, and ``Done`` may long be untrue. So the command asks
-with an annotation, which a running operator copies to the status.
+A status goes stale when the operator dies, so even ``Done`` may no longer be true. The command
+therefore writes a random value to an annotation (the *question*), which a running operator copies
+to the status (the *answer*).
 """
 
 from __future__ import annotations
@@ -45,11 +46,12 @@ def follow(
     dry_run: bool = False,
     going_on: Collection[Phase] = (Phase.PENDING, Phase.DRAINING, Phase.CORDONED),
 ) -> int:
-    """Print the progress while a phase is one of ``going_on``. Returns the exit status.
+    """Prints the progress while a phase is one of ``going_on``. Returns the exit status.
 
     Raises ApiNotFound once a device has left its maintenance.
     """
-    # The first part comes last, since its undrain has status 1 while another part is left.
+    # List the drain's first maintenance last, because "dra undrain --name" for it exits with status
+    # 1 while another maintenance of the drain remains.
     commands = "; ".join(f"dra undrain --name {name}" for name in reversed(list(parts)))
     reminder = "" if dry_run else f"stays in effect until you run: {commands}"
     try:

@@ -163,9 +163,10 @@ def _read(
     named: Sequence[Subject],
     snapshot: ClusterSnapshot,
 ) -> tuple[ApiClient | None, str]:
-    """Reads the files, or connects. Returns the namespace of objects that are named without one.
+    """Reads the files into ``snapshot``, or connects to the cluster.
 
-    For a list of the pods in files, that is "" unless ``-n`` is given: all namespaces.
+    Returns the client (None for files) and the default namespace. When the pods in files are listed
+    without ``-n``, that namespace is "", which means all.
     """
     if not files:
         client, default = connect(connection)
@@ -180,7 +181,11 @@ def _read(
 def _look_up(
     subject: Subject, owner_namespace: str, client: ApiClient | None, snapshot: ClusterSnapshot
 ) -> JSON:
-    """Returns the named object. ``tfjob/NAME`` is a pod or, failing that, a Workload's owner."""
+    """Returns the named object.
+
+    An argument such as ``tfjob/NAME`` is first read as NAMESPACE/NAME of a pod, and then as
+    KIND/NAME of the owner of a Kueue Workload.
+    """
     try:
         return cluster.get(client, subject) if client else cluster.find(subject, snapshot)
     except (ApiNotFound, ApiForbidden, InvalidValue):
@@ -272,8 +277,8 @@ def _explain_waiting_pods(pods: Sequence[JSON], scope: str, snapshot: ClusterSna
 
 def _print(results: Sequence[Finding], pods: Sequence[JSON], output: str) -> None:
     if output != "text":
-        whole = Finding(Code.PODS, counted(len(results), "object"), details=tuple(results))
-        terminal.data(explanations.to_json(whole if len(results) > 1 else results[0]), output)
+        combined = Finding(Code.PODS, counted(len(results), "object"), details=tuple(results))
+        terminal.data(explanations.to_json(combined if len(results) > 1 else results[0]), output)
         return
     for result in results:
         terminal.lines([*explanations.lines(result), *explanations.how_to_apply(result, pods)])

@@ -1,4 +1,4 @@
-"""``dra manifests``: writes what puts dragoman into a cluster, without a checkout."""
+"""``dra manifests``: copies out the files needed to install dragoman without a git checkout."""
 
 from __future__ import annotations
 

@@ -17,9 +17,10 @@ from dra_core.errors import InvalidValue
 from dra_service import help_pages
 
 _TEMPLATES: Final = Path(__file__).parents[1] / "outputs" / "driver_project"
-#: Leaves room for the endings of the names that Helm and the chart make of it.
+#: The longest project name. It leaves room for the suffixes that Helm and the chart add.
 _NAME_MAX: Final = 32
-#: The package dra_driver exists, and the chart treats the profile host in its own way.
+#: Reserved project names. For example, "dra" would clash with the package dra_driver, and the chart
+#: treats the profile "host" specially.
 _TAKEN: Final = ("dra", "dragoman", "host")
 
 
@@ -98,7 +99,8 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
 def _about_origin(origin: str) -> list[str]:
     """Returns lines that say from where others will install dragoman.
 
-    Only the user can tell a token in a URL's path from a folder, so the URL is shown.
+    The URL is shown because its path may contain an access token, which only the user can
+    recognize.
     """
     if not urlsplit(origin).netloc:
         return [

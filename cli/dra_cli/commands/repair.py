@@ -180,8 +180,8 @@ def _effects(client: ApiClient, target: Target, *, test_only: bool) -> Iterator[
         )
     if users:
         yield f"these pods must leave the card: {listed(map(str, users), 10)}"
-    if lost := [str(pod) for pod in users if not pod.controller]:
-        yield f"no controller recreates these pods: {listed(lost, 10)}"
+    if bare_pods := [str(pod) for pod in users if not pod.controller]:
+        yield f"no controller recreates these pods: {listed(bare_pods, 10)}"
     if stopped := repair_targets.stopped_pods(client, target, only_driver=test_only):
         when = "if the driver still taints the card, " if test_only else ""
         yield f"{when}these pods on node {target.card.node} are restarted: {', '.join(stopped)}"

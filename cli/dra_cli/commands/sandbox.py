@@ -20,7 +20,7 @@ from dra_service import help_pages
 if TYPE_CHECKING:
     from dra_sandbox.sandbox import Sandbox
 
-#: What `up` sets in a shell.
+#: The environment variables that ``dra sandbox up`` prints for the shell to export.
 _VARIABLES = ("KUBECONFIG", "DRA_DRIVER_NODE_NAME", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR")
 _NAME = click.option(
     "--name", default="main", show_default=True, help="Use the sandbox with this name."
@@ -212,7 +212,8 @@ def _print_export(name: str, value: object) -> None:
 def print_settings_after_failure(words: Sequence[str]) -> None:
     """Points the shell away from the user's real cluster after ``dra sandbox up`` has failed.
 
-    ``eval`` ignores the exit status of ``up``, and would leave the shell on its own cluster.
+    ``eval`` ignores the exit status of ``up``. Without this output, the user's next commands would
+    go to their usual cluster.
     """
     if sys.stdout.closed:
         return

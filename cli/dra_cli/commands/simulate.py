@@ -202,7 +202,10 @@ def _read(
     *,
     moves_pods: bool,
 ) -> tuple[ClusterSnapshot, list[Document], ApiClient | None]:
-    """Returns the cluster, the documents that are no snapshot, and the client if it is live."""
+    """Returns the cluster's state, the manifests to apply, and the API client.
+
+    The client is None if the files describe the cluster.
+    """
     by_file = [list(cluster.documents([name])) for name in files]
     kinds = [[item.data.get("kind") for item in file_documents] for file_documents in by_file]
     for name, file_kinds in zip(files, kinds, strict=True):
@@ -212,18 +215,19 @@ def _read(
             raise InvalidValue(f"{where}: contains no objects; write it again, or leave it out")
     has_cluster = any(kind in manifests.OF_CLUSTER for file_kinds in kinds for kind in file_kinds)
     snapshot = ClusterSnapshot(whole=not has_cluster, now=datetime.now(UTC))
-    client, default = connect(connection) if snapshot.whole else (None, "")
+    client, context_namespace = connect(connection) if snapshot.whole else (None, "")
     documents: list[Document] = []
     for file_documents, file_kinds in zip(by_file, kinds, strict=True):
         if HEADER["kind"] in file_kinds:
             cluster.add(file_documents, snapshot)
         else:
             documents += (
-                cluster.in_namespace(item, namespace or default) for item in file_documents
+                cluster.in_namespace(item, namespace or context_namespace)
+                for item in file_documents
             )
     if client is None:
         return snapshot, documents, None
-    cluster.from_server(client, snapshot, "", notice, fallback=namespace or default)
+    cluster.from_server(client, snapshot, "", notice, fallback=namespace or context_namespace)
     with cluster.valid("the objects"):
         namespaces = [
             namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)
@@ -239,7 +243,8 @@ def _read(
 def _missing_input_notices(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
     """Yields a notice for each thing that the files leave unknown.
 
-    What the output of ``dra snapshot`` lacks for new pods is said in each answer instead.
+    If a file from ``dra snapshot`` lacks LimitRanges or ResourceQuotas, each workload's result says
+    so instead.
     """
     if snapshot.whole:
         return

@@ -92,7 +92,7 @@ def allocations(request: JSON, server: Server) -> list[JSON]:
         metadata = item.get("metadata") or {}
         key = item["kind"], namespace_of(item), metadata.get("name")
         if key in seen and item["kind"] in ("ResourceSlice", "ResourceClaim"):
-            # Like the allocator, take both objects of one name.
+            # The allocator accepts two objects of one name, so rename this one to keep both.
             snapshot.add([item | {"metadata": metadata | {"name": f"{key[2]} {number:09}"}}])
         else:
             snapshot.add([item])

@@ -48,7 +48,7 @@ _FIELDS: Final = {
     "Namespace": (),
     "ServiceAccount": (),
 }
-#: The fields of ``spec`` and of ``status``, for kinds of which little is read.
+#: The fields that are kept of ``spec`` and of ``status``, for kinds of which little is needed.
 _PARTS: Final = {
     "Workload": ((), ("conditions",)),
     "Lease": (("holderIdentity", "renewTime", "leaseDurationSeconds"), ()),
@@ -59,7 +59,8 @@ _PARTS: Final = {
         ("observedGeneration", "phase", "message", "conditions", "repairs", "latched"),
     ),
 }
-#: The annotations that are kept. That of a class tells whether a field was dropped.
+#: The annotations that are kept, by kind. A DeviceClass's last applied configuration shows whether
+#: the API server dropped a field.
 _ANNOTATIONS: Final = {
     "DeviceClass": (pod_templates.LAST_APPLIED,),
     "Namespace": namespaces.PLACEMENT_ANNOTATIONS,
@@ -116,7 +117,10 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
 
 
 def _serialized(items: Iterator[JSON], output: str) -> tuple[str, int]:
-    """Returns a List, and its length. Indented JSON of a large cluster would be too big to read."""
+    """Returns the items as the text of a Kubernetes List, and their number.
+
+    JSON has one item a line, because indented JSON of a large cluster would be too big to read.
+    """
     if output == "yaml":
         whole = {"apiVersion": "v1", "kind": "List", "items": list(items)}
         return terminal.serialized(whole, output), len(whole["items"])
@@ -228,10 +232,10 @@ def _reduced(item: JSON) -> JSON:
     if kind in _FIELDS:
         return reduced | only(item, _FIELDS[kind])
     if kind in _PARTS:
-        of_spec, of_status = _PARTS[kind]
+        spec_fields, status_fields = _PARTS[kind]
         reduced["metadata"] |= only(item["metadata"], ["generation", "finalizers"])
-        reduced["spec"] = only(item.get("spec"), of_spec)
-        return reduced | {"status": only(item.get("status"), of_status)}
+        reduced["spec"] = only(item.get("spec"), spec_fields)
+        return reduced | {"status": only(item.get("status"), status_fields)}
     if kind == "Node":
         status = only(
             item.get("status"), ("allocatable", "capacity", "conditions", "declaredFeatures")

@@ -154,7 +154,8 @@ def _return_to_service(
     """Removes the selectors from their maintenances, and returns the exit status."""
     wanted = holdings.selected(selectors)
     holders = _holders(wanted, selectors, holdings)
-    # What another command has returned keeps its rules for a moment.
+    # Devices that another command has just returned keep their DeviceTaintRules for a moment, so
+    # wait for those too.
     leaving = {name: holdings.released(name, ()) & wanted for name in holders}
     for maintenance in holdings.maintenances.values():
         if maintenance.policy or selectors.isdisjoint(maintenance.selectors):
@@ -200,16 +201,16 @@ def _finish(
     elif freed and not all(item.device or item.is_card for item in selectors):
         terminal.line(f"returned {_listed(freed)}")  # the user has not named them
     _report_other_taints(wanted, holdings)
-    others = _holders(wanted, selectors, holdings) & holdings.maintenances.keys()
-    for name in sorted(others):
+    remaining_holders = _holders(wanted, selectors, holdings) & holdings.maintenances.keys()
+    for name in sorted(remaining_holders):
         holder = holdings.maintenances[name]
         advice = _advice_for_items(holder, wanted, selectors, holdings)
-        terminal.notice(advice or _advice_to_end(holder, wanted, others, holdings))
-    return int(bool(others))
+        terminal.notice(advice or _advice_to_end(holder, wanted, remaining_holders, holdings))
+    return int(bool(remaining_holders))
 
 
 def _report_other_taints(devices: set[DeviceId], holdings: Holdings) -> None:
-    """Name the taints that keep devices out of service even without a maintenance."""
+    """Names the taints that keep devices out of service even without a maintenance."""
     for source, tainted in sorted(holdings.other_taints(devices).items()):
         verb = "is" if len(tainted) == 1 else "are"
         terminal.notice(f"{_listed(tainted)} {verb} still tainted by {source}")
@@ -246,15 +247,17 @@ def _advice_for_items(
         return ""
     held = _listed(holdings.held[holder.name] & wanted) or "the devices"
     text = _still_holds(holder, held)
-    if further := holdings.released(holder.name, items) - wanted:
-        text += f", together with {_listed(further)}"
-    written = ", ".join(json.dumps(item.to_json()) for item in items)
+    if also_released := holdings.released(holder.name, items) - wanted:
+        text += f", together with {_listed(also_released)}"
+    items_json = ", ".join(json.dumps(item.to_json()) for item in items)
     if owner := holdings.owners[holder.name]:
-        return f"{text}; {owner} manages its spec.devices, so remove {written} there"
+        return f"{text}; {owner} manages its spec.devices, so remove {items_json} there"
     commands = list(map(_command_for, items))
     if all(commands):
         return f"{text}; to return them, run: {'; '.join(commands)}"
-    return f"{text}; to return them, remove {written}: kubectl edit devicemaintenance {holder.name}"
+    return (
+        f"{text}; to return them, remove {items_json}: kubectl edit devicemaintenance {holder.name}"
+    )
 
 
 def _still_holds(holder: Maintenance, devices: str) -> str:
@@ -287,18 +290,18 @@ def _advice_to_end(
     """Says how to end a maintenance, and which other devices return once ``ending`` are gone."""
     related = _maintenances_named(holder.name, holdings)
     held = holdings.held_by(related)
-    further = held - wanted - holdings.held_by(holdings.held.keys() - ending - related)
+    also_released = held - wanted - holdings.held_by(holdings.held.keys() - ending - related)
     what = _still_holds(holder, _listed(held & wanted))
     if holder.policy:
         what = f"a repair keeps the card out ({holder.reason})"
     command = f"run: dra undrain --name {holder.name}"
     if owner := holdings.owners[holder.name]:
         command = f"remove it in {owner}, which manages it"
-    if not further:
+    if not also_released:
         return f"{what}; {command}"
     return (
-        f"{what}; ending it also returns {_listed(further)}. Cordon those that must stay out, and "
-        f"then {command}"
+        f"{what}; ending it also returns {_listed(also_released)}. Cordon those that must stay "
+        f"out, and then {command}"
     )
 
 

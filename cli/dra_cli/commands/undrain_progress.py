@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 _POLL: Final = 0.5
 #: Seconds without progress after which the command gives up on the garbage collector.
 _NO_COLLECTOR: Final = 90.0
-#: The same for the operator. Another replica takes over sooner.
+#: Seconds without progress after which the command gives up on the operator. A standby replica
+#: takes over in less time.
 _NO_OPERATOR: Final = 30.0
 
 

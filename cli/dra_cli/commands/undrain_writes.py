@@ -14,7 +14,8 @@ from dra_core.wire import JSON
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: Enough if each item is removed by another command, and the operator answers each of them.
+#: Allows two conflicts for each item of ``spec.devices``: another command removes the item, and the
+#: operator then updates the status.
 _ATTEMPTS: Final = 2 * DEVICES_MAX
 
 
@@ -30,7 +31,10 @@ def delete(client: ApiClient, maintenance: Maintenance, *, dry_run: bool) -> Non
 def remove_items(
     client: ApiClient, maintenance: Maintenance, items: Collection[Selector], *, dry_run: bool
 ) -> None:
-    """Removes items of ``spec.devices``, and with the last one the maintenance. Raises ApiError."""
+    """Removes items of ``spec.devices``, and deletes the maintenance if none are left.
+
+    Retries after a conflict. Raises ApiError.
+    """
     for _ in range(_ATTEMPTS):
         try:
             _try_to_remove(client, maintenance, items, dry_run=dry_run)

@@ -91,7 +91,8 @@ def gone(view: View) -> Iterator[Finding]:
     for (driver, name), devices in unpublished.items():
         if name in paused:  # a pool is mostly named after its node
             continue
-        # Some drivers take a device out of the pool while a pod has it, and the pool with the last.
+        # Some drivers unpublish a device while a pod has it, and the whole pool once all its
+        # devices are in use.
         may_be_intended = (driver, name) in pools or (driver, name) in hidden
         code = Code.DEVICE_UNLISTED if may_be_intended else Code.DEVICE_GONE
         text = f"devices in use are not published any more: {listed(devices)}"
@@ -294,7 +295,7 @@ def recovery(view: View) -> Iterator[Finding]:
 
 
 def overdue(view: View) -> Iterator[Finding]:
-    """Reports deleted pods that keep their devices. During a pause, that is expected."""
+    """Reports deleted pods that keep their devices, except on nodes that a repair has paused."""
     cluster = view.cluster
     paused = repair_phases.paused_nodes(cluster)
     for key, pod in cluster.objects.get("Pod", {}).items():

@@ -30,7 +30,7 @@ from dra_cli.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
 from dra_core.validation.gates import gated_fields
 
-#: Seconds. A slow request of the kubelet also looks like a wrong clock.
+#: The clock skew that is tolerated, in seconds. A kubelet's slow request also looks like skew.
 _CLOCK_TOLERANCE: Final = 30
 
 
@@ -41,9 +41,9 @@ class Check:
     find: Callable[[View], Iterator[Finding]]
     #: What is checked, for the message that the check was skipped.
     about: str
-    #: The kinds that it needs besides devices and claims. Without one of them it is left out.
+    #: The kinds that the check needs besides devices and claims. It is skipped if one is missing.
     needs: tuple[str, ...] = ()
-    #: The first format of ``dra snapshot`` that has all that it reads.
+    #: The oldest format version of ``dra snapshot`` that contains everything this check reads.
     since: int = 1
 
 

@@ -74,9 +74,9 @@ def empty_drivers(view: View) -> Iterator[Finding]:
         if nodes := sorted(node for name, node in unwritable if name == driver):
             advice = f"free some space on {listed(nodes)}, or make the driver's folders writable"
         yield Finding(Code.DEVICES_REJECTED, f"driver {driver}", text, advice)
-    used = {driver for driver, _ in _pools_in_use(view)}
+    drivers_in_use = {driver for driver, _ in _pools_in_use(view)}
     for driver, driver_pools in pools.items():
-        if driver in used or driver in rejected:
+        if driver in drivers_in_use or driver in rejected:
             continue
         if any(pool.devices or pool.problems for pool in driver_pools):
             continue
@@ -120,24 +120,24 @@ def silent_drivers(view: View) -> Iterator[Finding]:
 
 def operator(view: View) -> Iterator[Finding]:
     """Reports objects that the operator has not seen, or on which it has stopped working."""
-    stopped = _stopped_at(view)
+    stopped_at = _stopped_at(view)
     for kind in ("DeviceMaintenance", "DeviceRepairPolicy"):
         for (_, name), resource in view.cluster.objects.get(kind, {}).items():
             metadata = resource["metadata"]
             status = resource.get("status") or {}
             generation = metadata.get("generation", 0)
             is_seen = status and status.get("observedGeneration", generation) >= generation
-            deleted = metadata.get("deletionTimestamp")
-            if deleted and view.lasts([deleted]):
-                text = f"was deleted at {deleted}, but no operator has cleaned up"
+            deleted_at = metadata.get("deletionTimestamp")
+            if deleted_at and view.lasts([deleted_at]):
+                text = f"was deleted at {deleted_at}, but no operator has cleaned up"
                 if finalizers := metadata.get("finalizers"):
                     text += f": it waits for the owner of the finalizer {listed(finalizers)}"
             elif not is_seen and view.lasts(writes(metadata)):
                 text = "no operator has acted on it" + (" since it was changed" if status else "")
                 if kind == "DeviceRepairPolicy" and not status:
                     text += "; is repair turned on (operator.repair.enabled)?"
-            elif stopped and status.get("phase") not in _AT_REST:
-                text = f"waits for the operator, which has not renewed its Lease since {stopped}"
+            elif stopped_at and status.get("phase") not in _AT_REST:
+                text = f"waits for the operator, which has not renewed its Lease since {stopped_at}"
                 text += ", unless its clock or yours is wrong"
             else:
                 continue
@@ -151,10 +151,11 @@ def _stopped_at(view: View) -> str:
     if not specs or not all(spec.get("renewTime") for spec in specs):
         return ""
     spec = max(specs, key=lambda spec: times.parse(spec["renewTime"]))
-    end = times.parse(spec["renewTime"]) + timedelta(seconds=spec.get("leaseDurationSeconds", 0))
-    # The output of kubectl does not tell its time, so there every Lease expires.
+    expiry = times.parse(spec["renewTime"]) + timedelta(seconds=spec.get("leaseDurationSeconds", 0))
+    # Only a live cluster or a file from dra snapshot tells when it was read. In saved output of
+    # kubectl, every Lease would soon look expired.
     knows_time = view.cluster.whole or view.cluster.header
-    return spec["renewTime"] if knows_time and view.lasts([end]) else ""
+    return spec["renewTime"] if knows_time and view.lasts([expiry]) else ""
 
 
 def policies(view: View) -> Iterator[Finding]:

@@ -174,7 +174,8 @@ _DEAD_NODE: Final = (
     "node.kubernetes.io/out-of-service (docs/operate/troubleshooting.md#a-node-is-powered-off)"
 )
 _TROUBLESHOOTING: Final = "docs/operate/troubleshooting.md"
-#: Deleting pods is not enough if their replacements join the same claim.
+#: Advice links to this section, because deleting pods is not enough if their replacements join the
+#: same claim.
 HOW_TO_MOVE_PODS: Final = f"{_TROUBLESHOOTING}#move-pods-to-other-devices"
 _REMOVE_PLUGIN_OR_DRIVER: Final = (
     "stop the workloads of the plugin or the driver before you remove it from the node; follow "

@@ -21,7 +21,7 @@ def fewer_than_equals(view: View) -> Iterator[Finding]:
     counts: defaultdict[tuple[str, str, str], Counter[str]] = defaultdict(Counter)
     offering = offering_nodes(view.cluster)
     for driver, model, node in _cards(view):
-        if (driver, node) not in offering:  # it publishes only the cards in use
+        if (driver, node) not in offering:  # the driver publishes only the cards in use
             continue
         node_object = view.cluster.find("Node", "default", node) or {}
         labels = (node_object.get("metadata") or {}).get("labels") or {}

@@ -25,6 +25,7 @@ def awaited(view: View) -> Iterator[Finding]:
     These are the nodes that ``dra explain`` blames, except new ones and those that a repair has
     paused.
     """
+    # The waiting pods, by a node's name and the text that says which devices it lacks.
     pods_by_lack: dict[tuple[str, str], list[str]] = defaultdict(list)
     for group in _groups_of_waiting_pods(view):
         names = ["/".join(key_of(claims.pod)) for claims in group]

@@ -23,16 +23,16 @@ _FURTHER_ERRORS: Final = re.compile(r", spec\.devices\[.*", re.DOTALL)
 
 def of_drivers(view: View) -> Iterator[Finding]:
     """Reports each driver's dropped fields, unless their feature gate has been enabled since."""
-    notes = defaultdict(set)
+    messages_by_driver = defaultdict(set)
     for event in view.cluster.objects.get("Event", {}).values():
         if event.get("reason") not in rejections.DROPPED_FIELDS:
             continue
-        note = str(event.get("message"))
-        gate = _GATE.match(note)
+        message = str(event.get("message"))
+        gate = _GATE.match(message)
         is_on_by_now = gate and view.gates.get(gate[1])
         if not is_on_by_now:
-            notes[str(event.get("reportingComponent"))].add(_shortened(note, view))
-    for driver, texts in notes.items():
+            messages_by_driver[str(event.get("reportingComponent"))].add(_shortened(message, view))
+    for driver, texts in messages_by_driver.items():
         parts = []
         if others := texts - {_WITHOUT_LISTS}:
             parts.append(f"cannot publish its devices as they are: {listed(sorted(others))}")

@@ -170,11 +170,11 @@ def _forgotten_claim(node: NodeFolders, path: PurePath, claim: Claim) -> Finding
         f"the driver has claim {namespace}/{name} prepared ({devices}), but the kubelet no longer "
         "tracks it; its pods may still be running"
     )
-    look = shlex.join(["kubectl", "get", "resourceclaim", "-n", namespace, name])
-    forget = _repair_command(node, path, "--forget", path.stem)
+    get_command = shlex.join(["kubectl", "get", "resourceclaim", "-n", namespace, name])
+    forget_command = _repair_command(node, path, "--forget", path.stem)
     advice = (
-        f"leave it while it is reserved for a pod on this node ({look}); "
-        f"once no container uses its devices, run: {forget}"
+        f"leave it while it is reserved for a pod on this node ({get_command}); "
+        f"once no container uses its devices, run: {forget_command}"
     )
     return Finding(Code.CLAIM_FORGOTTEN, str(path), text, advice)
 

@@ -26,8 +26,9 @@ def find(view: View) -> Iterator[Finding]:
 def by_rule(view: View) -> Iterator[tuple[str, Finding]]:
     """Yields the name and the finding of each orphaned rule.
 
-    A restore drops the owners of rules, and a maintenance that is restored too adopts its own.
-    A rule that still has its owner reference should have been garbage collected.
+    Restoring a backup drops the owner references of rules. If the maintenance is restored too, it
+    adopts its rules again. A rule that still has its owner reference should have been garbage
+    collected.
     """
     cluster = view.cluster
     if _was_listing_forbidden(cluster):

@@ -31,7 +31,7 @@ def pools(view: View) -> Iterator[Finding]:
         subject = f"pool {name} of driver {driver}"
         slices = view.cluster.devices.slices(pool.id)
         nodes = sorted({item.spec.node_name for item in slices if item.spec.node_name})
-        written = [
+        write_times = [
             time
             for item in slices
             for time in (item.metadata.creation_timestamp, *writes(item.metadata.unknown))
@@ -43,7 +43,7 @@ def pools(view: View) -> Iterator[Finding]:
             yield Finding(Code.POOL_OF_SEVERAL_NODES, subject, text)
         elif pool.invalid:
             yield Finding(Code.POOL_INVALID, subject, listed(pool.problems, 1))
-        elif pool.problems and view.lasts(written):
+        elif pool.problems and view.lasts(write_times):
             yield Finding(Code.POOL_INCOMPLETE, subject, listed(pool.problems, 1))
         problems = map(view.cluster.devices.node_selector_problem, pool.devices)
         if problem := next(filter(None, problems), ""):
@@ -210,8 +210,8 @@ def _missing_field_advice(device_class: DeviceClass, device: PublishedDevice) ->
             expression = selector.expression or ""
             for field in compile_selector(expression).referenced_fields:
                 identifiers = device.candidate.input.identifiers(field.map).get(field.domain, ())
-                is_meant = "device.driver" in expression or field.domain == device.id.driver
-                if is_meant and field.identifier not in identifiers:
+                targets_driver = "device.driver" in expression or field.domain == device.id.driver
+                if targets_driver and field.identifier not in identifiers:
                     return f"check for the field before it is used: has({field}) && …"
     return ""
 

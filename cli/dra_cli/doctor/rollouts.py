@@ -1,4 +1,4 @@
-"""The check of ``dra doctor`` for workloads with devices whose new pods do not come."""
+"""The check of ``dra doctor`` for workloads with devices that cannot roll out or create pods."""
 
 from __future__ import annotations
 

@@ -25,6 +25,7 @@ from dra_core.wire.pods import (
 )
 from dra_core.workloads import workloads
 
+#: A CEL selector that requires one driver. Group 1 is the driver's name.
 _DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(&&[^|]*)?""")
 
 
@@ -102,7 +103,8 @@ def awaited(view: View) -> Iterator[Finding]:
             for name in absent_driver_by_class.keys() & _needed_classes(pod, view):
                 waiting[absent_driver_by_class[name]].add("/".join(key))
     in_use = {device.driver for device in view.cluster.devices.allocated()}
-    # Some drivers hide the devices in use. One that sends Events runs, and has its own finding.
+    # A driver without slices may still run: some unpublish the devices that are in use. One whose
+    # Events report rejected devices runs too, and has its own finding.
     running = in_use | rejections.by_driver(view.cluster).keys()
     for driver in sorted(waiting.keys() - running):
         pods = listed(sorted(waiting[driver]))

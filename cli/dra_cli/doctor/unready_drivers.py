@@ -20,7 +20,7 @@ def still_offering(view: View) -> Iterator[Finding]:
         if not unready:
             continue
         offering = rejections.offering_nodes(view.cluster)
-        offering.difference_update(registration.unregistered(view.cluster))  # reported there
+        offering.difference_update(registration.unregistered(view.cluster))  # reported separately
         nodes = {node for driver, node in offering if driver in installation.drivers}
         pods = {node_of(pod): pod for pod in unready if node_of(pod) in nodes}
         if not pods:

@@ -18,6 +18,7 @@ from dra_core.quantity import stored_quantity
 
 #: The newest version whose types are recorded.
 MINOR: Final = 37
+#: For each schema type: the Python types that it accepts, and its description in errors.
 _TYPES: Final[dict[str, tuple[tuple[type, ...], str]]] = {
     "object": ((dict,), "an object"),
     "map": ((dict,), "a map"),

@@ -32,7 +32,7 @@ _ROOTS: Final = {**dict.fromkeys(_CORE_KINDS, CORE), **_APPS}
 _IN_NAMESPACE: Final = ("ResourceClaim", "ResourceClaimTemplate", "Workload")
 _NEED_A_NAME: Final = ("Node", "Pod", "ResourceClaim", "ResourceClaimTemplate", *workloads.KINDS)
 _KUEUE: Final = tuple(f"/apis/{kueue_index.GROUP}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
-#: What an answer from files lacks without each kind.
+#: How the result is affected if the files have no objects of a kind.
 _EFFECT_IF_MISSING: Final = {
     "ResourceClaim": "devices in use appear available",
     "DeviceTaintRule": "devices that a rule taints appear available",
@@ -46,7 +46,7 @@ class Subject:
     kind: str
     namespace: str
     name: str
-    #: What the user may have meant instead, for the message that the object is missing.
+    #: A hint at what else the user may have meant, which is added to the "not found" error.
     doubt: str = ""
     #: ``jobset/NAME`` is also NAMESPACE/NAME of a pod. If that pod exists, it is meant.
     as_pod: Subject | None = None
@@ -140,8 +140,10 @@ def read_about(
     """
     pods = [item for item in items if item["kind"] == "Pod"]
     if any("/" in name for pod in pods for name in requests(pod)):
-        stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
-        cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED_GATE)
+        any_stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
+        cluster.drops_extended_resources = not any_stored and api_facts.is_off(
+            client, _EXTENDED_GATE
+        )
     if "Event" not in cluster.unlisted:
         snapshots.read_driver_events(client, cluster, rejections.REASONS)
         snapshots.read_refused_writes(client, cluster, items)

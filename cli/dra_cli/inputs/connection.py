@@ -18,11 +18,12 @@ from dra_service.help_pages import ConnectionOption
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: As often as kubectl repeats a request that the server has asked it to repeat.
+#: How often a request is retried when the server asks for that. kubectl has the same limit.
 _RETRIES: Final = 10
 #: Seconds that stand for "no limit".
 _NO_LIMIT: Final = 86400.0
-#: By flag: what it sets (the name of an entry, or a field of the cluster or user), and its help.
+#: Each flag's target, metavar and help. The target "names" selects a kubeconfig entry, while
+#: "cluster" and "user" override a field of that entry. A flag without a metavar takes no value.
 _FLAGS: Final = {
     "context": ("names", "NAME", "Use this kubeconfig context instead of the current one."),
     "cluster": ("names", "NAME", "Use this cluster from the kubeconfig."),
@@ -80,7 +81,7 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
     overrides: dict[str, dict[str, Any]] = {"names": {}, "cluster": {}, "user": {}}
     for name, (kind, _, _) in _FLAGS.items():
         value = options.get(_parameter_name(name))
-        if value == "":  # an unset variable must not select another cluster, or more rights
+        if value == "":  # an unset shell variable must not select another cluster, or more rights
             raise InvalidValue(f"--{name} is empty; give it a value, or leave it out")
         if value:
             key = "as-groups" if name == "as-group" else name
@@ -95,7 +96,7 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
                 return super().request(method, path, *more, **named)
 
     client = Client(Credentials(target), "dra")
-    client.logs_warnings = False  # dra sets up no logging: they would go to standard output
+    client.logs_warnings = False  # dra sets up no logging, so warnings would go to stdout
     client.retries = _RETRIES
     if (timeout := options.get("request_timeout")) is not None:
         client.timeout = _parse_timeout(timeout) or _NO_LIMIT
@@ -124,7 +125,7 @@ def _advice(error: DraError) -> str:
     if isinstance(error, ApiError):
         status = error.status
         path = error.path
-    # Only the server's message tells that it was --as that it refused.
+    # A role for dra would not help if --as was refused, which only the server's message reveals.
     if status == HTTPStatus.FORBIDDEN and "impersonate" not in str(error):
         return f"; ask an administrator for {_role_for(error, path)}"
     if status == HTTPStatus.UNAUTHORIZED:

@@ -71,14 +71,19 @@ def follow(
 
     If the user may not watch claims in all namespaces, only ``namespace`` is watched.
     """
-    rules = [f"/apis/{GROUP}/{version}/devicetaintrules" for version in VERSIONS["DeviceTaintRule"]]
-    claims = [f"{RESOURCES}/resourceclaims", f"{RESOURCES}/namespaces/{namespace}/resourceclaims"]
+    rule_paths = [
+        f"/apis/{GROUP}/{version}/devicetaintrules" for version in VERSIONS["DeviceTaintRule"]
+    ]
+    claim_paths = [
+        f"{RESOURCES}/resourceclaims",
+        f"{RESOURCES}/namespaces/{namespace}/resourceclaims",
+    ]
     events: SimpleQueue[WatchEvent | ApiError] = SimpleQueue()
     outages = _OutageNotices(notice)
     for kind, paths in (
         ("ResourceSlice", [f"{RESOURCES}/resourceslices"]),
-        ("DeviceTaintRule", rules),
-        ("ResourceClaim", claims),
+        ("DeviceTaintRule", rule_paths),
+        ("ResourceClaim", claim_paths),
         ("Pod", [f"{CORE}/pods", f"{CORE}/namespaces/{namespace}/pods"]),
         ("DeviceRepairPolicy", [repair_policy.PATH]),
     ):
@@ -93,8 +98,8 @@ def follow(
         for event in batch:
             if isinstance(event, ApiError):
                 raise event
-            needless = event.object.get("kind") == "Pod" and not is_noted(event.object)
-            cluster.change("DELETED" if needless else event.kind, event.object)
+            is_irrelevant_pod = event.object.get("kind") == "Pod" and not is_noted(event.object)
+            cluster.change("DELETED" if is_irrelevant_pod else event.kind, event.object)
         yield
 
 
@@ -112,15 +117,16 @@ def _watch_kind(
 
     report = partial(outages.report, kind)
     for path in paths:
-        listed = False
+        has_events = False
         try:
             for event in watch.follow(client, path, kind, seen=seen, report=report):
-                listed = True
+                has_events = True
                 events.put(event)
         except ApiError as error:
-            # Without the permission to watch them, health and repairs stay as they were listed.
+            # Pods and policies only add device health and repair phases. If they cannot be watched,
+            # the command goes on with what it has already read.
             is_needed = kind not in ("Pod", "DeviceRepairPolicy")
-            if (listed and is_needed) or not isinstance(error, ApiForbidden | ApiNotFound):
+            if (has_events and is_needed) or not isinstance(error, ApiForbidden | ApiNotFound):
                 events.put(error)
                 return
             report(None)  # a server that refuses the watch is still reachable

@@ -61,13 +61,13 @@ def from_file(name: str) -> InputDevice:
             f"{where}: contains a {kind}, expected a device; use -f for ResourceSlices"
         )
     try:
-        subject = from_data(data)
+        parsed = from_data(data)
     except DraError as error:
         raise InvalidValue(f"{where}: {error}") from error
-    if subject.device.unknown:
-        unknown = ", ".join(sorted(subject.device.unknown))
+    if parsed.device.unknown:
+        unknown = ", ".join(sorted(parsed.device.unknown))
         raise InvalidValue(f"{where}: unknown field {unknown}; a device can have {_FIELDS}")
-    return subject
+    return parsed
 
 
 def from_data(data: object) -> InputDevice:

@@ -47,7 +47,8 @@ def load(
     ``report_in_folder``, if that is given.
     """
     if where == "-":
-        # Without progress: it would garble what a user types, or a program before the pipe asks.
+        # Show no progress while waiting for input. It would garble the user's typing, or a prompt
+        # from an earlier program in the pipeline.
         content = reader.decode(standard_input())
         with terminal.progress(f"reading {STANDARD_INPUT}"):
             documents = reader.parse(STANDARD_INPUT, content, report, warn)
@@ -87,7 +88,7 @@ def _manifest_files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> I
 
 
 def _is_foreign(folder: Path) -> bool:
-    """Returns whether a folder belongs to a tool, or holds the packages of others."""
+    """Returns whether a folder belongs to a tool, or holds third-party packages."""
     # These files mark vendored Go modules and a Python virtual environment.
     mark = "modules.txt" if folder.name == "vendor" else "pyvenv.cfg"
     return folder.name in _TOOL_FOLDERS or os.path.lexists(folder / mark)

@@ -1,4 +1,4 @@
-"""Ways to write a flag that kubectl accepts and click does not, and flags that click would drop."""
+"""Translates kubectl's flag syntax for click, and rejects repeats that click would ignore."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ _SWITCH_WITH_VALUE: Final = re.compile(
 )
 #: click would take the ``=`` of ``-n=ml`` for a part of the value.
 _SHORT_WITH_VALUE: Final = re.compile(r"(-[flLnos])=(.*)", re.DOTALL)
-#: Flags that say what a command works on. Of any other, the last one counts, as in kubectl.
+#: Flags that select what a command works on, so that no value may be ignored. If any other
+#: single-valued flag is repeated, its last value wins, as in kubectl.
 _SELECTING: Final = frozenset({
     "--node", "--driver", "--driver-name", "--pool", "--class", "--device", "--name", "--policy",
     "--filename", "--batch", "--request",

@@ -105,7 +105,10 @@ def _needed_gates(manifest: Mapping[str, Any], server: Server) -> list[str]:
 
 
 def _stored(item: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Returns the object that a manifest would update. The server keeps the fields that it uses."""
+    """Returns the object that a manifest would update, or {}.
+
+    The API server does not drop a gated field that this object already uses.
+    """
     namespace, name = key_of(item)
     if item["kind"] == "DeviceClass":
         return wire.write(cluster.classes[name]) if name in cluster.classes else {}

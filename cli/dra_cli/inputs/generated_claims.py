@@ -16,7 +16,8 @@ from dra_core.wire import JSON
 from dra_core.workloads import workloads
 
 _TEMPLATE: Final = "ResourceClaimTemplate"
-#: In the stand-in for a template whose requests are not known: the object that asks for it.
+#: This key marks a placeholder for a template whose requests are unknown. Its value is the kind and
+#: name of the object that asks for the template.
 _MAKER: Final = "madeFor"
 #: NVIDIA's controller makes this request for any ComputeDomain. Its allocationMode only becomes a
 #: parameter for the driver.
@@ -71,22 +72,22 @@ def with_group_claims(workload: JSON, snapshot: ClusterSnapshot) -> tuple[JSON, 
     workload = copy.deepcopy(workload)
     namespace = namespace_of(workload)
     pod_group = snapshot.find("PodGroup", namespace, group) or {}
-    shared = (pod_group.get("spec") or {}).get("resourceClaims") or []
-    doubts = []
+    group_entries = (pod_group.get("spec") or {}).get("resourceClaims") or []
+    caveats = []
     for entry in _template_entries(workload):
         name = entry["name"]
         claim = _claim_of_group(namespace, group, name, snapshot)
-        if claim is None and entry in shared:
-            doubt = f"its pods share claim {name} only with the feature gate {_GROUP_GATE}"
+        if claim is None and entry in group_entries:
+            caveat = f"its pods share claim {name} only with the feature gate {_GROUP_GATE}"
             if _GROUP_GATE in snapshot.devices.gates_off:
-                doubts.append(f"{doubt}, which is taken to be off")
+                caveats.append(f"{caveat}, which is taken to be off")
             else:
-                doubts.append(f"{doubt}, which is taken to be on")
+                caveats.append(f"{caveat}, which is taken to be on")
                 claim = _add_claim(namespace, group, entry, snapshot)
         if claim:
             del entry["resourceClaimTemplateName"]
             entry["resourceClaimName"] = claim
-    return workload, [not_modelled.omission("pod-group", text, group=group) for text in doubts]
+    return workload, [not_modelled.omission("pod-group", text, group=group) for text in caveats]
 
 
 def _claim_of_group(
@@ -96,8 +97,8 @@ def _claim_of_group(
 
     Snapshots have no annotations, so the claim is known by its owner and its generated name.
     """
-    for (space, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
-        name_matches = space == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
+    for (claim_ns, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
+        name_matches = claim_ns == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
         if name_matches and workloads.owner_of(claim) == ("PodGroup", namespace, group):
             return name
     return None

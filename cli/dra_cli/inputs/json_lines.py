@@ -32,6 +32,7 @@ def _lines(file: BinaryIO, limit: int) -> Iterator[tuple[int, bytes]]:
     number = 0
     while line := file.readline(limit + 1):
         number += 1
+        # Skip the remainder of a line that is too long.
         rest = line
         while len(rest) > limit and not rest.endswith(b"\n"):
             rest = file.readline(limit + 1)

@@ -46,9 +46,10 @@ class Holdings:
         }
         self.devices = NamedDevices(snapshot, "", "")
         self._snapshot = snapshot
-        #: By name of the maintenance, which may be deleted: what it has tainted, or is to taint.
+        #: The devices that each maintenance has tainted or will taint, by its name. This includes
+        #: deleted maintenances whose rules still exist.
         self.held: defaultdict[str, set[DeviceId]] = defaultdict(set)
-        #: By that name and device: the digests of the items that have selected it.
+        #: The digests of the items that selected a device, by maintenance name and device.
         self._item_digests: defaultdict[tuple[str, DeviceId], set[str]] = defaultdict(set)
         for rule in snapshot.devices.rules.by_key.values():
             if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec)):
@@ -131,7 +132,7 @@ class Holdings:
     ) -> tuple[set[Selector], list[str]]:
         """Returns the selectors that a user means, and the names of devices that are in service.
 
-        Of several devices with a name, that under maintenance is meant. Raises InvalidValue.
+        If several devices share a name, the one under maintenance is chosen. Raises InvalidValue.
         """
         candidates = NamedDevices(self._snapshot, node, driver)
         all_items = [selector for item in self.maintenances.values() for selector in item.selectors]

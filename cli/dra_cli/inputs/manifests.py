@@ -45,6 +45,7 @@ from dra_core.workloads import admission, custom_workloads, revisions, templates
 
 #: Files with one of these kinds describe a cluster.
 OF_CLUSTER: Final = (HEADER["kind"], "ResourceSlice", "Node")
+#: The built-in kinds whose pods are simulated, with the apiVersion of each.
 _PLACED: Final = {"Pod": "v1", **workloads.KINDS}
 _CLAIMS: Final = {
     "resourceClaimName": "ResourceClaim",
@@ -53,6 +54,7 @@ _CLAIMS: Final = {
 #: The kinds whose state in the cluster a manifest does not replace.
 _WITH_STATE: Final = ("Pod", "ResourceClaim", "ServiceAccount", volumes.CLAIM, volumes.VOLUME)
 _HOOK: Final = "helm.sh/hook"
+#: The error for a change to the spec of an existing claim or claim template.
 _KEEPS_REQUESTS: Final = (
     "is immutable, so pods keep running with the old request; give it a new name, and use that "
     "in the pods"
@@ -81,7 +83,8 @@ def apply(
 ) -> Manifests:
     """Adds the valid objects to ``snapshot``. ``get`` reads a workload from a real cluster.
 
-    Without a workload or new pod, and with ``pending``, the pending pods of a dump are wanted.
+    If ``pending`` is set and the documents have no workload or new pod, the pending pods of a dump
+    are placed instead.
     """
     server = Server(nearest(snapshot.minor), dict.fromkeys(GATES[nearest(snapshot.minor)], True))
     for document in documents:
@@ -174,7 +177,7 @@ def _is_new(item: Mapping[str, Any]) -> bool:
 
 
 def _exists(item: Mapping[str, Any], snapshot: ClusterSnapshot) -> bool:
-    """Returns whether the cluster has this object: a manifest does not replace its state."""
+    """Returns whether the cluster has this object, with state that a manifest must not replace."""
     stored = snapshot.find(*_key(item)) if item.get("kind") in _WITH_STATE else None
     return stored is not None and (item["kind"] == "Pod" or not _is_new(stored))
 
@@ -224,11 +227,11 @@ def _problems(item: JSON, stored: JSON | None, server: Server) -> Iterator[tuple
     elif custom := custom_workloads.kind_of(item):
         yield from _custom_workload_problems(item, custom, server)
     elif kind in _PLACED and not _is_third_party_workload(item):
-        wrong = list(api_types.problems(item, _PLACED[kind], server.minor))
-        if not wrong:
-            wrong = list(_missing_fields(item))
-        if wrong:
-            yield from wrong
+        field_errors = list(api_types.problems(item, _PLACED[kind], server.minor))
+        if not field_errors:
+            field_errors = list(_missing_fields(item))
+        if field_errors:
+            yield from field_errors
         elif kind != "Pod":
             yield from _workload_problems(item, stored)
 
@@ -300,7 +303,7 @@ def _workload_problems(item: JSON, stored: JSON | None) -> Iterator[tuple[str, s
         yield from ((field, immutable) for field in reapplying.immutable_changes(item, stored))
     if stored and kind == "Job" and not stored["spec"].get("suspend"):
         before = stored["spec"]["template"]
-        is_whole = "image" in before["spec"]["containers"][0]  # not in a snapshot
+        is_whole = "image" in before["spec"]["containers"][0]  # snapshots omit images
         if is_whole and not templates.is_made_from(
             pod_templates.as_stored(spec["template"]), before
         ):
@@ -490,8 +493,8 @@ def _pod_set(
     compared = pod_templates.compare(item, stored, snapshot)
     if compared.doubt:
         caveats.append(not_modelled.omission("template", compared.doubt))
-    item, doubts = generated_claims.with_group_claims(item, snapshot)
-    caveats += doubts
+    item, group_caveats = generated_claims.with_group_claims(item, snapshot)
+    caveats += group_caveats
     return Wanted(item, stored, obstacles, caveats, compared.up_to_date, compared.is_unchanged)
 
 

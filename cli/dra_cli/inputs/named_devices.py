@@ -22,7 +22,7 @@ from dra_core.names import original_name
 from dra_core.pools import cards
 from dra_core.pools.taints import single_device
 
-#: lspci leaves the domain out, and nvidia-smi prints it with eight digits.
+#: A PCI address. lspci leaves the domain out, and nvidia-smi prints it with eight digits.
 _PCI: Final = re.compile(r"(?:([0-9a-f]{4,8}):)?([0-9a-f]{2}:[0-9a-f]{2}\.[0-7])")
 
 
@@ -165,7 +165,7 @@ class NamedDevices:
         return InvalidValue("no device matches both --node and --driver; see dra devices")
 
     def _find_hardware(self, text: str) -> set[Selector]:
-        """Selects the cards with this UUID or PCI address. The UUID of a partition is its own."""
+        """Selects the cards with this UUID or PCI address, or the partition with this UUID."""
         places: dict[str, set[Selector]] = {}
         for pool in self._pools:
             for device in pool.devices:

@@ -20,7 +20,7 @@ from dra_core.errors import InvalidObject, InvalidValue
 T = TypeVar("T")
 
 _TIMEOUT: Final = 1.0
-#: The plugins with the settings for CDI, in containerd 1.7 and 2.
+#: The containerd plugins that hold the CDI settings, in containerd 1.7 and 2.
 _CRI: Final = ("io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
 
 
@@ -38,7 +38,8 @@ def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
         cdi=tuple(map(_folder, cdi)),
         sockets=_read_each(filter(Path.is_socket, sockets), _is_served),
         cdi_files=_read_each((p for p in specs if p.suffix in (".json", ".yaml")), _decoded),
-        # A claim that was unprepared before the kubelet's file was read has no record any more.
+        # Check again that each checkpoint exists: its claim may have been unprepared after the
+        # checkpoint was read, and before the kubelet's state was.
         records={
             path: content
             for path, content in records.items()

@@ -27,6 +27,7 @@ _GROUPS: Final = (
     *("apps", "batch", "resource.k8s.io"),
     *(api.partition("/")[0] for api, _ in custom_workloads.KINDS),
 )
+#: Added to the "not found" error for ``X/NAME``, in case X was meant as a kind.
 _OTHER_KIND: Final = (
     "; if {!r} is a kind and not a namespace, select its pods with -l LABELS: that kind is not "
     "supported, unless the object has a Kueue Workload"
@@ -72,13 +73,15 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
             )
         if len(parts) == 1 and not kind and len(words) > 1:
             raise click.UsageError(_kind_missing(words))
-        doubt = ""
+        not_found_hint = ""
         if namespace and not (prefix_kind or kind):
-            doubt = _OTHER_KIND.format(*namespace)
+            not_found_hint = _OTHER_KIND.format(*namespace)
         as_pod = None
         if prefix_kind in custom_workloads.BY_NAME and not namespace and parts[0].isalpha():
             as_pod = Subject("Pod", parts[0], name)
-        yield Subject(prefix_kind or kind or "Pod", "".join(namespace), name, doubt, as_pod)
+        yield Subject(
+            prefix_kind or kind or "Pod", "".join(namespace), name, not_found_hint, as_pod
+        )
 
 
 def _kind_missing(words: Sequence[str]) -> str:

@@ -28,7 +28,8 @@ SUMMARY: Final = "storedTemplate"
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 #: ``kubectl rollout restart`` writes it into the template, and applying a manifest keeps it.
 _RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
-#: The API server checks neither annotations nor the data of ControllerRevisions.
+#: The errors that a malformed template can raise. The API server validates neither the templates in
+#: annotations nor those in ControllerRevisions.
 _MALFORMED: Final = (
     AttributeError,
     LookupError,
@@ -192,7 +193,8 @@ def _without_revisions(item: JSON, pods: Sequence[JSON]) -> Comparison:
         "whether its controller accepts a change, and how it replaces pods; those whose "
         "resources, claims and placement are unchanged are taken to stay"
     )
-    # These controllers rewrite commands and variables.
+    # Compare reduced pods, because the controllers of custom workloads rewrite commands and
+    # environment variables.
     reduced_pods = [workloads.reduced_pod(pod) for pod in pods]
     return Comparison(_matching_revisions(template, reduced_pods), doubt=doubt)
 
@@ -271,7 +273,10 @@ def _detect_rollback(template: JSON, pods: Sequence[JSON]) -> Comparison:
 
 
 def _matching_revisions(template: JSON, pods: Sequence[JSON]) -> frozenset[str]:
-    """Returns the revisions of the pods that have all of the template, as far as they are known."""
+    """Returns the revisions of the pods that match every field of the template.
+
+    Pods without images come from a snapshot, and are compared only in the fields that it keeps.
+    """
     stored = as_stored(template)
     stored["metadata"] = workloads.only(stored["metadata"], ("labels", "annotations"))
     reduced = workloads.reduced_pod(stored)

@@ -21,7 +21,10 @@ SUMMARY: Final = "lastApply"
 
 
 def summary(stored: JSON) -> JSON:
-    """Returns what this module needs to know of a workload. For older snapshots it is empty."""
+    """Returns how a workload was last applied, and digests of its immutable fields.
+
+    The result is empty for a workload from an older snapshot, which did not record this.
+    """
     if SUMMARY in stored or not templates.images(workloads.template_of(stored)):
         return stored.get(SUMMARY) or {}
     return {
@@ -37,6 +40,7 @@ def _is_server_side(stored: JSON) -> bool:
 
 def _has_applied_replicas(stored: JSON) -> bool:
     """Returns whether a manifest without ``replicas`` removes that field."""
+    # Whoever manages spec.selector is taken to have applied the manifest.
     appliers = spec_managers(stored, "selector")
     if _is_server_side(stored) or any(entry.get("manager") == "helm" for entry in appliers):
         owners = spec_managers(stored, "replicas")

@@ -51,7 +51,7 @@ class Repository:
             files.append(file)
 
     def is_unrelated(self, index: int) -> bool:
-        """Returns whether a document is a workload without claims that only a folder brought in."""
+        """Returns whether a document is a workload without claims whose file was not named."""
         document = self.documents[index]
         if not self.sources[index].in_tree or os.path.realpath(document.place.file) in self.named:
             return False
@@ -150,7 +150,7 @@ def _may_concern_dra(path: Path) -> bool:
             content = file.read(MAX_SIZE + 1)
     except OSError:
         return True
-    # Without its zeros, text in UTF-16 matches, too.
+    # Removing the NUL bytes lets the pattern match UTF-16 text too.
     return len(content) > MAX_SIZE or bool(_ABOUT_DRA.search(content.replace(b"\0", b"")))
 
 
@@ -181,5 +181,5 @@ def _patch_paths(kustomization: Mapping[str, Any]) -> Iterator[str]:
             continue
         for entry in entries:
             path = entry.get("path") if isinstance(entry, Mapping) else entry
-            if isinstance(path, str) and path.isprintable():  # else it is the patch itself
+            if isinstance(path, str) and path.isprintable():  # inline patches have line breaks
                 yield path

@@ -6,7 +6,8 @@ from typing import Final
 
 import click
 
-#: By group and subcommand: words that mean the same. click would suggest one that looks the same.
+#: Words that users type in place of a subcommand, by command group and subcommand. click's own
+#: suggestions only cover similar spellings.
 _SYNONYMS: Final[dict[str, dict[str, tuple[str, ...]]]] = {
     "dra": {
         "devices": ("get", "list", "ls"),

@@ -18,7 +18,8 @@ from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import ErrorType, Path, Problem
 from dra_core.validation.unknown_fields import without_unknown
 
-#: These repeat :mod:`dra_core.control`, which takes long to import and which few files need.
+#: These constants are copied from :mod:`dra_core.control`, which is slow to import and which few
+#: manifests need.
 _GROUP = "dragoman.internal"
 _REPAIR = "DeviceRepairPolicy"
 _API = f"{_GROUP}/v1alpha1"

@@ -67,7 +67,7 @@ def warnings(
     """
     tree = tree or Tree(objects)
     devices_in = cache(_devices)
-    # The claims of a cluster are many, and their selectors few.
+    # Cache the results, because a cluster has many claims but few distinct selectors.
     results: dict[object, list[tuple[Code, int, str]]] = {}
     for item in objects:
         source = tree.source(item)
@@ -141,6 +141,8 @@ def _check_selectors(
         devices = [device for device in devices if device.driver in drivers]
     class_selectors = [] if isinstance(of_class, str) else _compiled(of_class)
     for code, selector, message in _evaluate(class_selectors, selectors, devices, deadline):
+        # An unknown class may exclude the devices on which the selector fails, so in that case a
+        # failure is reported only if it occurs on every device.
         if not isinstance(of_class, str) or len(selector.failed) in (0, len(selector.evaluated)):
             yield code, selector.index, message
 

@@ -138,7 +138,8 @@ def _check_device(path: str, device: Device, driver: str) -> Iterator[Remark]:
         if span and span.minimum is not None and span.minimum.sign() < 0:
             field = f"{path}.capacity[{name}].requestPolicy.validRange.min"
             yield Remark(Code.NEGATIVE_MINIMUM, field, f"{span.minimum} must be 0 or more")
-    # It also requires exactly one node selector term; servers check that only in the slice's spec.
+    # The API documentation requires exactly one node selector term; servers check that only in the
+    # slice's spec.
     terms = device.node_selector.terms if device.node_selector else ()
     if len(terms) > 1:
         yield Remark(
@@ -171,7 +172,10 @@ def _check_class(device_class: DeviceClass, drivers: frozenset[str]) -> Iterator
 
 
 def _class_name_problem(name: str, tree: Tree, source: Source) -> str:
-    """Returns what is wrong with the name. A class that is not given may come with its driver."""
+    """Returns what is wrong with the name of a request's DeviceClass, or "".
+
+    A class need not be among the manifests, because its driver may install it.
+    """
     if not name or name in tree.class_names:
         return ""
     if meant := typos.meant(name, tree.class_names):
@@ -183,7 +187,8 @@ def _class_name_problem(name: str, tree: Tree, source: Source) -> str:
 
 def _check_claim(path: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterator[Remark]:
     published = tree.published(source)
-    # In a tree, a rule beside a claim does not tell which taints the drivers set.
+    # In a scanned directory, tolerations are compared with taints only if there are ResourceSlices.
+    # DeviceTaintRules alone do not show which taints the drivers set.
     taints = published.taints if published.slices or not source.in_tree else ()
     derived_names = {d.name for _, item in requests_of(path, spec) for d in item.derived_attributes}
     if derived_names:

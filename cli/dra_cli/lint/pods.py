@@ -10,18 +10,22 @@ from typing import Any, Final
 
 from dra_core.validation import pods
 
-#: What is below these keys is a part of an object, or a pattern for one: in policies and charts.
+#: In policies, these keys hold patterns or patches, and not complete objects.
 _PATTERNS: Final = frozenset({"anyPattern", "patch", "patchStrategicMerge", "pattern"})
+#: Pod specs are not looked for below these keys, which also cover the values of Helm charts.
 _PARTIAL: Final = _PATTERNS | {"values", "valuesObject"}
+#: Matches the field names ``claims`` and ``resourceClaims``, and some misspellings of them.
 _ABOUT_CLAIMS: Final = re.compile(r"claims?|res\w*cl\w+", re.IGNORECASE)
+#: The API groups of Kubernetes' own workloads, including outdated and mistaken names.
 _OWN_GROUPS: Final = ("", "core", "app", "apps", "batch", "extensions")
 _Test = Callable[[Mapping[str, Any]], bool]
 
 
 def parts(obj: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yields what can be checked of an object, each with the path that its ``spec`` stands for.
+    """Yields the parts of an object to check, each with the real field path of its ``spec``.
 
-    That is the object itself, and for an unknown kind a Pod for each pod spec that uses claims.
+    The first is the object itself. For an unknown kind, each embedded pod spec that uses claims
+    follows, wrapped in a Pod.
     """
     yield "spec", obj
     if pods.shape_of(str(obj.get("apiVersion")), str(obj.get("kind"))):

@@ -33,8 +33,9 @@ _Named = Claim | ClaimTemplate
 class References:
     """Checks the claims, templates and requests that pods name.
 
-    A name is missed only if the input has others of its kind in the pod's namespace, or has that
-    name in another namespace. ``generated`` are the names of templates that controllers create.
+    A name is reported as missing only if the input has others of its kind in the pod's namespace,
+    or has that name in another namespace. ``generated`` are the names of templates that controllers
+    create.
     """
 
     def __init__(
@@ -42,9 +43,10 @@ class References:
     ) -> None:
         self._tree = tree
         self._generated = generated
-        #: By the pod's field, its value, and the namespace; None stands for each namespace.
+        #: Claims and templates, by (the pod field that refers to their kind, name, namespace). Each
+        #: is also stored under the namespace None, for lookups across namespaces.
         self._named = Nearest[_Named]()
-        #: Names, by group of files, the pod's field and namespace.
+        #: The names of claims and templates, by (``Source.group``, pod field, namespace).
         self._names: dict[tuple[object, str, str], set[str]] = defaultdict(set)
         for item in objects:
             if isinstance(item, _Named):
@@ -165,8 +167,8 @@ class References:
         """
         closeness, matches = self._named.find((field, name, None), source)
         if closeness >= same_folder:
-            space = matches[0].metadata.namespace
-            return f"{name!r} is in namespace {space!r}, but the pod is in {namespace!r}"
+            other_namespace = matches[0].metadata.namespace
+            return f"{name!r} is in namespace {other_namespace!r}, but the pod is in {namespace!r}"
         names = self._names.get((source.group, field, namespace), set())
         if names and (not source.in_tree or typos.meant(name, names)):
             hint = _hint(name, names)

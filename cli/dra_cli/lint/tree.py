@@ -1,8 +1,8 @@
-"""Which of the checked objects belong together.
+"""Decides which of the objects that ``dra lint`` checks belong together.
 
 A repository is not one cluster: ``dev/`` and ``prod/`` use the same names, and what a chart or an
-operator installs is missing. So a name means the object in the nearest file, and that something is
-missing is said only of objects in one folder, or in files that the user has named.
+operator installs is missing. So a name refers to the object in the nearest file. A missing object
+is reported only within one folder, or among the files that the user has named.
 """
 
 from __future__ import annotations
@@ -113,8 +113,9 @@ class Tree:
         self._sources = dict(zip(map(id, objects), sources, strict=False))
         self._classes = Nearest[DeviceClass]()
         self._slices = Nearest[ResourceSlice]()
-        #: The names of all classes, and of those read from a cluster by :attr:`Source.group`.
+        #: The names of all DeviceClasses.
         self.class_names: set[str] = set()
+        # The names of the classes that were exported from a cluster, by Source.group.
         self._of_cluster: dict[object, set[str]] = defaultdict(set)
         groups: dict[object, list[ResourceSlice | DeviceTaintRule]] = defaultdict(list)
         for item in objects:
@@ -152,7 +153,10 @@ class Tree:
         return self._of_cluster.get(source.group) or self._of_cluster.get(None) or set()
 
     def published(self, source: Source) -> Published:
-        """Returns what is given as the state of the cluster of this file."""
+        """Returns the slices and rules that describe the cluster for this file.
+
+        Those in the file's folder are preferred, unless only the named files have slices.
+        """
         candidates = [self._groups[g] for g in (source.group, None) if g in self._groups]
         for candidate in candidates:
             if candidate.slices:
@@ -170,7 +174,7 @@ class Tree:
         return self._examples_cache.setdefault(id(nearest), Published(nearest))
 
     def pools(self, slices: Iterable[ResourceSlice]) -> Iterator[list[ResourceSlice]]:
-        """Yields the slices of each pool. Several folders or files can each have all of one."""
+        """Yields the slices of each pool, keeping copies in different folders or files apart."""
         for pool_slices in _group_by(slices, lambda item: (item.spec.driver, item.spec.pool.name)):
             incomplete: list[ResourceSlice] = []
             for folder in _group_by(pool_slices, lambda item: self.source(item).group):

@@ -11,7 +11,7 @@ from dra_cli.lint.codes import Code
 from dra_cli.lint.findings import Finding
 
 _VARIABLE: Final = re.compile(r"(?<!\$)\$\{[A-Za-z_][^{}]*\}")
-#: Tried in turn for a variable in a field that takes no text. None leaves the field out.
+#: Values that replace a variable in a non-string field, tried in order. None counts as unset.
 _STAND_INS: Final = (1, None)
 _Objects = Sequence[Mapping[str, Any]]
 
@@ -27,7 +27,8 @@ def find_around(
     causes = [(finding.index, _variable(finding, data[finding.index])) for finding in findings]
     filled = list(data)
     for stand_in in _STAND_INS:
-        # A value of the wrong type ends the checks of its object.
+        # A variable in a non-string field makes its object undecodable, which hides the object's
+        # other findings. So replace the variable, and check again.
         undecodable = [f for f in findings if f.type == Code.UNDECODABLE]
         blocking = [f for f in undecodable if _variable(f, data[f.index])]
         if not blocking:

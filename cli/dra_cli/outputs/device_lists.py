@@ -71,7 +71,10 @@ def _node(device: ListedDevice) -> str:
 
 
 def value(listed: ListedDevice, name: str) -> str | None:
-    """Returns an attribute or capacity. Without a domain, the driver's own comes first."""
+    """Returns an attribute or capacity as text, or None if the device lacks it.
+
+    A name without a domain is looked up in the driver's domain first, and then in any other.
+    """
     device = listed.published.device
     driver = listed.published.id.driver
     qualified = (key for key in (*device.attributes, *device.capacity) if key.endswith(f"/{name}"))

@@ -28,8 +28,8 @@ def page(devices: Sequence[ListedDevice], notices: Sequence[str], now: datetime)
 
 
 def _cards_with_parts(devices: Sequence[ListedDevice]) -> list[list[int]]:
-    """Returns the positions in ``devices`` for each card with several, the largest part first."""
-    # An invalid pool can have two devices of one name.
+    """Returns, for each card with several devices, their indexes in ``devices``, largest first."""
+    # Key by object identity, because an invalid pool can have two devices of one name.
     positions = {id(item): position for position, item in enumerate(devices)}
     cards = []
     for parts in by_card(devices):

@@ -14,7 +14,7 @@ from dra_core.errors import counted
 
 #: Maximum number of findings with the same code in the text output.
 _PER_CODE_MAX: Final = 10
-#: Healthy clusters have these, too. They are printed only beside other findings.
+#: Findings that healthy clusters have too. The text lists them only if there are other findings.
 _USUAL: Final = {Code.CLASS_EMPTY, Code.DEVICE_UNLISTED}
 _ORDER: Final = list(Severity)
 _COLORS: Final = {Severity.ERROR: "red", Severity.WARNING: "yellow"}

@@ -21,7 +21,8 @@ def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
 def details(findings: Sequence[Finding], depth: int, said: str = "") -> Iterator[str]:
     """Yields the indented lines of the findings.
 
-    Leaves out the sentence that was ``said`` above, and requests that are not in the way.
+    ``said`` is a sentence that is already printed, and is not repeated. If the findings name a
+    cause, the requests that fit are left out.
     """
     is_blocked = bool(cause_of(findings))
     for finding in findings:

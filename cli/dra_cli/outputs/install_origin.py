@@ -1,7 +1,7 @@
-"""From where this dragoman was installed, as a text that ``pip install`` takes.
+"""Finds the URL that dragoman was installed from, in a form that ``pip install`` accepts.
 
-Installers record that in ``direct_url.json`` (PEP 610). A driver's project keeps it in git, so a
-URL loses its user, password, query and fragment.
+Installers record it in ``direct_url.json`` (PEP 610). The URL is written to a new driver project
+and ends up in git, so its credentials, query and fragment are removed.
 """
 
 from __future__ import annotations
@@ -61,6 +61,6 @@ def _without_secrets(url: str) -> str:
     if parts.netloc and "@" in parts.path:  # as in HELPER::https://TOKEN@HOST
         raise ValueError("the path may have a credential")
     host = parts.netloc.rpartition("@")[2]
-    if parts.scheme == "ssh" and parts.username == "git":  # another name may be a token
+    if parts.scheme == "ssh" and parts.username == "git":  # any other user may be a token
         host = f"git@{host}"
     return quote(urlunsplit((parts.scheme, host, parts.path, "", "")), safe="/:@%+[]")

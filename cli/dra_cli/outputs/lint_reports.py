@@ -68,7 +68,7 @@ class Report:
     skipped: int
     #: The error message for each file or document that could not be read.
     unreadable: Sequence[str]
-    #: Patches and templates.
+    #: The files that were not checked, such as Kustomize patches and Helm templates.
     left_out: Sequence[str]
 
     @property

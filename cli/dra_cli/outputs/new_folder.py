@@ -11,7 +11,7 @@ from dra_core.errors import InvalidValue, StorageError
 
 
 def write(folder: Path, files: Mapping[str, bytes], *, option: str) -> None:
-    """Write all files or none. ``option`` is what the user sets to choose another folder."""
+    """Writes all files or none. ``option`` is what the user sets to choose another folder."""
     try:
         if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
             raise InvalidValue(f"{folder} exists and is not empty; choose another {option}")
@@ -27,7 +27,8 @@ def write(folder: Path, files: Mapping[str, bytes], *, option: str) -> None:
 
 def _write_file(path: Path, content: bytes) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    # Not every installer keeps the modes of a wheel's files.
+    # Scripts are recognized by their shebang, because not every installer keeps the file modes of a
+    # wheel.
     path.touch(0o777 if content.startswith(b"#!") else 0o666, exist_ok=False)
     path.write_bytes(content)
 

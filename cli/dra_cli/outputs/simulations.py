@@ -62,16 +62,16 @@ def _verdict(outcome: Outcome, cause: str) -> str:
             text = f"would run on {_node_and_devices(outcome.placed[0])}"
         if not outcome.displaced:
             return f" {text}{why}"
-        again = (
+        replacement = (
             "is recreated, and" if is_recreated(outcome.workload) else "has no controller; a copy"
         )
-        return f" loses its place, {again} {text}{why}"
+        return f" loses its place, {replacement} {text}{why}"
     text = f": {len(outcome.placed)} of {counted(outcome.wanted, 'replica')} would run"
     if outcome.room is None:
         return f"{text}; {cause}" if cause else text
     total = outcome.wanted + outcome.room
-    most = f"at least {total}" if outcome.room == ROOM_MAX else total
-    return f"{text}; there is room for {most} in all"
+    capacity = f"at least {total}" if outcome.room == ROOM_MAX else total
+    return f"{text}; there is room for {capacity} in all"
 
 
 def _node_and_devices(placed: Placed) -> str:

@@ -21,6 +21,7 @@ from dra_core.errors import StorageError
 _SHIPPED: Final = Path(__file__).with_name("shipped")
 _SITE_PACKAGES: Final = Path(__file__).parents[2]
 _CHECKOUT: Final = Path(__file__).parents[3]
+#: The Makefile and pyproject.toml are cut off at this heading.
 _ONLY_FOR_A_CHECKOUT: Final = b"\n# == Only for a checkout"
 #: A link in Markdown to a file, and not to a URL.
 _LINK: Final = re.compile(rb"\[(?P<text>[^\[\]]+)\]\((?P<path>[\w./-]+)(#[\w-]+)?\)")
@@ -71,7 +72,7 @@ def _locations() -> dict[str, Path]:
     wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
     locations: dict[str, Path] = {}
     for pattern in wheel["hooks"]["custom"]["files"]:
-        # Without a match, reading reports the missing file.
+        # A pattern without matches is kept as a path, so that files() reports it as missing.
         for path in sorted(root.glob(pattern)) or [root / pattern]:
             locations |= _files_below(path, path.relative_to(root).as_posix())
     for name in wheel["packages"]:

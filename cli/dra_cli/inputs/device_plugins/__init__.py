@@ -1,7 +1,7 @@
 """Converts the configurations of device plugins to device sets, for ``dra host convert``.
 
-People keep these in many wrappings: manifests, Helm values, text in a ConfigMap. So each tool's
-module is shown every mapping of the file, and picks those that have its keys.
+A configuration can be embedded in manifests, Helm values or the text of a ConfigMap. So each
+plugin's converter gets every YAML mapping of the file, and picks those that have its keys.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from dra_cli.inputs.device_plugins.result import Result
 from dra_core.errors import InvalidValue
 from dra_driver.profiles.host import yaml_text
 
+#: A string that contains one of these words is parsed as embedded YAML.
 _KEYS: Final = ("groups", "devicematch", "udevRules", "HostDevices", "--device")
-#: Text with such a line is a configuration, not a script that only has one of these words.
+#: A YAML error in embedded text is reported only if the text has such a line. Other text may be a
+#: script that merely mentions one of ``_KEYS``.
 _CONFIG_LINE: Final = re.compile(r"^[\s-]*(devices?|groups|devicematch|udevRules):", re.MULTILINE)
 _WORKLOADS: Final = ("Pod", "Deployment", "StatefulSet", "Job", "CronJob", "VirtualMachine")
 _DEPTH_MAX: Final = 40
@@ -64,7 +66,10 @@ def _is_of_plugin(mapping: dict[str, Any]) -> bool:
 def _mappings(
     value: object, result: Result, seen: set[int], depth: int
 ) -> Iterator[dict[str, Any]]:
-    """Yields all mappings in a value, also those in text. ``seen`` is for YAML's aliases."""
+    """Yields all mappings in a value, including those in strings with embedded YAML.
+
+    ``seen`` has the ids of the visited lists and mappings, which YAML aliases can repeat.
+    """
     if depth > _DEPTH_MAX:
         return
     if isinstance(value, str) and any(key in value for key in _KEYS):

@@ -13,7 +13,9 @@ from typing import Any, Final
 from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered, parsed
 from dra_driver.profiles.host.fields import SUBSYSTEMS
 
+#: One term of a udev rule, such as ``ATTRS{idVendor}=="10c4"``: key, attribute, operator, value.
 _CONDITION: Final = re.compile(r'\s*(\w+)(?:\{([^}]*)\})?\s*(==|!=|[-+:]?=)\s*"([^"]*)"\s*,?')
+#: Maps udev's keys and attributes to the fields of a set's ``usb`` pattern.
 _USB: Final = {
     **dict.fromkeys(("idVendor", "ID_VENDOR_ID", "ID_USB_VENDOR_ID"), "vendor"),
     **dict.fromkeys(("idProduct", "ID_MODEL_ID", "ID_USB_MODEL_ID"), "product"),
@@ -35,7 +37,7 @@ _NODES: Final = {
     "apex": ("/dev/apex_*",),
     "vfio": ("/dev/vfio/[0-9]*",),
 }
-#: The folders of kernel names that are not directly in /dev.
+#: The subdirectory of /dev that holds a device, by a pattern for the start of its kernel name.
 _FOLDERS: Final = {
     r"renderD|card": "dri/",
     r"pcmC|controlC|hwC|midiC|(timer|seq)$": "snd/",
@@ -43,7 +45,9 @@ _FOLDERS: Final = {
     r"tun$": "net/",
     r"uverbs|umad|rdma_cm": "infiniband/",
 }
+#: The value of ``give`` for a rule's SUBSYSTEM.
 _GIVE: Final = {subsystem: word for word, subsystem in SUBSYSTEMS.items()}
+#: The value of ``give`` for a rule's KERNEL name, without its trailing wildcards.
 _GIVE_OF_NAME: Final = {
     "ttyUSB": "tty",
     "ttyACM": "tty",
@@ -183,7 +187,7 @@ def _patterns(conditions: dict[str, str], keys: dict[str, str]) -> list[dict[str
         choices = value.split("|")
         if keys[key] in ("vendor", "product", "device"):
             choices = list(map(hexadecimal, choices))
-        elif key in ("ID_MODEL", "ID_VENDOR"):  # udev has replaced spaces
+        elif key in ("ID_MODEL", "ID_VENDOR"):  # udev writes "_" for a space
             choices = [choice.replace("_", "?") for choice in choices]
         patterns = [pattern | {keys[key]: choice} for pattern in patterns for choice in choices]
     return patterns

@@ -10,7 +10,7 @@ from typing import Any, Final
 from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered, parsed
 from dra_driver.profiles.host import fields, generic_device_plugin, sets
 
-#: The default before version 0.2.0.
+#: The plugin's default resource domain before its version 0.2.0.
 _OLD_DOMAIN: Final = "squat.ai"
 
 

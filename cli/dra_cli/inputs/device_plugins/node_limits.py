@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from dra_cli.inputs.device_plugins.result import Result, lowered, parsed
 
-#: The driver runs only on Linux anyway.
+#: Selectors for these labels are not reported, because the driver runs only on Linux anyway.
 _OS_LABELS: Final = ("kubernetes.io/os", "beta.kubernetes.io/os")
 _WHY: Final = (
     "the set would apply on every node of the driver; the chart's driver.nodeSelector limits all "

@@ -1,4 +1,4 @@
-"""The sets that a conversion has made, and what it has to say about them."""
+"""The result of ``dra host convert``, and helpers that its converters share."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Result:
         self.left_out.append(f"{subject}: not carried over: {why}")
 
     def add(self, wanted: str, values: dict[str, Any]) -> None:
-        """Add a set under a name like ``wanted``, unless the driver would refuse it."""
+        """Adds a set under a name like ``wanted``, unless the driver would refuse it."""
         resource = values.get("resourceName")
         subject = resource or wanted
         if values.get("shares") == 1:

@@ -17,8 +17,10 @@ from typing import Any, Final
 from dra_cli.inputs.device_plugins.result import Result, lowered
 
 _PREFIX: Final = "smarter-devices/"
+#: The device numbers that are assumed when file names are guessed from an expression.
 _NUMBERS: Final = ("0", "1", "2", "3")
 _NAMES_MAX: Final = 64
+#: One atom of a regular expression (a class, group, escape or character), and its quantifier.
 _TOKEN: Final = re.compile(r"(\[[^\]]+\]|\((?:\?:)?[^()]*\)|\\.|[^\\\[(])([*+?]|\{[\d,]+\})?")
 _CHARACTERS: Final = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_-./"
 
@@ -80,6 +82,7 @@ def _likely_names(pattern: str) -> Iterator[str]:
         for parts in itertools.product(*choices):
             name = "".join(parts)
             if not name.endswith("/"):
+                # DRM render nodes are numbered from 128.
                 yield re.sub(r"(?<=renderD)\d$", lambda match: str(128 + int(match[0])), name)
 
 
