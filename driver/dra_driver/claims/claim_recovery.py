@@ -27,7 +27,8 @@ from dra_driver.claims.recovery_failures import RecoveryFailures
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds for reading a claim after a start. Its pod may lack a daemon meanwhile.
+#: The timeout in seconds for reading a claim after the driver starts. It is short, because the
+#: claim's pod may be waiting for a daemon that ``prepare`` restarts.
 _READ_TIMEOUT: Final = 2.0
 
 
@@ -58,7 +59,8 @@ class Recoverer:
         self._lacked_cdi_file: set[ClaimUID] = set()
         #: Claims that a reinstalled kubelet will never unprepare; see :meth:`open`.
         self._abandoned: frozenset[ClaimUID] = frozenset()
-        #: Claims from before the start, which are read before they are prepared again.
+        #: Claims that were prepared before this process started. Each is read from the API server
+        #: before it is prepared again.
         self._inherited: set[ClaimUID] = set()
         #: The claims that had lost their allocation when they were last read.
         self._ended: set[ClaimUID] = set()
@@ -68,8 +70,8 @@ class Recoverer:
 
         A checkpoint without a CDI file may be left from a rollback to the first release, which knew
         no checkpoints. That looks like a lost file of a running container, so the claim keeps its
-        devices. If the driver's directory is new beside its CDI files, the kubelet was installed
-        again; it ends the containers of such claims, but never unprepares them.
+        devices. If CDI files exist but the driver's directory is new, the kubelet was reinstalled;
+        it ends the containers of such claims, but never unprepares them.
         """
         self._lacked_cdi_file = set(self._prepared.without_cdi_file())
         self._abandoned = self._prepared.with_lost_checkpoint() if directory_is_new else frozenset()
@@ -159,7 +161,8 @@ class Recoverer:
     ) -> None:
         """Prepare a claim again, and report a failure that running containers may suffer from.
 
-        After a reboot, none runs until the kubelet has called, and the kubelet reports the error.
+        A failure after a reboot is not reported: no container runs until the kubelet has called,
+        and the kubelet then reports the error itself.
         """
         try:
             self.preparer.ensure_prepared(claim, unconfirmed=unconfirmed, in_background=True)
@@ -196,7 +199,9 @@ class Recoverer:
         if claim is not None and self._may_be_prepared(claim):
             try:
                 self._take_over(claim)
-            except DeviceInUse:  # so this allocation is not the one that was prepared
+            except DeviceInUse:
+                # Another claim has these devices, so this allocation is not the one that was
+                # prepared.
                 self._prepared.release_unknown(reference.uid)
                 raise
         elif reference.uid in self._abandoned:

@@ -69,7 +69,9 @@ class Recovery:
                         return
                     self._recoverer.preparer.mark_outdated()
                     self._attempts.clear()
-                if was_scanned:  # the constructor and the first pools() have had their say
+                if was_scanned:
+                    # Any edits_changed() from the constructor or the first pools() is handled by
+                    # now.
                     self._recoverer.end_startup()
                 self._recover(self._due(list_candidates()))
                 list_candidates = self._recoverer.unfinished

@@ -41,7 +41,7 @@ class _Fault:
     cause: Health | None
     #: How often the device has failed again after a recovery.
     relapses: int = 0
-    #: When the device was last tainted and published. Times are monotonic, and not stored.
+    #: When the device was last seen in a pool while tainted. Times are monotonic, and not stored.
     seen_at: float | None = None
     healthy_since: float | None = None
     value_changed_at: float = -math.inf
@@ -139,7 +139,8 @@ class Faults:
             files.write_atomically(self._path, content, 0o600)
         except StorageError as error:
             _log.error("failed to write the file of unhealthy devices", error=str(error))
-            # After a restart, a lifted taint would evict the pods of a sound device.
+            # Remove the outdated file if it has a taint that was lifted. A restart would otherwise
+            # restore that taint, and could evict the pods of a healthy device.
             if self._written_taints - self.tainted().keys():
                 with contextlib.suppress(OSError):
                     files.remove(self._path)

@@ -29,7 +29,7 @@ _log = structlog.get_logger(__name__)
 
 #: The most seconds between messages to the kubelet, which forgets a state after 30 seconds.
 _RESEND_INTERVAL: Final = 10.0
-#: Seconds that the first pools wait for ``health()``.
+#: Seconds that the first successful ``pools()`` call waits for a health check.
 _START: Final = 3.0
 #: The fewest seconds between two calls of ``health()``.
 _MIN_INTERVAL: Final = 0.1
@@ -80,7 +80,7 @@ class HealthMonitor:
         self._error: str | None = None
         #: The names that were reported as unhealthy, but are in no pool.
         self._strays: list[str] = []
-        #: The devices for which the last answer had a mistake.
+        #: The devices for which the last ``health()`` call returned an invalid report.
         self._mistaken: set[Key] = set()
         metrics.export_call_ages("health")
         metrics.export_last_attempt("health", lambda: self._error is not None)
@@ -105,7 +105,8 @@ class HealthMonitor:
         tainted = self._tainted
 
         def changed(device: Device) -> Device:
-            with contextlib.suppress(AttributeError, TypeError):  # the publisher rejects it
+            with contextlib.suppress(AttributeError, TypeError):
+                # A malformed device is left as it is; the publisher rejects it.
                 cause = tainted.get((pool.name, device.name))
                 if cause and all(taint.key != self._taint_key for taint in device.taints):
                     taint = DeviceTaint(self._taint_key, str(cause.effect), cause.value)
@@ -155,7 +156,7 @@ class HealthMonitor:
 
     def _notify(self) -> None:
         for notify in self._watchers.copy():
-            with contextlib.suppress(RuntimeError):  # the driver has stopped serving
+            with contextlib.suppress(RuntimeError):  # the event loop is closed after shutdown
                 notify()
 
     def _current(self) -> Mapping[Key, Health]:

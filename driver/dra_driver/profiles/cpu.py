@@ -116,7 +116,7 @@ def _numa_nodes(settings: CpuSettings) -> Sequence[api.NumaNode]:
 
 def _whole_cpus(count: int) -> api.RequestPolicy:
     """Returns a request policy that rounds up to whole CPUs, and gives one CPU by default."""
-    if count <= 1:  # the API requires a step within the capacity
+    if count <= 1:  # a range would be invalid: its minimum plus one step must fit the capacity
         return api.RequestPolicy(default=_ONE, valid_values=(_ONE,))
     steps = api.RequestRange(minimum=_ONE, maximum=api.Quantity(count), step=_ONE)
     return api.RequestPolicy(default=_ONE, valid_range=steps)

@@ -81,7 +81,7 @@ class GpuProfile:
             description = gpu_containers.write_description(self._context.plugin_dir, gpu)
             edits = api.ContainerEdits(
                 env=gpu_containers.variables(self._context, gpus.settings, claim, result, results),
-                # The runtime creates the device file, and lets only this container open it.
+                # The runtime creates the device file in the container, and allows access to it.
                 device_nodes=(api.DeviceNode(gpu.device_file, "c", _MAJOR, gpu.minor),),
                 mounts=(api.Mount(str(description), f"/run/sim-gpu/gpu-{gpu.index}.json"),),
             )

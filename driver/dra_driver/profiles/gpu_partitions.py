@@ -98,6 +98,6 @@ def _rounded(amount: api.Quantity, unit: api.Quantity, parts: int = 1) -> api.Qu
 def _policy(amount: api.Quantity, unit: api.Quantity) -> api.RequestPolicy:
     """Returns a request policy that gives a claim whole units, and by default all of them."""
     maximum = _rounded(amount, unit)
-    if maximum <= unit:  # the API requires a step within the capacity
+    if maximum <= unit:  # a range would be invalid: its minimum plus one step must fit the capacity
         return api.RequestPolicy(maximum, valid_values=(maximum,))
     return api.RequestPolicy(maximum, valid_range=api.RequestRange(unit, maximum, unit))

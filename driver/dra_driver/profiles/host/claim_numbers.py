@@ -25,7 +25,8 @@ from dra_driver.profiles.host.scans import Scan
 #: A folder in the plugin directory, with a file for each claim.
 _FOLDER: Final = "host-claims"
 _VERSION: Final = 1
-#: The number of an entry whose path is a CDI name. A name that is an index can be reused, too.
+#: The placeholder device number of an entry whose path is a CDI name. Such names are tracked too,
+#: because one that is an index can pass to other hardware.
 _CDI: Final = ("cdi", 0, 0)
 
 
@@ -97,7 +98,7 @@ class ClaimNumbers:
                 self._write(uid, record)
 
     def remove(self, uid: str) -> None:
-        with self._lock, contextlib.suppress(OSError):  # a review tries again
+        with self._lock, contextlib.suppress(OSError):  # review() retries the deletion
             self._reused.pop(uid, None)
             if not self._newer_file_error(uid):
                 self._path(uid).unlink()
@@ -146,7 +147,8 @@ class ClaimNumbers:
                 now = hardware_identity.of_number(self._machine, node.number)
             if now is None or now == node.owner:
                 continue
-            # What has changed since the scan is left to the next one, which knows its name.
+            # If the number's hardware has changed since the scan, wait for the next scan, which
+            # knows the new device's name.
             if scan.owners.get(node.number, now) != now:
                 continue
             if not _is_same_hardware(node, now, current(node.device)):
@@ -201,7 +203,7 @@ def _is_same_hardware(given_node: GivenNode, now: Owner, device: HostDevice | No
     A stick with a serial number may be in another port, and new firmware may have other IDs.
     """
     before = given_node.owner
-    if before.platform or now.platform:  # releases up to f5fa9a2 stored none
+    if before.platform or now.platform:  # releases up to f5fa9a2 stored no platform
         return before.stored == now.stored and before.platform in ("", now.platform)
     if device and given_node.number not in {node.number for node in device.nodes}:
         return False

@@ -297,7 +297,9 @@ class _Search:
             if uuid := _UUID.search(name):
                 hardware = replace(hardware, serial=name)
                 naming = Naming(Identity(device_set.name, name, path=full_name), uuid[0])
-            else:  # an index changes with the other devices; digits after a colon are a partition
+            else:
+                # Leave out the index, which changes with the other devices, but keep a partition
+                # number after a colon.
                 part = re.sub(r"^\d+", "", name) if hardware.pci else full_name
                 naming = Naming(
                     Identity.of(device_set.name, hardware, part, full_name), hardware.pci or name

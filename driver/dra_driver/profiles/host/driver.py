@@ -99,7 +99,8 @@ class HostProfile:
         self._specs = CdiSpecs(cdi_folders)
         self._sets = sets.Sets(())
         self._has_sets = False
-        #: What decided the container edits at the last discovery.
+        #: The container edits, unplugged devices and hazards at the last discovery. When they
+        #: change, the claims are prepared again.
         self._edits_state: object = None
         self._history = history.History(
             context.plugin_dir / history.FILE, self._machine, self._specs
@@ -117,7 +118,8 @@ class HostProfile:
         #: For each device that overlaps another one, the device that is offered instead.
         self._replaced_by: Mapping[str, str] = {}
         self._empty_sets: Mapping[str, str] = {}
-        #: The paths that devices of a prepared claim compete for, by the UID of the claim.
+        #: By claim UID: the subject and text of a problem, if several devices of that claim need
+        #: the same path in a container.
         self._clashes: dict[str, tuple[str, str]] = {}
         self._lock = threading.Lock()
         self._watch = watch
@@ -244,7 +246,8 @@ class HostProfile:
     def _review_claims(self, scan: Scan) -> None:
         """Compare the prepared claims with the machine, and have them prepared again if needed.
 
-        The first call always asks, because devices may have changed while no driver was running.
+        The first call always has them prepared again, because devices may have changed while no
+        driver was running.
         """
         absent = (name for name in self._history.known() if name not in scan.devices)
         unplugged = filter(self._history.is_unplugged, absent)
@@ -341,7 +344,8 @@ class HostProfile:
             k: v[:_ATTRIBUTE_LENGTH_MAX] for k, v in texts.items()
         }
         if hardware.pci:
-            # The function may just have been removed, or its address may be no valid pciBusID.
+            # The PCI function may just have been removed, or its address may not be a valid
+            # pciBusID.
             with contextlib.suppress(api.DraError):
                 attributes |= api.Sysfs(self._sysfs).pci_attributes(
                     hardware.pci, require_root=False
@@ -409,7 +413,8 @@ class HostProfile:
                 "the file of device sets cannot be read; see the Events of the Node, and correct it"
             )
         for reuse in record.reused if record else ():
-            if reuse.is_cdi_name:  # the kubelet keeps the names that it was told
+            if reuse.is_cdi_name:
+                # The kubelet keeps using the CDI names from its first prepare call.
                 raise api.PreparationFailed(f"{reuse.path} is another device now; delete the pod")
         recorded = {node.device for node in record.given} if record else set()
         scan, allocated = self._allocated_devices(

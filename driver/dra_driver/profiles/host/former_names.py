@@ -163,7 +163,8 @@ def _is_compatible(device: HostDevice, hardware: Hardware, old: Identity) -> boo
     new = Identity.of(old.set, hardware)
     if new.serial[:64] != old.serial or (new.serial and old.ids and new.ids != old.ids):
         return False
-    if old.place and old.place == device.hardware.pci:  # also that of a VFIO group
+    if old.place and old.place == device.hardware.pci:
+        # This also covers a VFIO group, which has the PCI address of its first function.
         return True
     # On some boards, releases up to 0.6.0 published no PCI address.
     return (

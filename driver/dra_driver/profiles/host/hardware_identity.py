@@ -17,7 +17,8 @@ from dra_driver.profiles.host.machine import Hardware, Machine, Node, Number
 
 _SCSI_ADDRESS: Final = re.compile(r"\d+:(\d+:\d+:\d+)")
 _ATA_PORT: Final = re.compile(r"ata\d+")
-#: IDs of disks without a world-wide one: of the device mapper, virtio and memory cards.
+#: The sysfs attributes that identify a disk without a WWID: a device-mapper volume, a virtio disk
+#: and a memory card, in that order.
 _DISK_IDS: Final = ("dm/uuid", "serial", "device/cid")
 
 

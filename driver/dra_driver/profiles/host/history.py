@@ -22,7 +22,7 @@ from dra_driver.profiles.host.names import Identity
 
 #: The file in the driver's folder.
 FILE: Final = "host-devices.json"
-#: In place of the hardware of a node: the path is a folder or a pattern, and any node will do.
+#: Replaces the hardware ID in a record if the path is a folder or pattern, where any node will do.
 _ANY: Final = "*"
 _VERSION: Final = 1
 #: Names that are remembered besides those of the present devices; the oldest are forgotten.
@@ -110,7 +110,7 @@ class History:
                 record = self._record_of(device)
                 if device.name in already_named:
                     record = replace(record, identity=None)
-                elif device.name in records:  # its name before a rollback
+                elif device.name in records:  # retire the name from before a rollback
                     records[device.name] = replace(record, identity=None)
                 already_named.add(device.name)
                 records[name] = record
@@ -211,7 +211,8 @@ class History:
         """Returns whether a recorded path still leads to a device node."""
         if hardware_id != _ANY:
             return bool(self._nodes(path))
-        # For earlier releases /dev/snd was a device also without a card. Its pods stay.
+        # Earlier releases, whose records lack `owners`, published /dev/snd even without a sound
+        # card. Such a device still counts as present, so that its pods are not evicted.
         kept = record.owners is None and path == "/dev/snd" and self._nodes("/dev/snd/timer")
         return bool(kept or self._machine.matches(path))
 
@@ -221,7 +222,8 @@ class History:
     def _is_other_hardware(self, record: _Record) -> bool:
         """Returns whether a path or the CDI name leads to other hardware than it did."""
         old = record.identity
-        if record.cdi and old and old.place and not old.serial:  # an index, not a UUID
+        if record.cdi and old and old.place and not old.serial:
+            # The CDI name is an index rather than a UUID, so it can pass to another card.
             paths = [path for d in self._specs.find(escape(record.cdi)) for path in d.paths]
             cards = [self._machine.hardware(node) for path in paths for node in self._nodes(path)]
             return _lacks_function([card for card in cards if card.pci], old)

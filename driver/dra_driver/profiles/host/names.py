@@ -18,9 +18,9 @@ from dra_driver.profiles.host.machine import Hardware
 
 #: The longest name. It leaves room for a copy's suffix, ``-share-N``, within 63 characters.
 _NAME_MAX: Final = 52
-#: Up to this length, the name of a set survives when that of its device is shortened.
+#: A set's name of up to this length stays whole when a long device name is shortened.
 _SHORT_SET: Final = 24
-#: Serial numbers that manufacturers leave at a default have fewer different characters than this.
+#: A serial number with fewer distinct characters than this is taken for a factory default.
 _CHARACTERS_MIN: Final = 3
 _T = TypeVar("_T")
 
@@ -78,7 +78,8 @@ class Naming:
     follows_serial: bool = False
     #: The USB IDs that its set lists. Loading firmware may change a device from one to another.
     other_ids: frozenset[str] = frozenset()
-    #: For a group whose nodes may change places: its identity with each of them as the lead.
+    #: For a group whose nodes may change places: one identity for each choice of the lead, which is
+    #: the part that the group is named after.
     swapped: tuple[Identity, ...] = ()
 
     def with_mark(self, mark: str, platform: str) -> Naming:

@@ -86,7 +86,8 @@ def _same_hardware_notes(offered: Sequence[HostDevice]) -> dict[str, str]:
                         f"{other.device_set.name}) lead to the same hardware, so two pods can use "
                         "it at the same time; put both in one device, or remove one",
                     )
-            if (folder / "idVendor").exists():  # the raw node of a hub is not that of its devices
+            if (folder / "idVendor").exists():
+                # Stop at the USB device: a hub's raw node gives no access to the devices behind it.
                 break
     return notes
 
@@ -132,7 +133,8 @@ def _resolve_overlap(result: Offer, device: HostDevice, other: HostDevice, path:
     if this_set.is_default:
         result.notes[subject] = f"{overlap}, so this default set does not offer {device.name}"
     elif (this_set.group or other_set.group) and not (this_set.exclusive and other_set.exclusive):
-        # generic-device-plugin's example offers /dev/snd for many pods and each card for one.
+        # Report the overlap but offer both, because generic-device-plugin's example has one: it
+        # shares /dev/snd among many pods, and also offers each card to a single pod.
         result.problems[subject] = (
             f"{overlap}, so two pods can get it at the same time; remove it from one of the sets"
         )

@@ -24,7 +24,9 @@ class OtherDrivers:
                 str(device_id)
                 for name in device.hardware_names
                 for device_id, other in others.get(name, {}).items()
-                # Of two drivers with this profile only one yields, or both would take turns.
+                # The attribute "set" marks another driver with this profile. Only the driver whose
+                # name sorts later yields, or both would keep withdrawing and republishing the
+                # device.
                 if "set" not in other.attributes or device_id.driver < self._name
             ]
             if other_ids:

@@ -63,7 +63,8 @@ class Scans:
         self._clock = clock
         self._lock = threading.Lock()
         self._last: Scan | None = None
-        #: For each USB device: when it was first seen, its nodes, and since when it has these.
+        #: By a USB device's name and bus address: when it was first seen, its nodes, and when those
+        #: last changed.
         self._seen: dict[tuple[str, str], tuple[float, tuple[Node, ...], float]] = {}
         self._settled: set[tuple[str, str]] = set()
 

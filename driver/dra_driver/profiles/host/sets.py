@@ -42,7 +42,7 @@ class DeviceSet:
 
     ``shares`` is how many claims can use a device at the same time; None means no limit. ``group``
     is used only for entries that were converted from a generic-device-plugin configuration.
-    ``companions`` are the nodes of the key ``with``. If it ``yields``, it offers no hardware that
+    ``companions`` are the nodes of the key ``with``. A set with ``yields`` offers no hardware that
     another DRA driver publishes. With ``udev``, containers can read the database of udev.
     """
 
@@ -197,8 +197,8 @@ def _set_entries(content: Mapping[str, Any]) -> list[tuple[str, object]]:
 def _apply_enabled(sets: Mapping[object, object]) -> Iterator[tuple[str, object]]:
     """Yields each set's name and settings, after applying ``enabled`` as the chart does.
 
-    So one file serves both. The settings are None for a disabled default set, and a ValueError if
-    ``enabled`` is invalid.
+    The same file therefore works for the chart and for the driver. The settings are None for a
+    disabled default set, and a ValueError if ``enabled`` is invalid.
     """
     for key, value in sets.items():
         name = str(key)

@@ -14,8 +14,8 @@ _NETLINK_KOBJECT_UEVENT = 15
 #: The multicast group to which the kernel sends its messages.
 _KERNEL_GROUP = 1
 _MESSAGE_MAX: Final = 8192
-#: Seconds from the last event to a second report: udev creates its symbolic links later. Also the
-#: interval at which files are checked.
+#: Seconds after the last uevent at which ``changed`` is called once more, because udev creates its
+#: symbolic links later. This is also the interval at which files are checked.
 _QUIET: Final = 1.0
 
 

@@ -3,7 +3,8 @@
 A fallback publishes a device under other names while the cluster lacks a feature, for example a
 shared device as exclusive copies. A driver can also rename a device (``Pool.current_name``). Each
 of these is a *form* of the same hardware, but unrelated to the others for the scheduler. When the
-published forms change, claims still use former ones. What they use is taken from the current forms.
+published forms change, claims still use former ones. What they use is subtracted from the current
+forms.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from dra_core.names import DeviceName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.rules import features
 
-#: The allocations of each device. None are known if a claim may be getting the device just now.
+#: The allocations of each device. An empty entry means that none is known, but that the scheduler
+#: may be allocating the device right now.
 Allocations = Mapping[DeviceName, Sequence[AllocationResult]]
 
 
@@ -141,7 +143,8 @@ def former_form(origin: Origin, name: DeviceName, published: Iterable[Device]) -
     published_forms = (device for device in published if device.name == name)
     last_form = origin.replacements.get(name) or next(published_forms, None)
     form = last_form or replace(origin.device, name=name)
-    # A replacement for a cluster without counters must consume them once the cluster has them.
+    # A fallback for a cluster without shared counters consumes none. If it stands for the whole
+    # device, it must consume that device's counters once the cluster supports them.
     is_whole_device = not origin.device.allow_multiple_allocations and len(origin.replacements) < 2
     counters = origin.device.consumes_counters if is_whole_device else form.consumes_counters
     return replace(form, taints=origin.device.taints, consumes_counters=counters)
