@@ -48,7 +48,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not isinstance(settings, Settings):
             return settings
         _configure_logs(settings)
-        # A page of a list is 100,000 objects that die young. cache/garbage.py collects by bytes.
+        # Collect garbage rarely, because each page of a list creates about 100,000 short-lived
+        # objects. cache/garbage.py triggers collections by the bytes received instead.
         gc.freeze()
         gc.set_threshold(200_000, 2, 2)
         if settings.handlers is None:
@@ -63,10 +64,12 @@ def _configure_logs(settings: Settings) -> None:
     logs.forward_vendor_logs(settings.log_level)
     logs.forward_library_logs("asyncio", "aiohttp", "urllib3", "kubernetes")
     if settings.handlers:
-        return  # kopf's loggers are those of the handlers, so they count as a vendor's
+        # The user's handlers log through kopf's loggers, so those are treated as vendor logs.
+        return
     logs.forward_library_logs("kopf")
     for handler in logging.getLogger("kopf").handlers:
-        # Our own CRDs are optional, and the watches report other missing resources.
+        # Drop kopf's warning about unserved resources: our own CRDs are optional, and the watches
+        # report other missing resources.
         handler.addFilter(lambda record: UNRESOLVED not in str(record.msg))
 
 

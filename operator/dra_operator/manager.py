@@ -45,14 +45,14 @@ from dra_service.process.retries import Again, Retry
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds: the pause of a controller that names none, and after an error.
+#: The pause in seconds after a controller returns None or raises an unexpected error.
 _DEFAULT_PAUSE: Final = 1.0
 #: The longest pause in seconds of a controller whose liveness is checked.
 _LIVENESS_PAUSE_MAX: Final = 2.0
 #: Seconds since the start of such a controller's last run after which ``/healthz`` fails.
 _STALLED_AFTER: Final = 30.0
-#: Seconds. The API server gives a write 34 s, as for a webhook that is down and may be ignored. It
-#: drops the write of a client that hangs up.
+#: The timeout of write requests, in seconds. The API server allows a write 34 s, for example to
+#: wait for an optional webhook that is down, and drops the write if the client hangs up first.
 _WRITE_TIMEOUT: Final = 40.0
 #: Seconds to wait for the controllers to stop.
 _STOP_CONTROLLERS: Final = 3.0
@@ -62,7 +62,8 @@ _STOP_WATCHES: Final = 20.0
 _STOP_WORK: Final = 5.0
 _THREADS_MAX: Final = 1024
 
-#: Does the work that is due. Plain seconds count as ``Again.after``; the default is one second.
+#: Does the work that is due, and returns when to run again. A number means that many seconds, and
+#: None means one second.
 Controller = Callable[[], Again | float | None]
 
 
@@ -181,7 +182,8 @@ class Manager:
     def workers(self, name: str, task: str, count: int, *, growing: bool = False) -> Submit:
         """Start threads for the blocking work of a controller; returns how to submit work.
 
-        With ``growing``, work waits for no other work: the controller must limit it by itself.
+        With ``growing``, the pool adds threads instead of queueing work, up to ``_THREADS_MAX``.
+        The controller must then limit its own concurrency.
         """
         pool = threads.pool(count, task, _THREADS_MAX if growing else count)
         boundary = ErrorBoundary(self.metrics, name, task)
@@ -200,7 +202,9 @@ class Manager:
 
         def submit(work: Callable[[], None]) -> None:
             if not self._stop.is_set():
-                with suppress(RuntimeError):  # shut down, or left to the threads that there are
+                with suppress(RuntimeError):
+                    # Either the pool is shut down, or no new thread can start and an existing one
+                    # will take the work.
                     pool.submit(run, work)
 
         return submit
@@ -233,7 +237,7 @@ class Manager:
     def run(self) -> None:
         """Run until ``control`` says to stop."""
         settings = self.settings
-        for loop in self._loops:  # a user's startup handlers may have taken their time
+        for loop in self._loops:  # do not count the time of a user's startup handlers as a stall
             loop.begun_at = time.monotonic()
         with ExitStack() as stack:
             if settings.http_address is not None:
@@ -305,7 +309,7 @@ class Manager:
                 again = self._call(loop)
                 has_failed = loop.retry.failures > 0
             duration.observe(time.monotonic() - loop.begun_at)
-            if has_failed:  # being woken must not make it spin
+            if has_failed:  # ignore wake-ups, so that a failing controller cannot spin
                 self.sleep(again.seconds)
             elif loop.checks_liveness:
                 wake.wait(min(again.seconds, _LIVENESS_PAUSE_MAX))

@@ -44,7 +44,7 @@ def _create(driver: str, name: str, options: Mapping[str, str]) -> Attacher:
     attacher = cast("Attacher", deprecated.adapted(factory(context), Attacher))
     owner = f"attacher {name!r}"
     missing = [f"{method}()" for method in _METHODS if not hasattr(attacher, method)]
-    # An installed attacher that lacks a method has always started, and must continue to.
+    # For backward compatibility, an attacher from an entry point may lack methods.
     if missing and _CLASS_PATH.fullmatch(name):
         raise InvalidValue(f"{owner} lacks {', '.join(missing)}; see dra_operator.api.Attacher")
     vendor_code.check_methods(owner, attacher, _METHODS)

@@ -54,7 +54,7 @@ class DeviceTaints:
         #: By UID of a rule: the number of attempts to delete it, and when the next one is due.
         self._deletions: dict[str, tuple[int, datetime]] = {}
         self._attached_elsewhere_duration = timedelta(seconds=limits.attached_elsewhere_taint)
-        #: For each device attached elsewhere, the UID of the claim that it last turned away.
+        #: For each device attached elsewhere, the UID of the claim that last caused its taint.
         self._tainted_for: dict[DeviceId, str] = {}
         #: The UIDs of rules whose device is no longer attached elsewhere.
         self._ended: set[str] = set()
@@ -178,7 +178,8 @@ class DeviceTaints:
         searching = self._searching_claims(now)
         expired = []
         for uid, (taint, name) in self._rules.items():
-            # The scheduler tries one device after another, and must not return to the first.
+            # Keep an expired taint while its claim is still looking for a device. The scheduler
+            # tries one device after another, and must not return to the first.
             is_needed = (
                 taint.is_attached_elsewhere and self._tainted_for.get(taint.device) in searching
             )

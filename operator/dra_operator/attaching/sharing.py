@@ -3,7 +3,8 @@
 Admin access and shares give a device several claims, but an attacher allows it one owner. So an
 attachment keeps the name of the claim for which it was made, the other claims on its node use it
 under that name, and the last of them detaches it. Nothing is stored: after a restart, the fabric's
-list tells which attachment is on the node of a claim. Until then, a ready claim may be using any.
+list tells which attachment is on the node of a claim. Until that list is read, a ready claim may be
+using any attachment of its device.
 
 A claim never takes over an attachment that no claim uses. Between two users of a device who do not
 overlap, the attacher thus gets its ``detach``. The cache keeps the order of events only for each
@@ -58,8 +59,8 @@ def holders_to_join(target: AttachTarget, others: Records) -> list[Holder]:
     for other in others:
         if other.target is None or other.has_failed or other.attachment is None:
             continue
-        # A driver may confirm a device only for the owner. Claims that wait for that in vain must
-        # not hand the attachment on to each other.
+        # A driver may set its binding condition only in the claim that owns the attachment. Other
+        # claims then wait in vain, and must not keep the attachment alive for each other.
         is_guest = other.attachment.owner != other.owner
         if is_guest and binding.is_awaited(other.target, other.statuses):
             continue
@@ -118,7 +119,7 @@ def _must_be_detached_first(owner: AttachmentOwner, target: AttachTarget, others
 def is_waiting(record: AttachmentRecord, others: Records) -> bool:
     """Returns whether another claim uses an attachment that this claim cannot use.
 
-    One that nobody uses does not count: a device that cannot be detached is not healthy.
+    An attachment that nobody uses does not count: a device that cannot be detached is not healthy.
     """
     if record.attachment is not None:
         return False

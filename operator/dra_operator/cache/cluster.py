@@ -73,14 +73,15 @@ class ClusterCache:
         self._rule_taints: dict[str, EffectiveTaint] = {}
         self._rules_by_maintenance: dict[str, set[str]] = {}
         self._rules_by_taint_key: dict[str, set[str]] = {}
-        #: The UIDs in the order of their arrival. All but the last are about to be removed.
+        #: The UIDs of the claims with each name, in order of arrival. All but the last are deleted
+        #: claims that are about to be removed.
         self._claims_by_name: dict[NamespacedName, tuple[str, ...]] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
         self._claims_by_device: dict[PoolId, dict[str, set[str]]] = {}
         self._slices_by_pool: dict[PoolId, set[str]] = {}
         self._tainted_slices: dict[PoolId, set[str]] = {}
         self._taints_by_pool: dict[PoolId, taints.Taints] = {}
-        #: Made when somebody asks, since a pool can have thousands of slices that arrive singly.
+        #: Built on demand, because a pool can have thousands of slices that arrive one by one.
         self._pools: dict[PoolId, StoredPool] = {}
 
     # -- updates
@@ -214,7 +215,9 @@ class ClusterCache:
         """Recompute the taints of a pool. Returns the pods on devices whose taints have changed."""
         old = self._taints_by_pool.get(pool)
         if old == {} and pool in self._slices_by_pool and pool not in self._tainted_slices:
-            return NO_PODS  # reading thousands of slices for each of them would delay the start
+            # The pool had no taints and still has none. Reading its thousands of slices again for
+            # each slice that arrives would delay the start.
+            return NO_PODS
         slices = self._summaries(pool)
         new = taints.pool_taints(slices, old, self._now())
         if slices:

@@ -44,7 +44,8 @@ def policies_of(objects: Iterable[CustomObject]) -> list[Policy]:
 class CustomObjects:
     """The objects of one kind. The lock of the store guards them.
 
-    They are kept by UID, since the events of a deleted object can come after those of its namesake.
+    They are kept by UID, since the events of a deleted object can come after those of a new object
+    with the same name.
     """
 
     def __init__(self) -> None:

@@ -50,8 +50,8 @@ class ServedResources:
 class ResourceDiscovery:
     """Finds the resources to watch in ``namespaces`` (all if empty). Methods may raise ApiError.
 
-    ``custom_plurals`` names the operator's CRDs that are wanted. Each request is sent by
-    ``repeat``, so that one which fails does not cost the answers to the others.
+    ``custom_plurals`` names the operator's CRDs that are wanted. ``repeat`` retries each request
+    separately, so that one failure does not restart the whole discovery.
     """
 
     def __init__(
@@ -71,7 +71,8 @@ class ResourceDiscovery:
         watched: dict[str, Resource] = {}
         unwatched: dict[str, str] = {}
         served = {PODS: Resource("", "v1", PODS), **self._served()}
-        # These are optional. They need all namespaces, or devices in use could look drained.
+        # The operator's CRDs are optional. They are used only if all namespaces are watched,
+        # because devices in use could otherwise look drained.
         group_version = maintenance.GROUP, maintenance.VERSION
         installed = () if self._namespaces else self._plurals(*group_version)
         served |= {

@@ -12,13 +12,13 @@ from typing import Final
 
 #: Bytes of JSON between two collections of young objects, which take about a millisecond.
 _YOUNG_BYTES: Final = 2 * 2**20
-#: One in this many collections is a full one. It frees what was in use during the others, and
-#: takes as long as the store is large.
+#: One in this many collections is a full one. It frees the objects that were still in use during
+#: the others, and its duration grows with the size of the store.
 _FULL_COLLECTION_EVERY: Final = 128
-#: Bytes of the handlers' JSON between two collections of what has survived a young collection.
+#: Bytes of JSON for the user's handlers between two collections of generation 1.
 _MIDDLE_BYTES: Final = 4 * _YOUNG_BYTES
-#: Bytes of the handlers' JSON between two complete collections, for each block of Python's heap.
-#: Their share of the CPU time then does not grow with the store.
+#: Bytes of JSON for the user's handlers between two full collections, per allocated block of
+#: Python's heap. This keeps the collections' share of CPU time constant as the store grows.
 _BYTES_PER_BLOCK: Final = 24
 
 

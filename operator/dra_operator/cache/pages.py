@@ -8,7 +8,8 @@ from dra_core.errors import ApiUnavailable
 from dra_core.wire import JSON
 from dra_service.kube.client import METADATA_ONLY, ApiClient
 
-#: Objects in a page. Whole ones are large, and a page is in memory at once.
+#: Page sizes for lists of whole objects and of metadata only. Whole objects are large, and a page
+#: is held in memory all at once.
 _WHOLE_OBJECTS: Final = 200
 _METADATA: Final = 500
 

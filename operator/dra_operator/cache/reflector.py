@@ -1,7 +1,8 @@
 """Keeps one resource of one namespace in the store equal to the API server's.
 
-Each object passes twice: when it comes from the server, in the server's order, and when kopf's
-handler delivers it. kopf keeps the order only for each UID, and does not say when a list has ended.
+The reflector sees each object twice: when it comes from the server, in the server's order, and when
+kopf's handler delivers it. kopf keeps the order only for each UID, and does not say when a list has
+ended.
 
 A finished list replaces what the store had, and nothing else corrects the store. A comparison with
 the server only finds out that a new list is needed.
@@ -26,9 +27,9 @@ from dra_operator.process.resources import PODS
 
 _log = structlog.get_logger(__name__)
 
-#: Stands for the resourceVersion of an object that has to be delivered to the store.
+#: A placeholder resourceVersion for an object that still has to be delivered to the store.
 _UNHANDLED: Final = -1
-#: Seconds that a watch gets to deliver what a comparison has seen.
+#: Seconds that a watch gets to deliver the differences that a comparison has found.
 GRACE: Final = 4.0
 
 
@@ -36,9 +37,9 @@ GRACE: Final = 4.0
 class _RunningList:
     """A list that has not been fully received, or not fully delivered by kopf."""
 
-    #: The UIDs that were known at its beginning, and have been on no page.
+    #: The UIDs that were known when the list began, and have not appeared on any page yet.
     missing: set[str]
-    #: The UIDs that kopf has got, and not delivered yet.
+    #: The UIDs that were passed to kopf, and have not reached its handler yet.
     undelivered: set[str] = field(default_factory=set)
     has_last_page: bool = False
 
@@ -47,7 +48,7 @@ class _RunningList:
 class _Comparison:
     """One comparison of the store's resourceVersions with those on the API server."""
 
-    #: The UIDs about which the watch has said something since the comparison began.
+    #: The UIDs for which the watch has delivered an event since the comparison began.
     changed: set[str] = field(default_factory=set)
     differing: set[str] = field(default_factory=set)
     server_version: int = 0
@@ -92,8 +93,8 @@ class Reflector:
     def receive_page(self, page: JSON, *, is_first: bool) -> list[JSON]:
         """Returns the objects that kopf is to deliver: those that the store lacks.
 
-        The API server lets a list expire after some minutes. One that takes longer can only end
-        because each attempt passes quickly over what the earlier ones have delivered.
+        The API server lets a list expire after some minutes. A slower list still finishes
+        eventually, because each new attempt skips the objects that earlier ones have delivered.
         """
         with self._lock:
             self.progressed_at = time.monotonic()
@@ -155,7 +156,8 @@ class Reflector:
         uid = item["metadata"]["uid"]
         with self._lock:
             try:
-                if uid in self._versions:  # or a list has shown since that the object is gone
+                if uid in self._versions:
+                    # Otherwise a list has since shown that the object is gone.
                     self._note_version(kind, item)
                     self._store.handle(self.plural, kind, item)
             finally:
@@ -241,7 +243,8 @@ class Reflector:
                 return True
             missed = comparison.differing - comparison.changed
             since = comparison.ended_at
-            if self._last_version < comparison.server_version:  # it may be working off a backlog
+            if self._last_version < comparison.server_version:
+                # The watch may still be working through a backlog.
                 since = max(since, self.progressed_at)
             if missed and time.monotonic() < since + GRACE:
                 return False

@@ -23,7 +23,7 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between checks whether a comparison is due.
 _PAUSE: Final = 5.0
-#: How often a page is asked for, before the other resources have their turn.
+#: Attempts to read a page before the comparison fails and the next resource gets its turn.
 _TRIES: Final = 5
 
 

@@ -17,7 +17,7 @@ from dra_core.wire import JSON, json_text
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 
-#: kopf repeats a request only after errors of aiohttp.
+#: These are converted to aiohttp errors, because kopf would not retry after them.
 _SOCKS_ERRORS: Final = (
     aiohttp_socks.ProxyError,
     aiohttp_socks.ProxyConnectionError,
@@ -41,9 +41,10 @@ def create_session(
     async def authorize(
         request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
-        if request.session.closed:  # during a backoff; after this error kopf takes its new session
+        if request.session.closed:
+            # Kopf closed the session during a backoff. This error makes it use its new session.
             raise RuntimeError("Session is closed")
-        try:  # for each request, because tokens are renewed
+        try:  # read the credentials for each request, because tokens are renewed
             headers = credentials.headers()
             tls.current = credentials.tls()
         except ApiError as error:

@@ -54,7 +54,7 @@ class WatchEvents:
         self._on_error = on_error
         self._description = f"watch of {reflector.plural}"
         self._has_changes = False
-        #: What kopf has got since it last had nothing to do.
+        #: Bytes of events passed to kopf since it was last idle.
         self._queued_bytes = 0
 
     def __getattr__(self, name: str) -> Any:
@@ -105,7 +105,8 @@ class WatchEvents:
     async def _read(self, size: int) -> bytes:
         try:
             return await self._content.read(size)
-        except aiohttp.ClientError:  # the server may come back from a backup
+        except aiohttp.ClientError:
+            # The API server may be restored from a backup while it is unreachable.
             self._reflector.needs_comparison = True
             return b""
 

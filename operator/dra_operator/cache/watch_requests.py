@@ -36,11 +36,11 @@ from dra_service.process.retries import Retry
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds without any request or object after which kopf has given up a watch.
+#: Seconds without any request or object after which kopf is assumed to have given up a watch.
 SILENCE: Final = 45.0
-#: Seconds between a page of a list and the next request.
+#: Seconds after a page of a list during which the list still counts as working.
 _PAGE_GAP: Final = 3.0
-#: With these, the server says that it cannot watch from that version: too old, or too large.
+#: HTTP statuses for a watch whose resourceVersion is too old (410) or too large (504).
 _UNWATCHABLE: Final = (HTTPStatus.GONE, HTTPStatus.GATEWAY_TIMEOUT)
 
 
@@ -100,7 +100,8 @@ class WatchRequests:
             stream.error = str(error)
             retry = stream.watch_retry if is_watch else stream.list_retry
             retry.fail(time.monotonic(), error)
-            if not isinstance(error, ApiBusy):  # the server may come back from a backup
+            if not isinstance(error, ApiBusy):
+                # The API server may be restored from a backup while it is unavailable.
                 stream.reflector.needs_comparison = True
             if isinstance(error, ApiExpired):  # after this error kopf restarts the list
                 raise aiohttp.ClientPayloadError(str(error)) from error

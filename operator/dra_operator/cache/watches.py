@@ -44,7 +44,8 @@ _DISCOVERY_INTERVAL: Final = 20.0
 _RESTART_DELAY: Final = 2.0
 #: Seconds until kopf is cancelled if it does not stop.
 _STOP_TIMEOUT: Final = 15.0
-#: Seconds between discoveries while all is watched. In between, only the version is asked for.
+#: Seconds between full discoveries while all resources are watched. In between, only the server's
+#: version is checked.
 _REDISCOVERY: Final = 300.0
 #: Seconds without a watch or progress after which ``/healthz`` fails, if the API server answers.
 UNHEALTHY_AFTER = 60.0
@@ -98,7 +99,7 @@ class WatchStatus:
     served: ServedResources | None = None
     #: When the watch last worked.
     last_seen: dict[str, float] = field(default_factory=dict)
-    #: When it was last open, or its list or backlog advanced.
+    #: When the watch was last open, or its list or backlog last advanced.
     alive_at: dict[str, float] = field(default_factory=dict)
     #: The reflectors of the watched resources, by URL path.
     reflectors: Mapping[str, Reflector] = field(default_factory=dict)
@@ -151,7 +152,7 @@ class Watches:
         self._namespaces = namespaces
         self._on_synced = on_synced
         self._handlers = handlers
-        #: By resource and namespace, also of what is no longer watched.
+        #: By resource and namespace. It includes resources that are no longer watched.
         self._reflectors: dict[tuple[str, str], Reflector] = {}
         self._was_synced = False
         self._discovered_at = float("-inf")
@@ -161,7 +162,7 @@ class Watches:
         #: Since when no resource could be discovered.
         self._failing_since: float | None = None
         self._unauthorized_since: float | None = None
-        #: Why the last discovery found the API server unavailable, and when it was last so.
+        #: The error if discovery finds the API server unavailable, and when that last happened.
         self._outage = ""
         self._outage_at = float("-inf")
         #: Since when the API server has been down, and not just too busy for a request.
@@ -445,7 +446,9 @@ class Watches:
         all_watches_work = self._discovery.has_all(served) and not self.status.down
         if all_watches_work and time.monotonic() < self._discovered_at + _REDISCOVERY:
             minor = self._repeat(self._api.minor_version)
-            if self._outage_at <= self._discovered_at:  # or it may have restarted with other flags
+            if self._outage_at <= self._discovered_at:
+                # This shortcut is skipped after an outage: the server may have restarted with other
+                # flags.
                 return minor != served.minor
         has_changed = self._discovery.discover() != served
         self._discovered_at = time.monotonic()

@@ -88,7 +88,8 @@ class PendingPods:
         self._api = manager.api
         self._events = manager.events("Explain")
         self._clock = manager.clock
-        # It handles errors itself, since a retry after a second would read the whole cluster.
+        # report() handles and counts API errors itself. The manager would retry after a second, and
+        # each retry would read the whole cluster.
         self._errors = manager.metrics.controller_errors_total.labels(controller=NAME)
         self._namespaces = manager.settings.namespaces or ("",)
         self._limit = timedelta(seconds=manager.settings.explain_pending_after)
@@ -109,7 +110,7 @@ class PendingPods:
             _log.warning("pending pods not explained", reason=str(error))
             pause = max(pause, _REPEAT_AFTER)
         if due:
-            gc.collect()  # a snapshot has cycles, and would still be there beside the next one
+            gc.collect()  # free the snapshot, which has reference cycles, before the next is read
         return pause
 
     def _explain_all(self, due: Sequence[JSON]) -> None:

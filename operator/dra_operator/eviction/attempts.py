@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds until the next attempt if the taint was not found. Meanwhile, a resync updates the cache.
 _NO_TAINT_PAUSE: Final = 5.0
-#: The same if the pod was not found.
+#: Seconds until the next attempt if the pod was not found.
 _NO_POD_PAUSE: Final = 30.0
 #: Failures with the same type of error until an Event reports it.
 _FAILURES_UNTIL_EVENT: Final = 4
@@ -129,7 +129,8 @@ class EvictionAttempts:
         """Returns whether ``--delete-after`` has passed. The first call starts that period."""
         if self._delete_after is None:
             return False
-        # Not from ``plan.due``: a taint can be much older than the first attempt.
+        # The period does not start at ``plan.due``: a taint can be much older than the first
+        # attempt.
         now = self._dependencies.clock.monotonic()
         if plan.delete_at is None:
             plan.delete_at = now + self._delete_after

@@ -54,7 +54,8 @@ _NO_ROOM_PAUSE: Final = 1.0
 _REPORT_PERIOD: Final = 1.0
 #: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
 _MAX_PAUSE: Final = 10.0
-#: An API server can recover at any moment. Only a PodDisruptionBudget takes longer.
+#: Retry soon after errors, because an API server can recover at any moment. An eviction that a
+#: PodDisruptionBudget blocks backs off for longer.
 _BACKOFF: Final = Backoff(maximum=_MAX_PAUSE)
 _BLOCKED_BACKOFF: Final = Backoff(maximum=60.0)
 #: Seconds after which kube-controller-manager should have evicted a pod that is due.

@@ -177,11 +177,12 @@ class ModeSelector:
     becomes the leader, or None while it is not the leader.
     """
 
-    #: Seconds until the next detection, if a test rule was created and if not. Until then somebody
-    #: may enable the device taint eviction controller, or permit the operator to create rules.
+    #: Seconds until the next detection, depending on whether a test rule could be created. In the
+    #: meantime, somebody may enable the device taint eviction controller, or permit the operator to
+    #: create rules.
     PROBED_FOR: Final = 3600.0
     UNPROBED_FOR: Final = 60.0
-    #: The same while an eviction is overdue: somebody may have disabled that controller.
+    #: The interval while an eviction is overdue: somebody may have disabled that controller.
     OVERDUE_FOR: Final = 180.0
 
     def __init__(

@@ -40,7 +40,8 @@ class EvictionProgress:
     #: An earlier leader may have evicted pods, too. The total is then unknown, and is not shown.
     taken_over: bool = False
     held: bool = False
-    #: The value of the annotation that confirms the rule's current spec, and whether it has it.
+    #: The annotation value that confirms the rule's current spec. ``confirmed`` says whether the
+    #: rule has that annotation.
     confirmation: str = "true"
     confirmed: bool = False
     #: Why some pods are not evicted, and what to do.

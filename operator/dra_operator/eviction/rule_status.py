@@ -4,8 +4,8 @@ Only the leader writes, and only in mode ``evict``. It writes when a rule is new
 then at most every 10 s and only if the condition differs. For effect None the condition says what
 NoExecute would do. This preview is updated once a minute, since it takes all claims into account.
 
-Users wait for the status False. So a False that rests on the store is written only while the store
-is current.
+Users wait for the status False. So a False that depends on the cached pods is written only while
+the store is current.
 
 A condition that another field manager has set is not overwritten. The only exception is a condition
 of the device taint eviction controller of kube-controller-manager, after the operator has detected
@@ -90,7 +90,7 @@ class _LastWrite:
     rule: DeviceTaintRule
     progress: EvictionProgress | None
     next_at: float
-    #: Counts the tries since the store was last current.
+    #: The backoff while a write waits for the store to become current.
     retry: Retry = field(default_factory=Retry)
 
 
