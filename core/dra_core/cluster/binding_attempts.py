@@ -17,9 +17,11 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 
 #: The scheduler's Event on a pod, each time that it begins to wait for binding conditions.
 REASON: Final = "BindingConditionsPending"
-#: Attempts that begin further apart are separate waits. By default, one lasts up to 10 minutes.
+#: Attempts that begin further apart than this count as separate waits. By default, the scheduler
+#: gives up an attempt after 10 minutes.
 _ATTEMPT_GAP: Final = timedelta(minutes=15)
-#: The same after repeated failures, for which the operator taints a device for up to 15 minutes.
+#: The gap that applies after repeated failures. It is longer, because the operator then taints the
+#: device for up to 15 minutes.
 _GAP_AFTER_FAILURES: Final = timedelta(minutes=30)
 
 
@@ -33,7 +35,10 @@ class Attempts:
 
 
 def attempts_by_pod(cluster: ClusterSnapshot) -> dict[str, list[Attempts]]:
-    """Reads the scheduler's Events, by pod UID. Both forms of a repeated Event occur."""
+    """Reads the binding attempts from the scheduler's Events, by pod UID.
+
+    A repeated Event has either ``series``, or the older fields ``count`` and ``lastTimestamp``.
+    """
     attempts = defaultdict(list)
     for event in cluster.objects.get("Event", {}).values():
         uid = (event.get("involvedObject") or {}).get("uid")

@@ -45,7 +45,8 @@ def is_driver(pod: JSON) -> bool:
     if MARK in pod:
         return True
     if not (pod.get("spec") or {}).get("volumes"):
-        return False  # this is asked of every pod
+        # A fast path, since this function is called for every pod.
+        return False
     paths = host_paths(pod)
     if not any(path.endswith("/plugins_registry") for path in paths):
         return False

@@ -1,7 +1,7 @@
 """Recognises a container that cannot start because of a device plugin that was removed.
 
-Before Kubernetes 1.38, the kubelet takes an extended resource for one of a device plugin for as
-long as it remembers a pod that got it from one, also if DRA now provides it.
+Before Kubernetes 1.38, the kubelet assumes that an extended resource belongs to a device plugin as
+long as it remembers a pod that got it from that plugin, even if DRA now provides the resource.
 """
 
 from __future__ import annotations

@@ -8,7 +8,8 @@ from typing import Final
 from dra_core.control.maintenance import OPERATOR_LEASE
 from dra_core.wire import JSON
 
-#: ``dra snapshot`` omits commands and variables. Here it keeps the result of `operator_lease`.
+#: The key under which ``dra snapshot`` stores the result of `operator_lease`. It cannot be computed
+#: later, because snapshots omit commands and environment variables.
 LEASE_MARK: Final = "draOperatorLease"
 
 _OPERATOR_PROGRAMS: Final = ("dra-operator", "dra_operator")

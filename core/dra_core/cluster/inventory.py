@@ -35,7 +35,7 @@ class State(enum.Enum):
     MAINTENANCE = "maintenance"
     #: Its pool has a problem, or other devices of the same hardware are in use.
     BLOCKED = "blocked"
-    #: No claim that was read has it, but not all were read, or a device plugin offers it, too.
+    #: It looks free, but not all claims could be read, or a device plugin also offers it.
     UNKNOWN = "unknown"
 
 
@@ -229,13 +229,15 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
     removed = published.device.attributes.get(REMOVED_ATTRIBUTE) is True
     if not (claims or all_taints or removed or pool.problems or published.device.consumes_counters):
         return ListedDevice(published, State.FREE, (), (), ())
-    active = [taint for taint in all_taints if taint.known_effect is not Effect.NONE]
-    taints = tuple(map(str, active))
+    effective_taints = [taint for taint in all_taints if taint.known_effect is not Effect.NONE]
+    taints = tuple(map(str, effective_taints))
     if removed:
         taints = ("removed from its node, but the cluster has no device taints", *taints)
-    drained = [taint.key == maintenance.TAINT_KEY and bool(taint.value) for taint in active]
-    marks: tuple[State, ...] = (State.MAINTENANCE,) if any(drained) else ()
-    if removed or not all(drained):
+    from_maintenance = [
+        taint.key == maintenance.TAINT_KEY and bool(taint.value) for taint in effective_taints
+    ]
+    marks: tuple[State, ...] = (State.MAINTENANCE,) if any(from_maintenance) else ()
+    if removed or not all(from_maintenance):
         marks += (State.TAINTED,)
     if claims:
         remaining = _capacity_left(published, devices)

@@ -12,7 +12,7 @@ from dra_core.wire import JSON
 GROUP: Final = "kueue.x-k8s.io"
 #: The reason of the Event with which Kueue says why it creates no Workload for a pod.
 NO_WORKLOAD_EVENT: Final = "ErrWorkloadCompose"
-#: A label or, from Kueue 0.18, an annotation.
+#: The label that names a pod's group. From Kueue 0.18 on, it can be an annotation.
 _GROUP_NAME: Final = f"{GROUP}/pod-group-name"
 
 
@@ -47,7 +47,7 @@ class KueueIndex:
         return [owner["kind"] for owner, _ in self._by_owner.get((namespace, name), ())]
 
     def workloads(self, namespace: str, owner: JSON) -> list[JSON]:
-        """Returns the Workloads of an owner reference, but not those of an earlier namesake."""
+        """Returns an owner's Workloads, except those of an earlier object with the same name."""
         owned = []
         for reference, workload in self._by_owner.get((namespace, owner["name"]), ()):
             known_uids = {reference.get("uid"), owner.get("uid")} - {None}
@@ -56,5 +56,8 @@ class KueueIndex:
         return owned
 
     def warned_pods(self, namespace: str, group: str) -> list[JSON]:
-        """Returns the members of a pod group that have the Event. Kueue sends it to only one."""
+        """Returns the members of a pod group that have a :data:`NO_WORKLOAD_EVENT`.
+
+        Kueue records that Event for only one pod of the group.
+        """
         return self._warned_pods.get((namespace, group), [])

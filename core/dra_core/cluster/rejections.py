@@ -27,7 +27,7 @@ NOT_REGISTERED: Final = "NotRegistered"
 REASONS: Final = (*_ERRORS, NOT_REGISTERED)
 #: The Events with which a driver says that the API server drops a part of what it publishes.
 DROPPED_FIELDS: Final = ("FeatureUnavailable", "FieldsDropped")
-#: How these Events name a pool, and ``DevicesRejected`` one of its devices.
+#: These extract the pool from an Event's message, and the example device from ``DevicesRejected``.
 _POOL: Final = re.compile(r"pool '([^']+)'")
 _EXAMPLE: Final = re.compile(r"""cannot be published, e\.g\. (['"])(.*?)\1: """)
 
@@ -78,7 +78,8 @@ def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
         message = str(event.get("message"))
         offers_others = (driver, node) in offering
         pools = published.get((driver, node), {})
-        if event["reason"] != "PoolNameConflict":  # a node can publish a pool for others, too
+        # Look at all pools of the driver, since a node can publish a pool for other nodes.
+        if event["reason"] != "PoolNameConflict":
             pools = published.get((driver, ""), {})
         if not offers_others or _names_missing(event, pools):
             current.append(

@@ -64,7 +64,8 @@ class ClusterSnapshot:
         self.objects: dict[str, dict[Key, JSON]] = {}
         #: Kinds that the user may not list: an object that is missing here may exist.
         self.unlisted: set[str] = set()
-        #: Kind and namespace of the lists that are read only on demand; "" is all namespaces.
+        #: Some kinds are listed only on demand. This has the kind and namespace of each such list
+        #: that was read; "" stands for all namespaces.
         self.listed: set[tuple[str, str]] = set()
         #: Whether the API server is known to drop ``extendedResourceName`` of DeviceClasses.
         self.drops_extended_resources = False
@@ -76,7 +77,7 @@ class ClusterSnapshot:
         self.header: JSON = {}
         #: Returns the API server's feature gates, as far as they are known. It may send a request.
         self.server_gates: Callable[[], Mapping[str, bool]] = dict
-        #: By namespace, what counts against quotas without being among the objects.
+        #: By namespace, the quota usage of objects that are not in this snapshot.
         self.unseen_use: dict[str, Amounts] = {}
         self._uid_numbers = itertools.count(1)
         self._generated: Counter[tuple[str, str, str]] = Counter()
@@ -165,7 +166,8 @@ class ClusterSnapshot:
             self.now = TIME.read(spec["time"], "spec.time")
         self._kinds.update(spec["kinds"])
         self.listed.update((kind, "") for kind in spec["kinds"])
-        if not spec.get("allNamespaces"):  # older snapshots have those that allow admin access
+        # Older snapshots contain only the Namespaces that allow admin access.
+        if not spec.get("allNamespaces"):
             self.listed.discard(("Namespace", ""))
         self.minor = int(spec["minor"])
         self.has_all_pods = "Pod" in spec["kinds"]
@@ -343,7 +345,8 @@ class ClusterSnapshot:
     def ended_users(self, claim: str) -> list[str]:
         """Returns the pods for which a claim is reserved, and that have ended or are gone.
 
-        Unless all pods are known, only those of a deleted claim are taken as gone.
+        A pod that is missing from the snapshot counts as gone if all pods were read. In files that
+        have only some pods, it counts as gone if its claim is being deleted.
         """
         namespace, _, name = claim.partition("/")
         stored = self.find("ResourceClaim", namespace, name) or {"metadata": {}}
@@ -385,7 +388,8 @@ class ClusterSnapshot:
     def _terminating(self, claim: str) -> str:
         """Says what the claim's first pod waits for if all its pods are being deleted, or ""."""
         if self.groups_of_claim(claim):
-            return ""  # the end of its pods frees nothing
+            # A PodGroup keeps its claim after its pods have ended.
+            return ""
         pods = [
             self.find("Pod", claim.partition("/")[0], name) for name in self.pods_of_claim(claim)
         ]

@@ -1,7 +1,7 @@
 """Checks that a change which lets one pod fit also helps its whole workload.
 
-A change to a template replaces the replicas that run, too. They may not fit with it, or lose their
-devices to other pods.
+Changing a template also replaces the running replicas. Their replacements may not fit, or may lose
+the freed devices to other pending pods.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Replicated:
     deployment: JSON | None = None
     #: How many replicas ran before a simulation replaced them.
     running_before: int = 0
-    #: For a workload with several roles, all of them. ``pods`` and ``wanted`` are then of all, too.
+    #: The roles of a custom workload. ``pods`` and ``wanted`` then cover all roles together.
     roles: Sequence[PodSet] = ()
 
     def checked(self, findings: Iterable[Finding]) -> tuple[Finding, ...]:
@@ -100,10 +100,10 @@ class Replicated:
         if self.roles:
             return self._try_on_roles(change, running)
         pod = self._changed_replica(self.pod, change)
-        most = self.wanted
+        rollout_limit = self.wanted
         if self.deployment:
             rollout = Rollout(self.deployment, pod, self.wanted, self.pods, (), self.cluster)
-            most = rollout.running(rollout.tried(rollout.strategy))
+            rollout_limit = rollout.running(rollout.tried(rollout.strategy))
         winners = self._remove_pods(running)
         # The pods of a StatefulSet each have their own volumes.
         with_own_volumes = [
@@ -114,7 +114,7 @@ class Replicated:
             spec = pod["spec"] | {"volumes": other["spec"].get("volumes")}
             placed += place(pod | {"spec": spec}, 1, self.cluster, nodes=self.nodes)
         placed += place(pod, self.wanted - len(with_own_volumes), self.cluster, nodes=self.nodes)
-        return min(len(placed), most), winners
+        return min(len(placed), rollout_limit), winners
 
     def _try_on_roles(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
         roles = [PodSet(self._changed_replica(role.pod, change), role.count) for role in self.roles]
@@ -132,7 +132,7 @@ class Replicated:
                 total += placed
                 if required_terms(role.pod, "podAffinity"):
                     followers.append(PodSet(role.pod, role.count - placed))
-            # The scheduler tries these again when the pods that they follow have a node.
+            # The scheduler retries pods with a pod affinity once the other pods have nodes.
             return total + sum(len(place(role.pod, role.count, self.cluster)) for role in followers)
 
     def _remove_pods(self, running: int) -> list[Placed]:
@@ -141,10 +141,10 @@ class Replicated:
         return competing_pods.schedule(self.cluster, self.pods) if running else []
 
     def _changed_replica(self, pod: JSON, change: Finding) -> JSON:
-        """Returns a new replica with the change, and adds what it refers to to the cluster.
+        """Returns a new replica with the change, and stores the claims and templates it needs.
 
-        The change was found for ``self.pod``. The pod of another role gets it where it has the same
-        claim, claim template or value.
+        The change was found for ``self.pod``. In the pod of another role, it applies only to the
+        claims, claim templates and field values that both pods have in common.
         """
         spec = dict(pod["spec"])
         for name, value in change.facts.get("spec", {}).items():
@@ -187,7 +187,8 @@ class Replicated:
         claim = self.cluster.find("ResourceClaim", namespace, claim_name)
         if claim_name in devices:
             spec = {"devices": devices[claim_name]}
-        elif claim:  # its template may not be known
+        # Copy the claim's spec, because its template may not have been read.
+        elif claim:
             spec = to_v1(claim)["spec"]
         else:
             return entry

@@ -55,7 +55,11 @@ def lost_since_applied(claim: JSON, cluster: ClusterSnapshot) -> list[str]:
 
 
 def _undefined_attribute(claim: Claim, cluster: ClusterSnapshot) -> str:
-    """Returns a constraint's attribute that is named like a derived one, and that nothing has."""
+    """Returns a derived attribute that a constraint uses but nothing defines, or "".
+
+    Such an attribute starts with ``derived/`` or ``derived.``, no device publishes it, and the
+    claim has no ``derivedAttributes``.
+    """
     for request in claim.spec.devices.requests:
         if any(
             item and item.derived_attributes for item in (request.exactly, *request.first_available)

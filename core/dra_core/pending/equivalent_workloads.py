@@ -1,6 +1,7 @@
 """Recognises workloads that differ only in name, so that a change is tried on just one.
 
-A change is tried on all pods of a workload, so its description has to cover everything that
+``dra explain`` checks a suggested change by simulating it on all pods of a workload. Workloads with
+the same *description*, a hash, share the result. So that hash has to cover everything that
 :func:`dra_core.pending.advice.checked_for` reads.
 """
 
@@ -28,7 +29,7 @@ class UnstartedWorkloads:
         self._descriptions: dict[object, str] = {}
 
     def describe(self, pod: JSON) -> str:
-        """Returns a text that is equal for equal workloads, or "" if this one has no equals."""
+        """Returns the description of the pod's workload, or "" if its result cannot be shared."""
         key = _workload_key(pod)
         if key is None or self._some_waiting_pod_fits:
             return ""
@@ -49,7 +50,8 @@ class UnstartedWorkloads:
     def _some_waiting_pod_fits(self) -> bool:
         """Returns whether any pending pod would get a node.
 
-        Such a pod is placed before a change is tried, and may repel only some workloads.
+        Such a pod is placed before a change is tried. Its anti-affinity may select only some of the
+        workloads, so their results could differ.
         """
         with self._cluster.trial():
             return bool(competing_pods.schedule(self._cluster))

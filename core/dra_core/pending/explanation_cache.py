@@ -2,8 +2,11 @@
 
 An explanation looks at all nodes, so one for each pod would take quadratic time. A pod's *size* is
 its requests for cpu, memory and storage. Pods of one *shape* differ at most in their size, their
-workload and the scheduler's message. The first explanation for a shape and size shows which of the
-other differences matter.
+workload and the scheduler's message.
+
+The first explanation for a shape and size decides what else goes into the cache key. For example,
+the scheduler's message is part of the key only if that explanation can quote it. A *change* is a
+suggested edit to a claim or pod, which is checked by simulating it on all replicas.
 """
 
 from __future__ import annotations
@@ -47,8 +50,9 @@ _OF_SCHEDULER: Final = frozenset({Code.SCHEDULER, Code.NO_CLAIMS, Code.VOLUME})
 _QUOTING: Final = _OF_SCHEDULER | {Code.AUTOSCALER, Code.QUEUED, Code.CONTAINER_FAILED}
 #: Facts with the names of a pod's claims or containers.
 _NAME_FACTS: Final = frozenset({"claim", "claims", "spec"})
+#: Findings that report the result of a change.
 _TRIED: Final = frozenset({Code.CHANGE, Code.POD_CHANGE, Code.NO_GAIN})
-#: Of pods that differ only in size, so many are explained before one without a size is tried.
+#: Once a shape has this many cached explanations, one that holds for any size is tried.
 _SIZES_MAX: Final = 5
 
 #: An explanation, and a key that is equal for explanations with the same reason.
@@ -81,7 +85,7 @@ class Explanations:
         self._sizes = PodSizes(cluster)
         #: By shape, and then by whatever else the explanation depends on.
         self._cache: defaultdict[str, dict[str, _Explained]] = defaultdict(dict)
-        #: By shape and size: the first explanation, which tells what the others depend on.
+        #: By shape and size: the first explanation, from whose codes `_details_key` is built.
         self._first: dict[tuple[str, str], Finding] = {}
         self._of_any_size: dict[str, _Explained | None] = {}
         #: By shape and exact size: a pod, and its explanation before changes are tried on replicas.
@@ -90,7 +94,8 @@ class Explanations:
     def of(self, pod: JSON) -> _Explained:
         """Returns the pod's explanation, possibly that of an equal pod, and its grouping key."""
         if not node_of(pod):
-            with contextlib.suppress(InvalidValue):  # its own explanation names the value
+            # A pod with an invalid value bypasses the cache. Its own explanation names the value.
+            with contextlib.suppress(InvalidValue):
                 _check_workload(pod, self._cluster)
                 return self._cached_or_new(pod, self._shape_of(pod))
         return self._with_reasons(self._explain(pod), pod)
@@ -104,9 +109,11 @@ class Explanations:
         shape = _shape(pod, claims, own_claims, self._cluster)
         shape += str([applies(term, other, pod) for term, other in self._anti_affinities])
         owner = workloads.owner_of(pod)
-        if owner in self._in_update:  # which may hang
+        # Whether an update hangs depends on the workload, so that becomes part of the shape.
+        if owner in self._in_update:
             shape += _replicas_key(pod, self._nodes_of)
-        if owner in self._stateful_sets:  # its size does not count towards _SIZES_MAX of others
+        # StatefulSet pods get their own shape, so they do not use up other pods' _SIZES_MAX.
+        if owner in self._stateful_sets:
             shape += "StatefulSet"
         return shape
 
@@ -162,7 +169,7 @@ class Explanations:
         return next((item for item in self._cache[shape].values() if item[1] == reasons), None)
 
     def _details_key(self, pod: JSON, like: Finding) -> str:
-        """Returns a key for the details of the pod that matter to such an explanation."""
+        """Returns the rest of the cache key: what findings such as those in ``like`` depend on."""
         codes = set(other_factors.codes([like]))
         text = ""
         if codes & _OF_SCHEDULER:
@@ -184,7 +191,8 @@ class Explanations:
     def _for_any_size(self, pod: JSON, shape: str) -> _Explained | None:
         """Returns an explanation that holds for all sizes of this shape, or None.
 
-        What keeps a pod without requests from its devices keeps a larger one, too.
+        It explains a copy of the pod that requests no cpu, memory or storage. If that copy cannot
+        get its devices, neither can a larger pod.
         """
         if shape not in self._of_any_size:
             explanation = self._explain(without_size(pod))
@@ -207,7 +215,10 @@ class Explanations:
 
 
 def _check_workload(pod: JSON, cluster: ClusterSnapshot) -> None:
-    """Raises InvalidValue for an error of the pod's workload, which equal pods must not share."""
+    """Raises InvalidValue if the pod's workload has invalid replicas or an invalid strategy.
+
+    That error must not be cached, because equal pods of other workloads do not have it.
+    """
     owner = workloads.owner_of(pod)
     workload = cluster.find(*owner) if owner else None
     if not workload or not workload.get("spec"):
@@ -220,6 +231,7 @@ def _check_workload(pod: JSON, cluster: ClusterSnapshot) -> None:
 
 
 def _changes_pod(finding: Finding) -> bool:
+    """Returns whether the finding, or one of its details, suggests a change to the pod's spec."""
     return "spec" in finding.facts or any(map(_changes_pod, finding.details))
 
 
@@ -232,7 +244,7 @@ def _for_claims(finding: Finding, names: Mapping[str, str]) -> Finding:
 
 
 def _may_hang(owner: tuple[str, str, str], cluster: ClusterSnapshot) -> bool:
-    """Returns False for a StatefulSet without old pods, which is not in an update."""
+    """Returns whether a workload's update may hang. A StatefulSet without old pods has none."""
     workload = cluster.find(*owner)
     if workload is None or workload["kind"] != "StatefulSet":
         return True
@@ -250,15 +262,18 @@ def _has_several_parts(pod: JSON) -> bool:
 
 def _replicas_key(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
     """Describes the pods of the same owner, since a change is tried on all of them."""
-    if custom := custom_workloads.workload_of(pod):  # with all its roles
+    # In a custom workload, a change is tried on the pods of all roles.
+    if custom := custom_workloads.workload_of(pod):
         return str(custom)
     owner = workloads.owner_of(pod)
     if not owner:
         return ""
-    if owner[0] in ("Deployment", "StatefulSet"):  # its number of replicas and strategy count
+    # For these kinds, the result also depends on the workload's replica count and strategy.
+    if owner[0] in ("Deployment", "StatefulSet"):
         return str([owner, pod["metadata"]["ownerReferences"][0]["name"]])
     nodes = str(sorted(nodes_of[owner].items()))
-    if any(nodes_of[owner]):  # those that run would give up their own devices
+    # Pods with a node would free their devices when replaced, so the result is this owner's alone.
+    if any(nodes_of[owner]):
         return nodes + str(owner)
     return nodes
 
@@ -302,14 +317,18 @@ def _shape(
     claim_states = [
         c and (c["spec"], c.get("status"), "deletionTimestamp" in c["metadata"]) for c in stored
     ]
-    dropped = [dropped_fields.lost_since_applied(claim, cluster) for claim in stored if claim]
+    gates_of_dropped_fields = [
+        dropped_fields.lost_since_applied(claim, cluster) for claim in stored if claim
+    ]
     reduced = workloads.reduced_pod(pod)
-    if not (admission.is_manifest(pod) and _has_limits(pod, cluster)):  # these may refuse a size
+    # A pod that is yet to be created keeps its size if a quota or LimitRange could reject it.
+    if not (admission.is_manifest(pod) and _has_limits(pod, cluster)):
         reduced = without_size(reduced)
     spec = reduced["spec"]
     metadata = reduced["metadata"]
     _without_claim_names(spec, claim_names(pod), own_claims)
-    mounted = volumes.of_pod(pod, cluster)  # each pod of a StatefulSet has its own
+    # Volumes are compared by effect, since their names differ for each pod of a StatefulSet.
+    mounted = volumes.of_pod(pod, cluster)
     spec["volumes"] = [len(mounted.unknown), mounted.selectors, mounted.obstacles]
     labels = metadata.get("labels") if _selects_pods(spec) else None
     extended_status = extended_claim_status(pod)
@@ -323,9 +342,18 @@ def _shape(
         *kueue.admission(pod, cluster),
         *not_modelled.of_pod(pod, cluster),
     )
-    surroundings = [list(_reasons(remark, pod)) for remark in remarks]
+    remark_keys = [list(_reasons(remark, pod)) for remark in remarks]
     return json.dumps(
-        [namespace, spec, labels, extended_status, claim_states, dropped, surroundings], default=str
+        [
+            namespace,
+            spec,
+            labels,
+            extended_status,
+            claim_states,
+            gates_of_dropped_fields,
+            remark_keys,
+        ],
+        default=str,
     )
 
 

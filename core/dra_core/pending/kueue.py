@@ -27,7 +27,8 @@ def is_queued(item: JSON) -> bool:
 def may_be_queued(item: JSON) -> bool:
     """Returns whether Kueue may be holding back the object, so that its Workloads matter.
 
-    Kueue can manage a job that names no queue, and the kinds of other projects are not read.
+    Any suspended job counts, because Kueue can manage one that names no queue. So does any object
+    of another project's kind, because its spec is not read.
     """
     if item.get("kind", "Pod") in ("Pod", "ResourceClaim"):
         return is_queued(item)
@@ -45,7 +46,7 @@ def admission(item: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     text = "Kueue has not admitted it"
     if queue := labels_of(item).get(QUEUE_LABEL):
         text += f" from queue {queue}"
-    # The Event stays after Kueue has created the Workload.
+    # The Event about a missing Workload outlives its cause, so it is quoted only without one.
     quote = _condition_quote(waiting) if owned else _event_quote(item, cluster)
     yield Finding(Code.QUEUED, f"{text}; {quote or 'see kubectl get workloads'}")
 

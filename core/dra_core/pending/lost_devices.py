@@ -93,7 +93,7 @@ def _vanished_pools(
     """
     nodes_by_driver: dict[str, list[str]] = defaultdict(list)
     for driver, pool in sorted({device.pool_id for device in context.devices.allocated()}):
-        # A network interface leaves its node while a pod has it.
+        # Skip network drivers: an interface is invisible to its driver while a pod has it.
         if pool not in context.nodes or NETWORK.search(driver):
             continue
         if all(other.id[0] != driver for other in context.devices.pools_for(context.nodes[pool])):

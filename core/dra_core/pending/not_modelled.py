@@ -190,28 +190,30 @@ def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding
     priority = admission.priority_of(pod, cluster)
     if claims.obstacles or pod["spec"].get("preemptionPolicy") == "Never":
         return
-    kept = Fleet(fleet.nodes, fleet.known)
-    lower = []
+    fleet_after_preemption = Fleet(fleet.nodes, fleet.known)
+    preemptible = []
     for other in fleet.pods:
         other_priority = admission.priority_of(other, cluster)
         if other_priority is not None and (priority is None or other_priority < priority):
-            lower.append(other)
-    if not lower:
+            preemptible.append(other)
+    if not preemptible:
         return
-    gone = set(map(id, lower))
+    gone = set(map(id, preemptible))
     for other in (other for other in fleet.pods if id(other) not in gone):
-        kept.add(other)
+        fleet_after_preemption.add(other)
     context = scheduling_context(
         pod,
         claims.allocated,
-        kept,
+        fleet_after_preemption,
         cluster.devices,
         cluster.classes,
         pinned=claims.pinned,
         volumes=claims.volumes.selectors,
     )
     if node := context.find_node(claims.waiting, context.nodes.values(), whole=True).node:
-        victims = [other for other in lower if other["spec"]["nodeName"] == node] or lower
+        victims = [
+            other for other in preemptible if other["spec"]["nodeName"] == node
+        ] or preemptible
         names = [f"{namespace_of(other)}/{other['metadata']['name']}" for other in victims]
         text = (
             f"the scheduler may make room on {node} by preempting pods of a lower priority: "

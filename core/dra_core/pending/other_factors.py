@@ -41,8 +41,8 @@ def rejected_devices(
         if not may_select(findings, driver, cluster):
             continue
         of_driver = [report for report in reports if report.driver == driver]
-        with_room = [report for report in of_driver if report.node not in context.refused]
-        relevant = with_room or [report for report in of_driver if not report.offers_others]
+        on_feasible_nodes = [report for report in of_driver if report.node not in context.refused]
+        relevant = on_feasible_nodes or [report for report in of_driver if not report.offers_others]
         if relevant:
             facts = {"driver": driver, "nodes": sorted({report.node for report in relevant} - {""})}
             text = f"driver {driver} {rejections.text(relevant)}"
@@ -68,14 +68,16 @@ def stopped_drivers(
         return
     known_drivers = cluster.drivers()
     offering = rejections.offering_nodes(cluster)
-    samples = {driver_pods.installation_of(pod): pod for pod in all_pods}
+    pod_by_installation = {driver_pods.installation_of(pod): pod for pod in all_pods}
     relevant_pods = []
     for pod in failing:
         drivers = driver_pods.named_drivers(pod, known_drivers)
         if not drivers and with_devices:
             continue  # the node's devices may be those of another driver
         if not drivers and known_drivers:
-            drivers = frozenset(known_drivers) - _drivers_of_others(pod, samples, known_drivers)
+            drivers = frozenset(known_drivers) - _drivers_of_others(
+                pod, pod_by_installation, known_drivers
+            )
             if not drivers:
                 continue
         present = {driver for driver in drivers if (driver, node_of(pod)) in offering}
@@ -129,10 +131,14 @@ def _class_names(findings: Iterable[Finding]) -> Iterator[str]:
 def device_plugins(pod: JSON, context: SchedulingContext) -> Iterator[Finding]:
     """Names the pods that use up an extended resource which device plugins offer."""
     for resource, amount in requests(pod).items():
-        full = (
+        exhausted_nodes = (
             n for n in sorted(context.refused) if "/" in resource and context.lacks(n) == resource
         )
-        nodes = [context.fleet.nodes[n] for n in full if offered(context.fleet.nodes[n], resource)]
+        nodes = [
+            context.fleet.nodes[n]
+            for n in exhausted_nodes
+            if offered(context.fleet.nodes[n], resource)
+        ]
         if not nodes:
             continue
         names = [node["metadata"]["name"] for node in nodes]
@@ -157,11 +163,11 @@ def device_plugins(pod: JSON, context: SchedulingContext) -> Iterator[Finding]:
 def priority(pod: JSON, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Points out that a high priority does not help a pod whose devices are in use."""
     spec = pod["spec"]
-    named = spec.get("priorityClassName")
-    is_high = spec["priority"] > 0 if "priority" in spec else bool(named)
+    name = spec.get("priorityClassName")
+    is_high = spec["priority"] > 0 if "priority" in spec else bool(name)
     if is_high and not _TAKEN.isdisjoint(codes(findings)):
         text = (
-            f"its priority ({named or spec['priority']}) does not help: the scheduler does not "
+            f"its priority ({name or spec['priority']}) does not help: the scheduler does not "
             "preempt pods to free devices"
         )
         yield Finding(Code.NO_PREEMPTION, text)

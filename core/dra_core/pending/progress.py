@@ -255,30 +255,34 @@ def _explain_devices(
         yield from findings
         return
     plugins = [*other_factors.device_plugins(context.pod, context)] if context.pod else []
-    # A resource of a device plugin can have a class although no DRA driver is meant to run.
-    of_plugins = [plugin.facts["resource"] for plugin in plugins]
-    of_requests = [
+    # Omit "no devices" for a resource that a device plugin offers: a DeviceClass can exist for it
+    # although no DRA driver is meant to run.
+    plugin_resources = [plugin.facts["resource"] for plugin in plugins]
+    request_findings = [
         item
         for item in findings
-        if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins
+        if item.code is not Code.NO_DEVICES or item.facts["request"] not in plugin_resources
     ]
-    of_drivers = [
+    driver_findings = [
         *other_factors.rejected_devices(findings, context, cluster),
         *other_factors.stopped_drivers(findings, context, cluster),
     ]
-    troubled = {node for item in of_drivers for node in item.facts["nodes"]}
-    idle = idle_nodes.find(claims, context, troubled)
-    others = () if findings[0].code is Code.ONE_PER_NODE else idle.others  # it says so itself
-    of_claims = [item for item in findings if item.facts.get("request") not in context.backed]
+    troubled_nodes = {node for item in driver_findings for node in item.facts["nodes"]}
+    idle = idle_nodes.find(claims, context, troubled_nodes)
+    # The ONE_PER_NODE finding already says that only some nodes have the devices.
+    others = () if findings[0].code is Code.ONE_PER_NODE else idle.others
+    claim_findings = [item for item in findings if item.facts.get("request") not in context.backed]
     if idle.suspect and not any(map(_holds_on_any_node, findings)):
-        ordered = [*idle.suspect, *of_drivers, *plugins, *of_requests, *others]
-    elif cause_of(of_claims):  # it holds on the nodes with room, too
-        ordered = [*of_requests, *idle.suspect, *others, *of_drivers, *plugins]
+        ordered = [*idle.suspect, *driver_findings, *plugins, *request_findings, *others]
+    elif cause_of(claim_findings):
+        # A claim's problem comes first: it also applies where a device plugin has room.
+        ordered = [*request_findings, *idle.suspect, *others, *driver_findings, *plugins]
     else:
-        ordered = [*plugins, *of_requests, *idle.suspect, *others, *of_drivers]
+        ordered = [*plugins, *request_findings, *idle.suspect, *others, *driver_findings]
     ordered = lost_devices.before_advice(ordered, claims, context, cluster)
     for trace in dropped_fields.traces(claims, cluster):
-        # The first finding is the cause, and only derived attributes explain an unmet constraint.
+        # The first finding is shown as the cause. A dropped field goes there only if it is
+        # derivedAttributes, and a constraint is unmet.
         if trace.facts["gate"] == DERIVED and Code.CONSTRAINT in other_factors.codes(findings):
             ordered.insert(0, trace)
         else:
@@ -422,7 +426,8 @@ def explain_claim(
 ) -> Finding:
     """Explains why the claim is not allocated, or else lists its devices and pods.
 
-    ``explain`` is asked about a pod that waits for it. Raises InvalidObject if it is malformed.
+    ``explain`` is called for the first pod that waits for the claim. Raises InvalidObject if the
+    claim is malformed.
     """
     namespace = claim["metadata"].get("namespace") or "default"
     name = claim["metadata"]["name"]

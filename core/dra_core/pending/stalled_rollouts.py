@@ -59,9 +59,10 @@ def _awaited(rollout: Rollout) -> str:
 
 
 def _other_strategies(rollout: Rollout, at_best: int) -> Iterator[Strategy]:
-    """Yields strategies that remove more pods first, the mildest first.
+    """Yields strategies with a higher ``maxUnavailable``, the lowest value first.
 
-    Recreate is not among them: server-side apply cannot change a running Deployment to it.
+    ``at_best`` is the number of new pods for which there is room. Recreate is not suggested:
+    server-side apply cannot change a running Deployment to it.
     """
     too_few = max(rollout.strategy.unavailable, rollout.wanted - at_best)
     numbers = {min(too_few + more, rollout.wanted) for more in (1, 2, 4, 8, rollout.wanted)}
@@ -78,20 +79,20 @@ def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
     if at_best < min(rollout.running(stuck), rollout.wanted):
         text = "another strategy would cost running replicas; first make room, or request less"
         return [Finding(Code.ADVICE, text)]
-    blocking: list[Placed] = []
+    competitors: list[Placed] = []
     for strategy in _other_strategies(rollout, at_best):
-        end = rollout.tried(strategy)
-        if not end.old and rollout.updated(end) >= at_best:
-            fix = _strategy_change(rollout, strategy, end)
-            return [competing_pods.finding(end.winners), fix] if end.winners else [fix]
-        blocking = end.winners or blocking
-    if not blocking:
+        outcome = rollout.tried(strategy)
+        if not outcome.old and rollout.updated(outcome) >= at_best:
+            fix = _strategy_change(rollout, strategy, outcome)
+            return [competing_pods.finding(outcome.winners), fix] if outcome.winners else [fix]
+        competitors = outcome.winners or competitors
+    if not competitors:
         return []
     consequence = (
         ", so another strategy would cost running replicas; first add devices, remove the "
         "pods that wait, or give this workload a higher priority"
     )
-    return [competing_pods.finding(blocking, consequence)]
+    return [competing_pods.finding(competitors, consequence)]
 
 
 def _strategy_change(rollout: Rollout, strategy: Strategy, end: Progress) -> Finding:
@@ -128,14 +129,16 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
     old = revisions.outdated(workload, pods, cluster)
     old_names = set(map(key_of, old))
     new = [pod for pod in pods if key_of(pod) not in old_names]
-    done = list(filter(node_of, new))
-    if not old or not all(map(is_available, done)):
+    scheduled_new = list(filter(node_of, new))
+    if not old or not all(map(is_available, scheduled_new)):
         return None
     pod = admission.admit(workloads.new_pod(workload), cluster).pod
     with cluster.trial():
         evict((other for other in new if not node_of(other)), cluster, for_good=True)
         competing_pods.schedule(cluster, ahead_of=pod, without=old)
-        rollout = Rollout(workload, pod, workloads.wanted(workload, cluster), old, done, cluster)
+        rollout = Rollout(
+            workload, pod, workloads.wanted(workload, cluster), old, scheduled_new, cluster
+        )
         stuck = rollout.tried(rollout.strategy)
         if stuck.placed or len(stuck.old) < len(old) or not rollout.hangs(stuck):
             return None

@@ -27,9 +27,9 @@ from dra_core.wire.pods import (
 from dra_core.workloads import claim_references
 from dra_core.workloads.pod_claims import PodClaims
 
-#: In a message of the container runtime, words for what drivers add to containers.
+#: Words that link a runtime error to a driver's container edits: devices, hooks and mounts.
 _EDITS: Final = re.compile(r"cdi|device|/dev/|hook|mount", re.IGNORECASE)
-#: Why a container waits if all goes well.
+#: The reasons of a waiting container that is starting normally.
 _STARTING: Final = (None, "ContainerCreating", "PodInitializing")
 
 

@@ -87,7 +87,8 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     name = workloads.title(workload)
     failures = list(_creation_failures(workload, len(pods), cluster))
     details = list(failures)
-    if not any(map(kueue.is_queued, pods)):  # otherwise the pods quote Kueue
+    # If Kueue holds back pods, their own explanations already quote it.
+    if not any(map(kueue.is_queued, pods)):
         details = [*kueue.admission(workload, cluster), *failures]
     if not pods:
         state = "is suspended" if workload["spec"].get("suspend") else "has no pods"
@@ -110,7 +111,8 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     text = f"{name}: {count or 'none'} of {_pod_count(len(pods))} {verb} pending"
     stuck = (item for group in groups for item in group.details if item.code is Code.ROLLOUT_HANGS)
     hang = next(stuck, None)
-    if hang is None and not admission.is_manifest(workload):  # a quota may allow no new pod
+    # An update can also hang without a pending pod, if a quota lets none be created.
+    if hang is None and not admission.is_manifest(workload):
         hang = stalled_rollouts.hanging(workload, cluster)
     if hang:
         text = f"{name}: {hang.summary}"
@@ -154,7 +156,8 @@ def _explain_new_pods(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]
     lacking = sorted((nodes or set()) - {item.node for item in placed})
     replicated = advice.Replicated(admitted, (), wanted, cluster, nodes, running_before=len(placed))
     findings = explain_new_pod(pod, cluster, lacking)
-    if lacks_quota and not findings:  # only the pods on the other nodes would have used up a quota
+    # A single new pod fits: the quota runs out only with the pods on the other nodes.
+    if lacks_quota and not findings:
         findings = explain_new_pod(pod, cluster)
     return list(replicated.checked(findings))
 

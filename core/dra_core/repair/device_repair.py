@@ -62,7 +62,7 @@ class Outcome(enum.StrEnum):
     REFUSED = "Refused"
 
 
-#: Label selectors.
+#: Label selectors for the objects that the operator has not seen yet, and has not closed.
 UNSEEN: Final = f"!{STATE_LABEL}"
 NOT_CLOSED: Final = f"{STATE_LABEL} notin ({State.CLOSED},{State.CARD_GONE})"
 

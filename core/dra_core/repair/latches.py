@@ -58,7 +58,7 @@ class Latch:
     #: Set once the cordon exists. If the cordon is missing later, the latch counts as dismissed.
     maintenance_uid: str = ""
     node_deleted: datetime | None = None
-    #: A card has one latch for each remedy.
+    #: The remedy that the fault needs. A card has a separate latch for each remedy.
     needs: Remedy = Remedy.RESET
     #: The node's boot ID when the newest fault was latched, if reboots matter to the policy.
     boot_id: str = ""
@@ -102,7 +102,7 @@ class Latch:
                 from_pods=False,
             )
         metadata = data["metadata"]
-        # The card may have failed again since the boot that the copy names.
+        # Drop the copy's boot ID, because the card may have failed again after a later boot.
         return replace(latch, name=metadata["name"], maintenance_uid=metadata["uid"], boot_id="")
 
     def to_json(self) -> JSON:

@@ -15,9 +15,11 @@ from typing import Any, Final, Literal, Self
 from dra_core import times
 from dra_core.wire import JSON
 
-#: Seconds within which faults count together, and the most cards that are never a mass fault.
+#: Faults that begin within this many seconds are counted together.
 WINDOW: Final = 3600
+#: Up to this many failed cards are never a mass fault.
 FEW: Final = 2
+#: This value of the annotation confirms mass fault number 1.
 _CONFIRMS_FIRST: Final = "true"
 
 
@@ -84,7 +86,8 @@ class MassFault:
         if newly_affected:
             still_affected = [name for name in affected if self.holds or name in over_threshold]
             drivers = (*still_affected, *newly_affected)
-            # A restored policy has lost the number, and kept the annotation.
+            # A policy restored from a backup has its annotation, but no status. The new number must
+            # exceed the annotation's, or an old confirmation would count again.
             number = max(self.number, _confirmed_number(annotation)) + 1
             return type(self)(number, "Held", drivers, over_threshold[newly_affected[0]])
         is_over_threshold = any(name in over_threshold for name in affected)

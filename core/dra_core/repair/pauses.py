@@ -27,7 +27,7 @@ from dra_core.repair.repair_progress import Repair
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of, has_ended
 
-#: The label of a node by which pods are kept off it.
+#: The ``topologyKey`` of the anti-affinity terms.
 TOPOLOGY_KEY: Final = "kubernetes.io/hostname"
 #: Seconds for which the gate outlasts the holder, so that the clients get their room first.
 RETURN_SECONDS: Final = 120
@@ -37,7 +37,7 @@ _STOP_SECONDS: Final = 300
 _MARGIN: Final = 30
 #: Kubernetes gives this label to the pods of DaemonSets, and to no others.
 _DAEMON_LABEL: Final = "pod-template-generation"
-#: The kubelet admits a pod of this priority by killing others.
+#: From this priority on, the kubelet kills other pods if it needs room for a pod.
 _CRITICAL: Final = 2_000_000_000
 
 

@@ -78,7 +78,7 @@ def pod(
         "ATTEMPT": str(repair.attempt.number),
         "ATTRIBUTES": json.dumps({name: _plain(value) for name, value in attributes.items()}),
     }
-    # The kubelet would replace $(NAME) in a value.
+    # Escape "$", or the kubelet would expand $(NAME) in a value.
     env = [{"name": f"REPAIR_{k}", "value": v.replace("$", "$$")} for k, v in variables.items()]
     for container in (*spec.get("initContainers", ()), *spec["containers"]):
         container["env"] = [*env, *container.get("env", ())]
@@ -131,7 +131,7 @@ def sleeping(template: Mapping[str, Any], seconds: int) -> JSON:
     spec["containers"] = [container]
     spec["automountServiceAccountToken"] = False
     spec["terminationGracePeriodSeconds"] = 1
-    # The pod also serves if its container crashes, as in an image without sleep.
+    # The pod must stay alive even if its container crashes, as in an image without `sleep`.
     spec["restartPolicy"] = "Always"
     spec["activeDeadlineSeconds"] = seconds
     return {"spec": spec}
@@ -268,7 +268,7 @@ def claim(
         "deviceClassName": tested.device_class,
         **({"count": len(tested.devices)} if len(tested.devices) > 1 else {}),
         "selectors": [{"cel": {"expression": " && ".join(terms)}}],
-        # Before 1.38, Kubernetes does not take a toleration without an effect for NoExecute.
+        # Name both effects: before 1.38, a toleration without one does not cover NoExecute.
         "tolerations": [{"operator": "Exists", "effect": e} for e in ("NoSchedule", "NoExecute")],
     }
     spec = {"devices": {"requests": [{"name": _CLAIM, "exactly": request}]}}

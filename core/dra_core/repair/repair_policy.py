@@ -30,7 +30,8 @@ PLURAL: Final = "devicerepairpolicies"
 KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceRepairPolicy"}
 PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
 LABEL: Final = maintenance.POLICY_LABEL
-#: The status has an entry for each repair, and for each recent return. Its size is limited.
+#: Limits on running, failed and recently returned repairs. Each has an entry in the policy's
+#: status, whose size is limited.
 REPAIRS_MAX: Final = 100
 FAILED_MAX: Final = 300
 RETURNED_MAX: Final = 300
@@ -61,14 +62,16 @@ class Spec:
     taints: tuple[TaintPattern, ...]
     alerts: tuple[AlertPattern, ...]
     unhealthy: bool
-    #: Whether faults from taints and pod status are sticky. Those from alerts always are.
+    #: Whether faults from taints and pod status are remembered after their source stops reporting
+    #: them. Faults from alerts always are.
     latch: bool
     #: The alert for cards that are not monitored, and the seconds after which it is active.
     blind_alert: str
     blind_after: int
     min_fault_seconds: int
     selectors: tuple[Selector, ...]
-    #: False if ``together`` has a field. Only then do the next two fields count.
+    #: Whether devices are grouped by card, which is the case if ``spec.together`` is empty.
+    #: Otherwise they are grouped by ``attributes`` and ``counter_sets``.
     by_card: bool
     attributes: tuple[str, ...]
     counter_sets: bool
@@ -84,7 +87,7 @@ class Spec:
     relapse_window: int
     repeated_faults: RepeatedFaults | None
     retest_after_reboot: bool
-    #: Seconds for which a repair waits for anything but pods and people.
+    #: The limit for one wait of a repair, in seconds. Waits for pods or people are exempt.
     wait_timeout: int
     max_unavailable: str
     max_failed: str
@@ -155,7 +158,7 @@ class Spec:
         return any(item.has_key(key) for item in self.taints)
 
     def links(self, device: PublishedDevice) -> tuple[str, ...]:
-        """Returns what ties a device to others, if ``together`` has a field."""
+        """Returns the keys that group a device with others by ``spec.together``, if that is set."""
         if self.by_card:
             return ()
         hardware_links = hardware.links(

@@ -90,7 +90,8 @@ class Attempt:
 
     number: int = field(default=1, metadata=_stored("attempt", int))
     run: int = _count("run")
-    #: How often the test was repeated. After a reboot, 4 means that no repeat is left.
+    #: How often the test was repeated. After a reboot, ``RETESTS_AFTER_BOOT`` (4) means that no
+    #: repeat is left.
     retests: int = _count("retests")
     repaired_at: datetime | None = _time("repairedAt")
     new_fault_at: datetime | None = _time("newFaultAt")
@@ -124,21 +125,23 @@ class Restart:
 class Reboot:
     """What a repair knows about the reboots of its node.
 
-    Two other objects store a boot ID. An entry of ``status.latched`` has that of its newest fault,
-    so that a repair which starts after a reboot tests first. A DeviceRepair has the one from before
-    the needed reboot: in ``spec.fault.bootID`` to count the node's ``repeatedFaults``, and until
-    the reboot in the label ``boot-id``, which survives a restore without status.
+    Two other objects also store a boot ID. An entry of ``status.latched`` has the ID at the time of
+    its newest fault, so that a repair which starts after a reboot tests the card before any reset.
+
+    A DeviceRepair has the ID from before the needed reboot, in two places. ``spec.fault.bootID`` is
+    used to count the node's ``repeatedFaults``. The label ``boot-id`` is set until the reboot, and
+    survives a restore from a backup without status.
     """
 
-    #: The node's boot, as last seen. A request for a reboot holds for this boot alone.
+    #: The node's boot ID, as last seen. A request for a reboot ends when the ID changes.
     boot_id: str = _text("bootID")
-    #: The fault has had its one reboot, so the request is not repeated.
+    #: The node has already rebooted for this fault, so no second reboot is requested.
     has_happened: bool = _flag("rebooted")
     #: A reboot is needed, whatever ``reason`` says. Other repairs then leave the driver running.
     is_needed: bool = _flag("needsReboot")
     #: The boot ID when the pod started. If the node goes down meanwhile, no attempt is used up.
     pod_boot_id: str = _text("podBootID")
-    #: How often that happened. The repair stops after two.
+    #: How often the node went down while a pod of the repair ran. The repair stops after two.
     crashes: int = _count("crashes")
 
 
@@ -151,7 +154,7 @@ class Retry:
     """The automatic retries of a repair after transient infrastructure errors."""
 
     due_at: datetime | None = _time("retryAt")
-    #: The retry must stop the driver, which waits for another card's reboot.
+    #: The retry has to stop the driver, and may not until the node has rebooted for another card.
     awaits_reboot: bool = _flag("retryAfterReboot")
     count: int = _count("retries")
     trouble_since: datetime | None = _time("troubleSince")

@@ -31,7 +31,7 @@ RETESTS: Final = 2
 RETEST_PAUSE: Final = 30
 #: How often the pods of one attempt are repeated without a backoff.
 _RUNS_MAX: Final = 8
-#: Seconds until the first retry. They double up to the maximum.
+#: Seconds until the first retry. The delay doubles with each retry, up to the maximum.
 _BACKOFF: Final = 60
 _BACKOFF_MAX: Final = 3600
 #: A node can be ready before its cards work. So a test that fails after a boot is repeated this
@@ -301,7 +301,8 @@ def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Re
         return repair
     if repair.reason is reason:
         return repair
-    if _has_failed_its_test(repair):  # the new reason would hide that
+    # The new reason overwrites TestFailed, so record the failed test by using up the retests.
+    if _has_failed_its_test(repair):
         repair = repair.with_attempt(retests=RETESTS_AFTER_BOOT)
     repair = replace(repair, reason=reason, give_up_message=message, revocable=False)
     return give_up(repair, message, now) if repair.phase is Phase.FAILED else repair
@@ -309,7 +310,8 @@ def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Re
 
 def beyond_reset(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Repair:
     """Gives up a repair whose reset has shown that a reboot or a replacement is needed."""
-    if remedy is Remedy.REBOOT:  # also if the card may not ask for one
+    # Record that a reboot is needed, even if `escalate` does not request one.
+    if remedy is Remedy.REBOOT:
         repair = repair.with_reboot(is_needed=True)
     repair = escalate(repair, remedy, evidence, now)
     return give_up(repair, repair.give_up_message or evidence, now)
@@ -365,7 +367,8 @@ def _failed_after_boot(repair: Repair, spec: Spec, now: datetime) -> Repair:
     why = f"node {repair.node} has rebooted"
     cleared = replace(repair, reason=None, give_up_message="").with_retry(count=0)
     if spec.retest_after_reboot:
-        # The repeats are for a node that starts slowly, not for a card that passes now and then.
+        # Retests allow for a node that starts slowly. A card that has failed its test before gets
+        # none, so that a flaky card has only one chance to pass.
         retests = RETESTS_AFTER_BOOT if _has_failed_its_test(repair) else 0
         retesting = replace(_next_attempt(cleared, why, now), mode=Mode.TEST_ONLY)
         return retesting.with_attempt(retests=retests)

@@ -40,9 +40,9 @@ from dra_core.workloads.rollouts import Progress, Rollout
 from dra_core.workloads.tie_breaks import LIKELY, TieBreaks
 
 _CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
-#: So many replicas that find no node are added to the cluster, to compete with other workloads.
+#: At most this many unschedulable replicas are added as pending pods, to compete with others.
 _PENDING_MAX: Final = 1000
-#: So many roles that lack pods are explained, since each change is tried on all roles.
+#: At most this many roles that lack pods are explained, since each change is tried on all roles.
 _EXPLAINED_ROLES: Final = 8
 _LATER_STEPS: Final = "the later steps of its update; they are taken to go as the first ones"
 
@@ -64,7 +64,7 @@ class Application:
         #: A new pod before admission. For a StatefulSet, it later gets the volumes of the first pod
         #: that finds no node.
         self._new_pod = item.workload
-        #: The pods that it had before.
+        #: The workload's pods before it is applied.
         self._previous_pods: list[JSON] = []
         if not item.is_displaced:
             self._new_pod = workloads.new_pod(item.workload, min(item.up_to_date, default="new"))
@@ -72,7 +72,7 @@ class Application:
             self._previous_pods = [pod for pod in pods if not is_deleting(pod)]
         self.admitted = admission.admit(self._new_pod, cluster)
         self.pending: list[Key] = []
-        #: The old pods that the update of a Deployment or DaemonSet leaves.
+        #: The old pods that remain when the update of a Deployment or DaemonSet stops.
         self._stuck_pods: list[JSON] = []
         #: Whether a new pod would be pending with any strategy.
         self._lacks_room = False
@@ -81,7 +81,7 @@ class Application:
         if item.stored and self._kind == "Job":
             wanted = workloads.left_to_run(item.stored, wanted)
         self.outcome = Outcome(item.workload, wanted, displaced=item.is_displaced)
-        #: All roles of its workload, with this one.
+        #: The applications for all roles of the same workload, including this one.
         self.roles: Sequence[Application] = [self]
 
     @classmethod
@@ -100,7 +100,7 @@ class Application:
 
     @property
     def depends_on_nodes(self) -> bool:
-        """Whether the nodes of its first pods can decide about the others."""
+        """Whether the placement of its first pods can decide how many of the others fit."""
         spread = self._new_pod["spec"].get("topologySpreadConstraints") or ()
         return self.is_update or self._kind == "StatefulSet" or len(spread) > 1
 
@@ -217,8 +217,8 @@ class Application:
         if count <= 0 or self._item.is_displaced or node_of(pod):
             return
         nodes = sorted(self._lacking_nodes() or ())
-        most = max(_PENDING_MAX // len(self.roles), 1)
-        for index in range(allowed_by_quota(pod, min(count, most), self._cluster)):
+        limit_per_role = max(_PENDING_MAX // len(self.roles), 1)
+        for index in range(allowed_by_quota(pod, min(count, limit_per_role), self._cluster)):
             number = len(self.outcome.placed) + len(self.pending) + 1
             replica = workloads.pinned(pod, [nodes[index]]) if nodes else pod
             name = f"{pod['metadata']['name']} (replica {number})"
@@ -320,9 +320,9 @@ class Application:
     def finish(self) -> Outcome:
         """Counts the pods that other workloads have made room for, and explains the outcome."""
         outcome = self.outcome
-        late = list(filter(node_of, self._existing(self.pending)))
-        outcome.placed += (placed_already(pod, self._cluster) for pod in late)
-        if late and (outcome.rollout or self._kind == "StatefulSet"):
+        scheduled_later = list(filter(node_of, self._existing(self.pending)))
+        outcome.placed += (placed_already(pod, self._cluster) for pod in scheduled_later)
+        if scheduled_later and (outcome.rollout or self._kind == "StatefulSet"):
             self._add_caveat("order", "how it goes on once other workloads have made room for it")
         running = {key_of(pod) for pod in self._previous_pods if node_of(pod)}
         outcome.kept = sum(key_of(placed.pod) in running for placed in outcome.placed)
@@ -392,7 +392,8 @@ class Application:
             findings = explain_new_pod(self._new_pod, cluster, sorted(nodes))
             others = [role for role in self.roles if role is not self]
             placed += (item for role in others for item in role.outcome.placed)
-            if placed or outcome.hangs:  # it would be advised to wait for its own replicas
+            # Drop the advice, which would tell the workload to wait for its own replicas.
+            if placed or outcome.hangs:
                 findings = list(without_advice(findings))
             if findings and outcome.hangs and self._stuck_pods:
                 findings[0] = replace(findings[0], text=f"without the old pods: {findings[0].text}")

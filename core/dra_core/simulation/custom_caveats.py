@@ -31,7 +31,7 @@ _FEATURES: Final = {
     "managedBy": "leaving it to another controller",
     "schedule": "runs that overlap",
 }
-#: The fields that make pods wait only with this value.
+#: Pairs of field and value with which some pods start only after others.
 _IN_ORDER: Final = (
     ("startupPolicyOrder", "InOrder"),
     ("startupPolicy", "LeaderReady"),

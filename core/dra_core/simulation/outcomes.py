@@ -28,7 +28,7 @@ class Wanted:
     is_unchanged: bool = False
     #: Whether it is a pod that is made again after it has lost its node or device.
     is_displaced: bool = False
-    #: For a custom workload, one for each of its pod templates.
+    #: For a custom workload, the sets of equal pods that are made from its templates.
     parts: Sequence[Wanted] = ()
 
     @property
@@ -54,7 +54,7 @@ class Outcome:
     displaced: bool = False
     #: Whether no pod was tried, because the workload is refused or of an unknown kind.
     is_skipped: bool = False
-    #: For one that is skipped, whether the cluster has it already.
+    #: Whether a skipped workload already exists in the cluster.
     exists: bool = False
     #: How the update of a running workload ends.
     rollout: Finding | None = None

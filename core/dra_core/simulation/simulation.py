@@ -112,8 +112,8 @@ class Simulation:
     def _other_tie_breaks(self, items: Sequence[Wanted]) -> Sequence[TieBreaks]:
         """Returns the other tie-breaks that are worth a run.
 
-        How many equal pods fit does not depend on their order, so one new workload usually needs
-        none.
+        A single new workload usually needs no further run, because the number of equal pods that
+        fit does not depend on their order.
         """
         parts = [part for item in items for part in item.pod_sets]
         applications = [Application(part, self.cluster, LIKELY) for part in parts]

@@ -1,6 +1,6 @@
 """Simulates the admission of a new pod: its RuntimeClass, PriorityClass and LimitRanges.
 
-A pod that exists has been through this. ResourceQuotas are in :mod:`dra_core.workloads.quotas`.
+Existing pods are already admitted. ResourceQuotas are in :mod:`dra_core.workloads.quotas`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Schedules the pods that are already pending, which get freed devices before a new pod does.
 
-The scheduler's queue goes by priority, and then by the time of the last attempt. So a pod that is
-younger than another can still come first.
+The scheduler sorts its queue by priority, and then by the time of the last attempt. So a pod that
+is younger than another can still come first.
 """
 
 from __future__ import annotations
@@ -49,8 +49,9 @@ def schedule(
 ) -> list[Placed]:
     """Gives nodes to the waiting pods that fit, except those of a lower priority than ``ahead_of``.
 
-    With many nodes or pods, only the nodes of the ``removed`` pods are tried: the scheduler has
-    already found no room on the others.
+    Pods in ``without`` are skipped. ``removed`` are pods that have just left their nodes. With many
+    nodes or pods, only those nodes are tried: the scheduler has already found no room on the
+    others.
     """
     nodes = None
     queue = waiting(cluster)

@@ -72,9 +72,9 @@ class Groups:
     """How a controller labels the numbered groups of a role's pods, such as a JobSet's Jobs."""
 
     index_label: str
-    #: The name of the group's Job or leader.
+    #: A format string for the name of the group's Job or leader pod.
     name: str
-    #: Further labels. They can have ``{group}``, that name, and ``{key}``, a hash of it.
+    #: Further labels. In their values, ``{group}`` is the group's name and ``{key}`` a hash of it.
     labels: Mapping[str, str]
 
 
@@ -87,19 +87,19 @@ class Role:
     """
 
     path: str
-    #: The number of pods; with ``groups``, of those in each of the ``replicas`` groups.
+    #: Returns the number of pods. If the role has ``groups``, that is the number per group.
     count: Callable[[Field], int]
     #: The labels that tell its pods from those of the other roles.
     labels: Mapping[str, str]
     #: Regular expressions for such labels whose values are not known beforehand.
     label_patterns: Mapping[str, str] = empty_map()
-    #: What else the controller gives the pods, unless the template has that label.
+    #: Other labels that the controller adds to the pods, unless the template sets them.
     more_labels: Mapping[str, str] = empty_map()
     groups: Groups | None = None
     #: The paths of its pod template. The first that exists is used.
     templates: tuple[str, ...] = ("template",)
     name: str = ""
-    #: If ``path`` is a list of roles, where each has its name.
+    #: If ``path`` is a list of roles, the field that holds the name of each.
     name_field: str = ""
 
 
@@ -110,8 +110,9 @@ class Kind:
     roles: tuple[Role, ...]
     #: The label in which all its pods have the object's name.
     name_label: str
-    #: A regular expression for what the controller appends to that name, and one such text.
+    #: A regular expression for the suffix that the controller appends to that name.
     suffix_pattern: str = ""
+    #: An example of that suffix, for simulated pods.
     suffix: str = ""
     suspend: str = "spec.suspend"
 

@@ -83,5 +83,6 @@ def recreated(pod: JSON, cluster: ClusterSnapshot) -> JSON:
         else:
             entries.append(entry)
     spec = {name: value for name, value in pod["spec"].items() if name != "nodeName"}
-    metadata = {"uid": cluster.new_uid(), **pod["metadata"]}  # it has been through admission
+    # The UID marks the pod as already admitted, so that admission is not applied twice.
+    metadata = {"uid": cluster.new_uid(), **pod["metadata"]}
     return {"kind": "Pod", "metadata": metadata, "spec": spec | {"resourceClaims": entries}}

@@ -88,7 +88,10 @@ def security_level(pod: JSON, cluster: ClusterSnapshot) -> str:
 
 
 def _privileges(pod: JSON) -> Iterator[object]:
-    """Yields the settings at which the level baseline looks, without judging their values."""
+    """Yields the pod's settings that the Pod Security level ``baseline`` restricts.
+
+    A truthy value means that the setting is used, not that its value is forbidden.
+    """
     spec = pod["spec"]
     yield from (spec.get(name) for name in ("hostNetwork", "hostPID", "hostIPC"))
     yield from (volume.get("hostPath") for volume in spec.get("volumes") or ())

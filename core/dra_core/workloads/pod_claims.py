@@ -104,8 +104,10 @@ class PodClaims:
             return 0, missing
         else:
             need = +quotas.new_pod_usage(self.pod, self.made, cluster)
-            named = (c for c in self.waiting if c not in self.made and not c.metadata.uid)
-            need.update(dict.fromkeys(quotas.claims_usage(named, cluster), 0))
+            claims_from_manifests = (
+                c for c in self.waiting if c not in self.made and not c.metadata.uid
+            )
+            need.update(dict.fromkeys(quotas.claims_usage(claims_from_manifests, cluster), 0))
         return quotas.room(namespace_of(self.pod), need, cluster)
 
     def quota_refusal_of_devices(self, cluster: ClusterSnapshot, *, exists: bool) -> Finding | None:
@@ -290,8 +292,8 @@ def _not_shared(claim: Claim, pod: JSON, cluster: ClusterSnapshot) -> Finding | 
         text = f"claim {name} is in use by {len(users)} pods, the limit; use another claim"
         return Finding(Code.CLAIM_FULL, text, {"claim": name})
     devices = (use.published for use in uses_of(claim, cluster.devices))
-    counted = gates.NODE_ALLOCATABLE not in cluster.devices.gates_off
-    if counted and any(map(replaces_requests, devices)):
+    counts_node_resources = gates.NODE_ALLOCATABLE not in cluster.devices.gates_off
+    if counts_node_resources and any(map(replaces_requests, devices)):
         text = (
             f"claim {name} is in use by pod {users[0].name}, and its devices count as cpu or "
             "memory of one pod; use another claim"

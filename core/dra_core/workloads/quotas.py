@@ -1,8 +1,8 @@
 """Counts pods, claims and their devices against the ResourceQuotas of a namespace.
 
 A claim counts from its creation, with the most devices that it could get. So a pod that waits for
-devices uses up quota, too. From Kubernetes 1.38 on, what the devices need of their node counts once
-the scheduler has chosen them. Quotas with scopes are not evaluated.
+devices uses up quota, too. From Kubernetes 1.38 on, the node resources that devices need, such as
+cpu, also count once the scheduler has chosen the devices. Quotas with scopes are not evaluated.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from dra_core.schema import behaviours
 from dra_core.wire import JSON, claim_from_json, to_v1
 from dra_core.wire.pods import containers_of, extended_claim_status, has_ended
 
+#: One object or device, in the units of 10^-9 in which all amounts are kept.
 _ONE: Final = 10**9
 _CLAIMS: Final = "count/resourceclaims.resource.k8s.io"
 _DEVICES: Final = ".deviceclass.resource.k8s.io/devices"
@@ -126,7 +127,7 @@ def counts_devices(namespace: str, cluster: ClusterSnapshot) -> bool:
 class DevicesQuota:
     """Checks what devices need of their node against the quotas of a namespace.
 
-    The namespace is counted once, so :meth:`add` must be told of each further pod.
+    The namespace's usage is computed only once, so call :meth:`add` for each pod placed later.
     """
 
     def __init__(self, namespace: str, cluster: ClusterSnapshot) -> None:
@@ -212,8 +213,9 @@ def room(
 ) -> tuple[int, Finding] | None:
     """Returns how many times ``need`` fits the tightest quota, and why it fits no more often.
 
-    An amount of 0 in ``need`` stands for an object that is counted already, but is yet to be made.
-    ``used`` is what the namespace uses, if the caller has counted it.
+    Returns None if no quota limits it. An amount of 0 in ``need`` stands for an object from a
+    manifest that the usage already includes, so it fails only if the quota is already exceeded.
+    ``used`` is the namespace's usage, if the caller has computed it.
     """
     hard = [
         (quota["metadata"]["name"], resource, stored_quantity(amount))

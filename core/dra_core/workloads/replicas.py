@@ -107,10 +107,11 @@ def add_pending(pod: JSON, name: str, cluster: ClusterSnapshot) -> JSON:
 class Replicas:
     """Adds replicas of a pod to ``cluster``.
 
-    The result for a node is cached until a replica changes it.
+    The allocation for a node is cached until a placed replica invalidates it.
 
     For a DaemonSet, ``nodes`` are those that are to get one pod each. Without ``tie_breaks``, nodes
-    are not scored, which is quicker. If ``pod`` is a pending pod of the cluster, it gets the node.
+    are not scored, which is quicker. ``pod`` may also be a pending pod of the cluster:
+    ``placed(numbered=False)`` then binds that pod instead of a copy.
     """
 
     def __init__(
@@ -134,7 +135,7 @@ class Replicas:
         self._stopped_searches = 0
         #: The first attempts whose search took long.
         self.hard: list[Attempt] = []
-        #: Whether a quota has no room for what the devices of the next replica need of their node.
+        #: Whether placing stopped because the devices' cpu, memory or storage exceeds a quota.
         self.lacks_quota = False
         self._quota: quotas.DevicesQuota | None = None
         self._claims = pod_claims(pod, cluster, planned=True)
@@ -242,8 +243,8 @@ class Replicas:
         cluster = self._cluster
         namespace = namespace_of(self._pod)
         uid = cluster.new_uid()
-        namesake = cluster.find("Pod", namespace, name)
-        if namesake and namesake is not self._pod:
+        existing_pod = cluster.find("Pod", namespace, name)
+        if existing_pod and existing_pod is not self._pod:
             name = f"{name} {uid}"
         claims: dict[str, JSON] = {}
         status: JSON = {"resourceClaimStatuses": [*generated_claims(self._pod)]}
@@ -263,13 +264,13 @@ class Replicas:
                     status["extendedResourceClaimStatus"] = reference
                 else:
                     status["resourceClaimStatuses"].append(reference)
-            before = stored.get("status") or {}
+            old_status = stored.get("status") or {}
             user = {"resource": "pods", "name": name, "uid": uid}
-            after = {
+            status_update = {
                 "allocation": claims[claim.metadata.name],
-                "reservedFor": [*(before.get("reservedFor") or []), user],
+                "reservedFor": [*(old_status.get("reservedFor") or []), user],
             }
-            cluster.change("MODIFIED", stored | {"status": before | after})
+            cluster.change("MODIFIED", stored | {"status": old_status | status_update})
         bound = {
             "kind": "Pod",
             "metadata": self._pod["metadata"] | {"name": name, "uid": uid},
@@ -278,8 +279,9 @@ class Replicas:
         }
         bound = with_statuses(bound, attempt.statuses)
         cluster.change("ADDED", bound)
-        if namesake is self._pod:
-            self._quota = None  # it has counted the pod without its devices
+        if existing_pod is self._pod:
+            # Count the quota again: the cached usage has this pod, but not its devices.
+            self._quota = None
         elif self._quota:
             self._quota.add(bound)
         return Placed(bound, claims)

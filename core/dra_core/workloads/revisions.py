@@ -13,7 +13,7 @@ from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of, created_at, node_of, status_of
 from dra_core.workloads import templates
 
-#: The field with the strategy of each kind whose new pods can wait for its old ones.
+#: The name of the strategy field, for the kinds whose new pods can be blocked by old ones.
 STRATEGY: Final = {"Deployment": "strategy", "DaemonSet": "updateStrategy"}
 #: The kinds whose controllers replace pods when the template changes.
 UPDATED: Final = (*STRATEGY, "StatefulSet")
@@ -119,9 +119,10 @@ def history(workload: JSON, cluster: ClusterSnapshot) -> dict[str, JSON]:
     for key, item in cluster.objects.get(history_kind(workload), {}).items():
         owners = item["metadata"].get("ownerReferences") if key[0] == namespace else None
         if owners and owners[0]["kind"] == workload["kind"] and owners[0]["name"] == name:
-            # The pods of a StatefulSet have the whole name in their label, and others the hash.
-            is_whole = workload["kind"] == "StatefulSet"
-            by_revision[key[1] if is_whole else key[1].rpartition("-")[2]] = item
+            # A StatefulSet's pods are labelled with the revision's full name. Other pods are
+            # labelled with only the hash at its end.
+            uses_full_name = workload["kind"] == "StatefulSet"
+            by_revision[key[1] if uses_full_name else key[1].rpartition("-")[2]] = item
     return by_revision
 
 

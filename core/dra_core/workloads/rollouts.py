@@ -20,14 +20,14 @@ from dra_core.workloads.replicas import Placed, place
 from dra_core.workloads.revisions import RECREATE, Strategy, is_available
 from dra_core.workloads.tie_breaks import LIKELY, OTHERS, TieBreaks
 
-#: Limits the work for one update: its steps times the nodes and pods, which each step looks at.
+#: Limits the cost of simulating one update: its steps times the number of nodes and pods.
 _WORK_MAX: Final = 100_000
 
 
 def affordable_steps(cluster: ClusterSnapshot, tie_breaks: TieBreaks) -> int:
     """Returns how many steps of an update are simulated one by one.
 
-    All runs with other tie-breaks together get as much work as the likely run.
+    The run with the likely tie-breaks gets the full budget. The other runs share a second one.
     """
     work = _WORK_MAX if tie_breaks is LIKELY else _WORK_MAX // len(OTHERS)
     fleet = cluster.fleet()
@@ -74,7 +74,8 @@ class Rollout:
         """Runs the update until it finishes or gets stuck. This changes the snapshot."""
         is_node_by_node = self.is_per_node and strategy != RECREATE and not strategy.surge
         if is_node_by_node and self.tried(RECREATE).finishes:
-            strategy = RECREATE  # it ends in the same way, in one step
+            # Recreate then gives the same result, and takes only one step to simulate.
+            strategy = RECREATE
         progress = Progress(list(self.old))
         steps_left = affordable_steps(self.cluster, self.tie_breaks)
         while True:

@@ -72,7 +72,7 @@ class StatefulSet:
         self.pending: list[int] = []
         #: The waiting pods of other workloads that got a node during the update.
         self.winners: list[Placed] = []
-        #: An old pod for which the controller waits in vain.
+        #: An old pod that will not become ready, and so blocks an OrderedReady update.
         self.blocker: JSON | None = None
         #: Whether the last steps of the update were simulated as one, to save time.
         self.is_cut = False

@@ -13,7 +13,7 @@ from dra_core.quantity import stored_quantity
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of
 
-#: Where ``dra snapshot`` keeps :func:`digest`, since it leaves out most of a template.
+#: The key under which ``dra snapshot`` stores :func:`digest`, since it omits most of a template.
 DIGEST: Final = "templateDigest"
 #: What the API server fills into a pod template.
 _DEFAULTS: Final[dict[str, object]] = {
@@ -23,7 +23,8 @@ _DEFAULTS: Final[dict[str, object]] = {
     "timeoutSeconds": 1, "periodSeconds": 10, "successThreshold": 1, "failureThreshold": 3,
     "scheme": "HTTP", "divisor": "0", "volumeMode": "Filesystem", "expirationSeconds": 3600,
 }  # fmt: skip
-#: ``kubectl apply`` keeps the first, and the API server copies the second from another field.
+#: Keys that comparisons ignore. ``kubectl apply`` keeps restartedAt although the manifest lacks it,
+#: and the API server copies serviceAccount from serviceAccountName.
 _IGNORED: Final = ("kubectl.kubernetes.io/restartedAt", "serviceAccount")
 
 

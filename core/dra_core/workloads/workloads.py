@@ -37,7 +37,8 @@ KINDS: Final = {
     "Job": "batch/v1",
     "CronJob": "batch/v1",
 }
-#: Reasons of Events. The sandbox writes the second for the kinds that it does not run.
+#: Reasons of the Events which say that a workload's pods were not created. The sandbox reports
+#: NotSupported for the kinds that it does not run.
 CREATION_FAILURES: Final = ("FailedCreate", "NotSupported")
 #: Labels and annotations by which the coscheduling plugin, Volcano and Kueue know a pod's group.
 POD_GROUP_KEYS: Final = (
@@ -116,7 +117,7 @@ def _count(workload: JSON, field: str, *, default: int) -> int:
 def daemon_nodes(workload: JSON, cluster: ClusterSnapshot) -> set[str] | None:
     """Returns the nodes on which a DaemonSet wants a pod, and None for other kinds.
 
-    Its controller goes by the template, and does not know what a RuntimeClass will add.
+    The controller looks only at the pod template, not at what a RuntimeClass will add to it.
     """
     if workload["kind"] != "DaemonSet":
         return None
@@ -160,7 +161,7 @@ def pinned(pod: JSON, nodes: Iterable[str]) -> JSON:
 
 
 def scaled(workload: JSON, count: int) -> JSON:
-    """Returns the workload with so many replicas; for a pod, a ReplicaSet of such pods."""
+    """Returns the workload scaled to ``count``. A pod becomes a ReplicaSet; a DaemonSet stays."""
     if workload["kind"] == "DaemonSet":
         return workload
     if workload["kind"] in ("Deployment", "StatefulSet", "ReplicaSet"):
@@ -241,8 +242,8 @@ def pods_of(workload: JSON, cluster: ClusterSnapshot) -> list[JSON]:
 def siblings(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     """Returns the pod and the other replicas of its workload.
 
-    For a custom workload, those are the pods of all roles. Unknown kinds of owners can have several
-    templates, so only the pods that are alike count.
+    For a custom workload, those are the pods of all roles. An owner of an unknown kind can have
+    several templates, so only its pods with the same ``resourceClaims`` count.
     """
     if custom := custom_workloads.workload_of(pod):
         others = (other for other in _pods_in(namespace_of(pod), cluster) if not is_deleting(other))
@@ -285,7 +286,10 @@ def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str,
 
 
 def without_new_pods(cluster: ClusterSnapshot) -> list[JSON]:
-    """Returns the workloads with devices whose update may lack pods, as under a full quota."""
+    """Returns the Deployments and DaemonSets that use devices and are not fully rolled out.
+
+    Their update may be stuck without any pending pod, for example because a quota is used up.
+    """
     candidates = (
         workload
         for kind in revisions.STRATEGY

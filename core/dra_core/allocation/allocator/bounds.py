@@ -122,7 +122,8 @@ def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
 
     For example, four pairs of a GPU and a NIC need room for four pairs, summed over all values.
     """
-    # A group's shape says how many devices it needs from which candidates, given by their values.
+    # Counts the groups of each shape. A shape pairs each set of candidate devices, split by
+    # attribute value, with the number of devices that the group needs from that set.
     shapes: Counter[frozenset[tuple[frozenset[tuple[Hashable, int]], int]]] = Counter()
     counted: set[tuple[str, Need]] = set()
     for rule, needs in groups.items():

@@ -108,7 +108,7 @@ def _is_in_thousandths(amount: Quantity) -> bool:
 def qualified(request: ExactRequest, device: Device, driver: str) -> ExactRequest:
     """Renames requested capacities to the device's names, with or without the driver's domain.
 
-    The scheduler takes both forms for the same from 1.38 on.
+    From 1.38 on, the scheduler treats both spellings as the same capacity.
     """
     if request.capacity is None:
         return request
@@ -116,7 +116,7 @@ def qualified(request: ExactRequest, device: Device, driver: str) -> ExactReques
     if len(amounts) < len(wanted(request)):
         raise Aborted("a capacity is requested both with and without the driver domain")
     if amounts.keys() <= device.capacity.keys():
-        # A requestPolicy does not round such an amount up.
+        # Reject a negative amount here, before a requestPolicy can round it up.
         for amount in amounts.values():
             if amount.sign() < 0:
                 raise Aborted(f"capacity value {amount} is negative")

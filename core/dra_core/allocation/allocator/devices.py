@@ -50,13 +50,14 @@ class Devices:
     ) -> None:
         self.gates_off = gates_off
         self.minor = minor
-        #: Returns what :meth:`users` tells about a claim.
+        #: Describes who holds a claim, such as "pod team/train-7", for :meth:`users`.
         self.describe_user: Callable[[str], str] = str
         #: Returns why a claim keeps its devices although no pod uses them, or "".
         self.left_over: Callable[[str], str] = lambda _: ""
         #: Returns what the pods of a claim wait for if all are being deleted, or "".
         self.terminating: Callable[[str], str] = lambda _: ""
         self._slices: dict[PoolId, dict[str, PublishedSlice]] = {}
+        #: Caches each pool as nodes see it, by the visible slices and the scheduler's features.
         self._views: dict[PoolId, dict[object, NodePool | None]] = {}
         self._with_counters: set[PoolId] = set()
         self._pool_of_slice: dict[str, PoolId] = {}
@@ -65,11 +66,13 @@ class Devices:
         self._node_pools: dict[str, set[PoolId]] = {}
         self.rules = taints.Rules()
         self._allocations: dict[str, list[tuple[DeviceId, Counter[str] | None]]] = {}
-        #: The claims that use a whole device, and those that use shares, with their number.
+        #: The claims that use each device as a whole.
         self._in_use: dict[DeviceId, list[str]] = {}
+        #: For each shared device, the number of shares that each claim has.
         self._shares: dict[DeviceId, Counter[str]] = {}
         self._consumed: dict[DeviceId, Counter[str]] = {}
         self._counters: dict[PoolId, dict[object, PoolCounters]] = {}
+        #: Caches the results of :meth:`have`.
         self._fields: dict[DeviceField, bool] = {}
 
     @property
@@ -205,7 +208,8 @@ class Devices:
     def is_in_use(self, device: DeviceId) -> bool:
         """Returns whether a claim uses the whole device. A share of its capacity does not count.
 
-        A scheduler without DRAConsumableCapacity takes a share for the whole device.
+        Without DRAConsumableCapacity it does count: the scheduler then treats a share as the whole
+        device.
         """
         return device in self._in_use or (
             device in self._shares and gates.CAPACITY in self.gates_off
@@ -242,7 +246,8 @@ class Devices:
     def consumed(self, published: PublishedDevice) -> Counter[str]:
         """Returns the consumed capacity of a shared device, in units of 10^-9.
 
-        From 1.38 on, a share also counts if only one of the two names has the driver's domain.
+        From 1.38 on, a capacity name in a share matches the device's with or without the driver's
+        domain.
         """
         amounts = self._consumed.get(published.id) or _NOTHING
         if not amounts or not behaviours.QUALIFIES_CAPACITY_NAMES.applies_to(self.minor):

@@ -64,8 +64,9 @@ class Features:
     binding: bool
     capacity: bool
     partitions: bool
-    #: Whether the oldest allocator runs, and whether the newest does.
+    #: Whether the scheduler runs its oldest allocator.
     stable: bool
+    #: Whether it runs its newest allocator, or one that treats gated fields in the same way.
     experimental: bool
 
 
@@ -81,7 +82,7 @@ def features(off: frozenset[str] = DEFAULT_OFF, minor: int = DEFAULT_MINOR) -> F
     return Features(off, minor, binding, capacity, PARTITIONS not in off, stable, experimental)
 
 
-#: The problem of a pool whose slices a scheduler without the gate ignores.
+#: The message for a pool whose slices are ignored because the COMPATIBILITY gate is off.
 NO_COMPATIBILITY_GROUPS: Final = (
     f"has compatibilityGroups, which need the feature gate {COMPATIBILITY}; it is off"
 )

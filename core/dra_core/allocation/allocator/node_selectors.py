@@ -8,6 +8,7 @@ from typing import Any, Final
 from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.wire import JSON
 
+#: The labels of a placeholder Node. It is compared by identity, to tell it from empty labels.
 _UNKNOWN: Final[JSON] = {}
 
 

@@ -108,8 +108,9 @@ class Problem:
         self.features = devices.features
         self.pools = devices.node_pools(node)
         self.devices = [(pool, device) for pool in self.pools for device in pool.devices]
-        #: What other claims have left, and the compatibility groups that their devices share.
+        #: How much of each budget the claims that are already allocated have left.
         self.left: dict[Budget, int] = {}
+        #: By counter set, the compatibility groups that its allocated devices have in common.
         self.groups: dict[Hashable, Values] = {}
         self.requests: list[list[Demand]] = []
         for number, claim in enumerate(claims):

@@ -18,6 +18,7 @@ from dra_core.allocation.allocator.offers import (
 )
 from dra_core.allocation.reasons import Aborted
 
+#: What undoes one choice: the amounts that it spent, and the previous entries of ``values``.
 _Undo = tuple[list[tuple[Budget, int]], list[tuple[Hashable, Values | None]]]
 
 

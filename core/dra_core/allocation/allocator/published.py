@@ -48,11 +48,14 @@ class PublishedDevice:
         selected = self._selected.get(expression)
         if selected is None:
             program = compile_selector(expression)
-            if program.reads_only_driver and is_readable(self.device):  # as most classes do
+            # Most DeviceClasses check only the driver, so that result is cached for each driver.
+            if program.reads_only_driver and is_readable(self.device):
                 selected = _selects_driver(expression, self.id.driver)
             elif self._selected:
                 selected = program.matches(self.candidate.input)
-            else:  # the input takes kilobytes, and most devices meet only the selector of a class
+            else:
+                # Do not cache the CEL input for the first selector. It takes kilobytes, and most
+                # devices are only ever checked against the selector of a DeviceClass.
                 selected = program.matches(device_input(self.id.driver, self.device))
             self._selected[expression] = selected
         return selected
@@ -218,7 +221,8 @@ def node_pool(
             problem = f"has {len(pool_slices)} slices, but resourceSliceCount is {count}"
         if behaviours.SKIPS_INCOMPLETE_POOLS.applies_to(features.minor):
             return NodePool(pool, problem=problem)
-    if not features.stable:  # the oldest allocator takes them as they come
+    # Only the newer allocators sort slices by name.
+    if not features.stable:
         node_slices.sort(key=lambda item: item.whole.metadata.name)
     if invalid := _why_invalid(node_slices, pool_slices, features):
         return NodePool(pool, problem=invalid, invalid=True)

@@ -195,7 +195,8 @@ def _tolerates(toleration: DeviceToleration, taint: DeviceTaint) -> bool:
 def _counter_refusals(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
     """Yields the reasons why other partitions in use block the device."""
     if not published.device.consumes_counters or devices.has_shares(published):
-        return  # the first share of a device consumes its counters
+        # A shared device consumes its counters only once, with its first share.
+        return
     counters = devices.counters(devices.pool(published.id.pool_id))
     if conflict := incompatible(published.device, counters.consumers):
         yield Reason(

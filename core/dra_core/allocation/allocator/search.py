@@ -1,9 +1,10 @@
 """Searches one node for a combination of devices that satisfies all claims of a pod.
 
-The answer is that of kube-scheduler, which tries requests, alternatives and devices in their order
-and takes the first combination that fits. So does this search at first. If that takes long, it
-starts again and leaves out what cannot contain an answer or an error: devices and states like those
-that have failed (:mod:`symmetry`), and states that :mod:`bounds` rules out.
+The answer is the same as kube-scheduler's, which tries requests, alternatives and devices in order,
+and takes the first combination that fits. The *plain* search does just that. If it takes too long,
+a *pruned* search starts over and skips branches that can lead to neither an answer nor an error:
+devices and states equivalent to ones that have failed (:mod:`symmetry`), and states that
+:mod:`bounds` rules out.
 
 :mod:`offers` defines the terms demand, offer, position and rule.
 """
@@ -163,7 +164,8 @@ def _states(option: Option, problem: Problem, devices: Devices) -> Iterator[str]
             reason = next(refusals(option, published, devices), None)
         except (CelError, Aborted):
             continue
-        if reason and reason.code is not Code.CLASS_SELECTOR:  # too many to be worth a reason
+        # Devices of other classes are too numerous to be worth reporting.
+        if reason and reason.code is not Code.CLASS_SELECTOR:
             yield reason.summary
 
 
@@ -289,7 +291,8 @@ class _PrunedSearch(_Search):
             rules = (rule for demand in same_claim for rule in demand.rules)
             self._rules.append(list(dict.fromkeys(rules)))
         self._dead_ends: dict[Hashable, _End] = {}
-        # An error ends the search where it is met, so nothing is concluded from such requests.
+        # An error aborts the search when it is reached, so bounds must not prune a request that can
+        # raise one.
         self._may_fail = [any(map(self._can_fail, demands)) for demands in self._requests]
         if any(self._may_fail):
             most_devices: Counter[int] = Counter()

@@ -15,8 +15,9 @@ from dra_core.model.requests import CapacityRequirements, ExactRequest
 from dra_core.model.taints import DeviceToleration, Effect
 from dra_core.quantity import Quantity
 
-#: How many values of the devices are tried in place of the one in a selector.
+#: Changes are derived from at most this many variants of a rejected device, the closest first.
 _VALUES_TRIED: Final = 8
+#: Words in a taint's key or value that suggest a fault or a maintenance.
 _FAULT: Final = re.compile(
     r"health|(?<!de)fault|fail|error|broken|degraded|removed|deleted|disrupt|unavailable|unreachable"
     r"|not-?ready|maintenance|drain|repair|cordon|overheat|(?<![a-z])(xid|ecc|lost)",

@@ -29,7 +29,8 @@ from dra_core.model.devices import AttributeValue, Version
 from dra_core.model.requests import DeviceClaim, DeviceConstraint
 from dra_core.wire.pods import containers_of
 
-#: The most nodes for which a change to the pod is tried, or on which one device is counted.
+#: The most nodes for which a change to the pod is tried. It also limits on how many nodes a device
+#: that several nodes can reach is counted.
 _POD_NODES: Final = 10
 _TYPE_NAMES: Final = {str: "strings", int: "integers", bool: "booleans", Version: "versions"}
 
@@ -154,8 +155,8 @@ def _suggest_lower_count(base: Sequence[Edit], trials: Trials) -> tuple[Finding,
     for count, claim, request, exact in sorted(wanted, key=lambda item: -item[0]):
         edit = functools.partial(count_edit, claim, request.name, exact)
         others = [e for e in base if e.where != edit(1).where or not e.sets_count]
-        if fitting := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
-            best_edit = edit(fitting)
+        if best_count := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
+            best_edit = edit(best_count)
             if len(wanted) > 1 and not others:
                 best_edit = replace(best_edit, text=f"{best_edit.text} in request {request.name}")
             return (trials.finding([*others, best_edit]),)
@@ -165,8 +166,10 @@ def _suggest_lower_count(base: Sequence[Edit], trials: Trials) -> tuple[Finding,
     for resource in trials.context.backed:
         amounts = (container_requests(container).get(resource) for container in containers_of(pod))
         most = min(max(amount.value() for amount in amounts if amount) - 1, DEVICES_MAX)
-        if fitting := trials.largest(functools.partial(pod_changes.at_most, resource), most, base):
-            return (trials.finding([*base, pod_changes.at_most(resource, fitting)]),)
+        if best_count := trials.largest(
+            functools.partial(pod_changes.at_most, resource), most, base
+        ):
+            return (trials.finding([*base, pod_changes.at_most(resource, best_count)]),)
     return ()
 
 
@@ -313,7 +316,7 @@ def _holders(
 ) -> Iterator[Finding]:
     """Names the users of the devices that would satisfy a ``matchAttribute`` if they were free."""
     free_or_taken = {
-        o: found + taken[o] for o, found in fitting.items() if o.is_in(constraint.requests)
+        o: available + taken[o] for o, available in fitting.items() if o.is_in(constraint.requests)
     }
     if (
         not constraint.match_attribute

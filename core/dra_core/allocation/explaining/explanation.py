@@ -31,7 +31,7 @@ from dra_core.wire import claim_from_json
 
 #: How many groups of devices are shown.
 _GROUPS_SHOWN: Final = 5
-#: How many devices of each driver are compared with a class to which none belongs.
+#: If a DeviceClass selects nothing, this many devices of each driver are examined to say why.
 _DEVICES_COMPARED: Final = 1000
 
 
@@ -67,8 +67,8 @@ def explain_claims(
     elif not trials.succeeded and (trials.partial or context.backed):
         changes = remedies([edit for edits in trials.partial.values() for edit in edits], trials)
         if len(failing) == 1:
-            only = findings[failing[0]]
-            findings[failing[0]] = replace(only, details=(*only.details, *changes))
+            failed = findings[failing[0]]
+            findings[failing[0]] = replace(failed, details=(*failed.details, *changes))
         else:
             findings += changes
     return [*findings, *slow_search(result)]
@@ -76,8 +76,10 @@ def explain_claims(
 
 def _fits_finding(result: Result, context: SchedulingContext) -> Finding:
     text = f"node {result.node} has devices for all requests"
-    served = result.attempt.extended.mappings if result.attempt and result.attempt.extended else []
-    if plugins := sorted(context.backed.keys() - {item["resourceName"] for item in served}):
+    mappings = (
+        result.attempt.extended.mappings if result.attempt and result.attempt.extended else []
+    )
+    if plugins := sorted(context.backed.keys() - {item["resourceName"] for item in mappings}):
         text += f"; its device plugin offers {listed(plugins)}"
     return Finding(Code.FITS, text, {"node": result.node})
 
@@ -87,11 +89,11 @@ def slow_search(result: Result) -> Iterator[Finding]:
     for attempt in result.hard:
         if scheduler_timeout.is_slow(attempt.answer):
             minor = attempt.answer.problem.features.minor
-            ends = behaviours.TIMEOUT_FAILS_ALL_NODES.applies_to(minor)
+            fatal = behaviours.TIMEOUT_FAILS_ALL_NODES.applies_to(minor)
             text = (
                 f"kube-scheduler has so many combinations to try on node {attempt.node} that it is "
                 f'likely to report "{TIMED_OUT}" and give up '
-                f"{'on all nodes' if ends else 'on this node'}; narrow the requests with selectors"
+                f"{'on all nodes' if fatal else 'on this node'}; narrow the requests with selectors"
             )
             yield Finding(Code.SLOW_SEARCH, text, {"node": attempt.node})
             return

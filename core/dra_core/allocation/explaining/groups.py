@@ -35,7 +35,8 @@ class Group:
     reasons: tuple[Reason, ...]
     devices: list[PublishedDevice] = field(default_factory=list)
     values: list[dict[str, None]] = field(default_factory=list)
-    #: The reasons of one device for each value that a selector could be changed to.
+    #: For each attribute value that a selector could be changed to, the reasons against one device
+    #: with that value.
     variants: dict[object, Sequence[Reason]] = field(default_factory=dict)
 
     def add(self, published: PublishedDevice, reasons: Sequence[Reason]) -> None:
@@ -166,7 +167,8 @@ def _reasons(
         of_request = [reason for reason in reasons if reason.code in _OF_REQUEST]
         return (*selector_reasons.false_operands(option, published), *of_request)
     if node_reason := context.reason_against(published):
-        # Which partitions overlap on such a node does not matter, and would split the group.
+        # The pod cannot run on this node, so drop the reasons about shared counters. They do not
+        # matter, and would split the node's devices into several groups.
         reasons = [*(reason for reason in reasons if "counterSet" not in reason.facts), node_reason]
     return tuple(_with_users(reason, published, context) for reason in reasons)
 

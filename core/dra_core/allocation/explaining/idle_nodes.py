@@ -24,7 +24,7 @@ from dra_core.model.objects import empty_map
 from dra_core.model.requests import DeviceSelector
 from dra_core.wire import JSON
 
-#: How many nodes the facts name.
+#: The most node names in a finding's ``facts``.
 _NAMED: Final = 100
 
 
@@ -71,7 +71,8 @@ def find(
     except (Unschedulable, InvalidValue):
         return IdleNodes()
     if not all(need.nodes for need in needs):
-        return IdleNodes()  # what no node has is the cause
+        # If no node has a requested kind of device, that is the cause, and no node stands out.
+        return IdleNodes()
     # Some drivers take a device out of their slice while it is in use.
     pools_with_hidden_devices = {device.pool for device in context.devices.unpublished()}
     evidence = {need: _evidence(context.pod, need, needs, context) for need in needs}

@@ -32,7 +32,7 @@ _NODE_GROUP: Final = re.compile(
 )
 #: Keys with which admins set nodes aside for a kind of work, as in workload=training.
 _PURPOSE: Final = re.compile(r"(?i)(^|/)(workload([_-]?type)?|node[_-]?type|dedicated|purpose)$")
-#: The keys of Node Feature Discovery for cards.
+#: Matches the labels with which Node Feature Discovery reports PCI and USB devices.
 _CARD: Final = re.compile(r"/(pci|usb)-")
 #: Words in keys whose values name something else, as in cluster=gpu-lab or cpu-vendor=amd.
 _OTHER_SUBJECTS: Final = frozenset({"cluster", "rack", "cpu"})
@@ -80,9 +80,12 @@ class Evidence:
         self._selects_no_publisher = not any(_is_selected(pod, node) for node in publishers)
         self._with_companion: set[str] = set()
         for name, peers in companions.items():
-            both = sum(peer in having for peer in peers)
-            # If no node has both, no device that becomes free would help.
-            if _ON_ANY_NODE.isdisjoint(_words(name)) and (not both or _is_most(both, len(peers))):
+            with_both = sum(peer in having for peer in peers)
+            # Nodes with the pod's other device should have this one too if most of them do. They
+            # also count if none does, because waiting for a free device cannot help then.
+            if _ON_ANY_NODE.isdisjoint(_words(name)) and (
+                not with_both or _is_most(with_both, len(peers))
+            ):
                 self._with_companion.update(peers)
 
     def should_have(self, node: JSON, *, has_driver: bool) -> bool:
@@ -180,8 +183,11 @@ class Evidence:
 
     def _is_other_machine(self, node: JSON) -> bool:
         """Returns whether the node has an instance type that no publisher has."""
-        kind = labels_of(node).get(_INSTANCE_TYPE)
-        return kind is not None and not self._publisher_label_counts[_INSTANCE_TYPE, kind]
+        instance_type = labels_of(node).get(_INSTANCE_TYPE)
+        return (
+            instance_type is not None
+            and not self._publisher_label_counts[_INSTANCE_TYPE, instance_type]
+        )
 
 
 def _kinds(class_names: Collection[str], drivers: Collection[str]) -> set[str]:

@@ -11,7 +11,7 @@ from dra_core.allocation.reasons import Change, Reason
 from dra_core.cel import conjuncts, version_comparisons
 from dra_core.model.requests import DeviceSelector, ExactRequest
 
-#: A version as text in an expression.
+#: Matches a quoted version in a CEL expression, such as "1.2.3".
 _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 
 
@@ -23,7 +23,7 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
     is_opposite = {value, old.strip("'\"")} == {"true", "false"}
     if value and not is_opposite:
         new = value.join(operand.rsplit(old, 1))
-        # A number alone could be taken for a count.
+        # For a number, quote the whole condition: "4 instead of 8" could mean the device count.
         text = " ".join(new.split()) if old.isdigit() else f"{value} instead of {old}"
         yield Change(f"with {text}", lambda r: _with_operand(r, operand, new))
         wider = _inclusive(new)

@@ -29,9 +29,10 @@ from dra_core.model.devices import AttributeValue, Version
 from dra_core.quantity import Quantity
 
 _SUMMARY: Final = "not selected by the request"
-#: An error about a misspelt version or quantity. It has its own advice.
+#: Matches the error for a malformed version or quantity, which already includes advice.
 _INVALID_LITERAL: Final = re.compile(r"\b(version|quantity) .* is not valid: ")
-#: A field of the device, or a literal.
+#: Matches a device field or a literal in CEL. Fields are matched so that their quoted domain is not
+#: mistaken for a literal.
 _TOKEN: Final = re.compile(
     r"""device\.\w+\[(["']).*?\1\]\.\??\w+
     | (?P<literal>"[^"\\]*" | '[^'\\]*' | \b\d+\b | \btrue\b | \bfalse\b)""",
@@ -80,8 +81,9 @@ def names_driver(option: Option, driver: str) -> bool:
 def is_of_kind(option: Option, published: PublishedDevice) -> bool:
     """Returns whether the request seems meant for this device of another class.
 
-    The device must be of the same driver. Then the request's selectors decide, or the class's if it
-    has none. Conditions that fail to evaluate are ignored.
+    A selector must name the device's driver. Also, none of the request's selector conditions may be
+    false; if it has no selectors, those of its class are used. Conditions that fail to evaluate are
+    ignored.
     """
     selectors = option.request.selectors or option.device_class.spec.selectors
     operands = (o for selector in selectors for o in conjuncts(selector.expression or ""))
@@ -200,8 +202,8 @@ def _about_missing(
         field = near
     identifiers = published.candidate.input.identifiers(field.map).get(field.domain, ())
     if not identifiers and "." not in field.domain:
-        form = DeviceField(field.map, published.id.driver, "NAME")
-        return None, f"; the key in brackets must be a domain, as in {form}"
+        example = DeviceField(field.map, published.id.driver, "NAME")
+        return None, f"; the key in brackets must be a domain, as in {example}"
     return None, f"; the device has: {', '.join(sorted(identifiers)) or 'none'}"
 
 

@@ -47,9 +47,9 @@ _STATES: Final = {
 
 def none_of_class(option: Option, context: SchedulingContext, *, is_known: bool) -> str:
     """Says that the class has no device. ``is_known`` is False if the files have no slices."""
-    who = "the node has" if context.pinned else "there is"
+    subject = "the node has" if context.pinned else "there is"
     where = "" if is_known else " in the files"
-    return f"{who} no device of class {option.request.device_class_name}{where}"
+    return f"{subject} no device of class {option.request.device_class_name}{where}"
 
 
 def selector_fails(option: Option) -> str:
@@ -141,7 +141,11 @@ def most_ever(
     groups: Sequence[Group],
     context: SchedulingContext,
 ) -> int:
-    """Returns the most matching devices on any node, free or not, if that is too few. Else 0."""
+    """Detects a request for more devices than any node has, even if all were free.
+
+    Returns the highest number of matching devices on one node. Returns 0 if that number is enough
+    or unknown, for ``allocationMode: All``, and for a pod that is pinned to its node.
+    """
     if option.needs_all or context.pinned or any(group.codes & _UNSURE for group in groups):
         return 0
     by_node = Counter(device.node_selection[0] for device in _matching(fitting, groups))
@@ -151,12 +155,12 @@ def most_ever(
 
 
 def one_per_node(claims: Sequence[Claim], context: SchedulingContext) -> Finding | None:
-    """Recognises a pod whose own replicas keep it off all nodes that have its kind of devices."""
+    """Detects a pod whose anti-affinity to its replicas rules out all nodes with its devices."""
     keys = own_topologies(context.pod, "podAntiAffinity") if context.pod else []
     if not keys or not claims or REPELLED not in context.refused.values():
         return None
     try:
-        wanted = [
+        options_by_request = [
             options(claim, request, context.classes, context.devices.features)
             for claim in claims
             for request in claim.spec.devices.requests
@@ -164,7 +168,7 @@ def one_per_node(claims: Sequence[Claim], context: SchedulingContext) -> Finding
     except (Unschedulable, InvalidValue):
         return None
     nodes = set(_selected_nodes(context))
-    for alternatives in wanted:
+    for alternatives in options_by_request:
         nodes &= {name for option in alternatives for name in _nodes_with_enough(option, context)}
     if not nodes or any(context.refused.get(name) != REPELLED for name in nodes):
         return None
@@ -193,5 +197,5 @@ def _nodes_with_enough(option: Option, context: SchedulingContext) -> Iterator[s
     """Returns the nodes that have enough matching devices, whether or not these are free."""
     by_node = Counter(device.node_selection[0] for device in _matching(*grouped(option, context)))
     shared = by_node.pop(None, 0)
-    least = 1 if option.needs_all else option.request.device_count
-    return (name for name in context.fleet.nodes if by_node[name] + shared >= least)
+    needed_count = 1 if option.needs_all else option.request.device_count
+    return (name for name in context.fleet.nodes if by_node[name] + shared >= needed_count)

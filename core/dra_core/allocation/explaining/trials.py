@@ -20,7 +20,7 @@ from dra_core.wire import JSON
 _SAMPLE: Final = 30
 #: How many changes are tried for one pod.
 _TRIALS_MAX = 150
-#: How many checks of a device the search for one change may make on a node.
+#: The limit on device checks in the allocator's search, for each change and node.
 _CHECKS_MAX = 50_000
 
 
@@ -92,7 +92,7 @@ class Trials:
         self._promising: Counter[str] = Counter()
         self.succeeded = False
         self.knows_slices = knows_slices
-        #: For each request that does not fit: a change with which it would, if it were alone.
+        #: For each request that does not fit: edits with which it would, ignoring other requests.
         self.partial: dict[tuple[str, str], Sequence[Edit]] = {}
 
     def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
@@ -164,26 +164,29 @@ class Trials:
         """Describes edits with which the pod fits."""
         self.succeeded = True
         claims, context = self.changed(edits)
-        several = len({edit.where for edit in edits}) > 1
+        has_several_targets = len({edit.where for edit in edits}) > 1
         texts = []
         for edit in edits:
-            suffix = f" in {edit.where}" if several and edit.where else edit.otherwise
+            suffix = f" in {edit.where}" if has_several_targets and edit.where else edit.otherwise
             texts.append(edit.text + suffix)
         text = f"would fit {' and '.join(texts)} (tried)"
-        written = {
+        changed_claims = {
             new.metadata.name: wire.write(new)["spec"]["devices"]
             for new, old in zip(claims, self.claims, strict=True)
             if new is not old
         }
         spec = _difference(self.context.pod, context.pod)
         is_sacrifice = any(edit.is_sacrifice for edit in edits)
-        if len(written) == 1 and not spec:
-            ((name, devices),) = written.items()
+        if len(changed_claims) == 1 and not spec:
+            ((name, devices),) = changed_claims.items()
             return Finding(
                 Code.CHANGE, text, {"claim": name, "devices": devices}, is_sacrifice=is_sacrifice
             )
         return Finding(
-            Code.POD_CHANGE, text, {"claims": written, "spec": spec}, is_sacrifice=is_sacrifice
+            Code.POD_CHANGE,
+            text,
+            {"claims": changed_claims, "spec": spec},
+            is_sacrifice=is_sacrifice,
         )
 
 

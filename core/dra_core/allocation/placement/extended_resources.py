@@ -19,7 +19,8 @@ from dra_core.wire.pods import containers_of
 
 #: Each DeviceClass also backs the extended resource with this prefix and the class's name.
 _PREFIX: Final = "deviceclass.resource.kubernetes.io/"
-#: The name that explanations use for the claim, which the scheduler creates last.
+#: What explanations call the claim for extended resources. It has no name yet, because the
+#: scheduler creates it only after choosing a node.
 CLAIM_NAME: Final = "for extended resources"
 
 
@@ -76,8 +77,8 @@ def _counts(
 ) -> tuple[dict[str, int], list[tuple[str, str]]]:
     """Returns the number of devices by request, and the requests of each container.
 
-    An init container uses the devices of the containers that start after it. What it needs beyond
-    these, it shares with the other init containers.
+    With ``reuse``, an init container borrows the devices of the sidecars and regular containers
+    that start after it. If init containers need more than that, they share one additional request.
     """
     init_count = len(pod["spec"].get("initContainers") or [])
     # Each entry has a container's index and name, and its request's name and count.
@@ -88,9 +89,11 @@ def _counts(
         count = amounts[resource].value() if resource in amounts else 0
         if count:
             name = f"container-{index}-request-{sorted(amounts).index(resource)}"
-            ends = reuse and index < init_count and container_spec.get("restartPolicy") != "Always"
+            is_init_only = (
+                reuse and index < init_count and container_spec.get("restartPolicy") != "Always"
+            )
             entry = index, container_spec["name"], name, count
-            if ends:
+            if is_init_only:
                 init_only.append(entry)
             else:
                 long_running.append(entry)

@@ -37,7 +37,7 @@ from dra_core.schema import behaviours
 from dra_core.wire import JSON
 from dra_core.wire.pods import extended_claim_status
 
-#: After so many searches that were stopped, no more nodes are searched.
+#: No more nodes are tried once the device search has hit its limit on this many.
 _STOPPED_MAX: Final = 3
 #: kube-scheduler looks for at least this many feasible nodes. An error on any node that it tries on
 #: the way affects the pod.
@@ -112,9 +112,10 @@ class Result:
     """The result of searching for a node that has devices for a pod's claims.
 
     ``node`` is empty if no node was found. ``complete`` is False if the search stopped at a limit.
-    ``failure`` ends the attempt on all nodes, and ``error`` is its text or that of a failure on one
-    node. ``short`` is a message about a node that has the devices, but not the resources, such as
-    cpu, that these need. ``hard`` has the first attempts that took long.
+    ``failure`` is an error that aborts scheduling on all nodes. ``error`` is its message, or the
+    message of an error that affects only one node. ``short`` is a message about a node that has the
+    devices, but lacks resources that they need, such as cpu. ``hard`` has the first few attempts
+    whose search took long.
     """
 
     node: str = ""
@@ -130,10 +131,11 @@ class Result:
 class SchedulingContext:
     """The nodes on which a pod can run, and the devices and DeviceClasses of the cluster.
 
-    ``refused`` maps the name of each remaining node to the reason why the pod cannot run there.
-    ``allocated`` has the claims of the pod that have their devices already, and ``backed`` the
-    extended resources for which it still needs a claim on nodes without a device plugin.
-    ``pinned`` has the nodes of a DaemonSet's pod; other nodes are then not even ``refused``.
+    ``refused`` maps each node that is not in ``nodes`` to the reason why the pod cannot run there.
+    ``allocated`` has the pod's claims that are already allocated. ``backed`` has the extended
+    resources for which the pod still needs a claim on nodes without a device plugin. ``pinned`` has
+    the nodes for which a DaemonSet made the pod; all other nodes are then left out of both
+    ``nodes`` and ``refused``.
     """
 
     devices: Devices
@@ -261,7 +263,7 @@ class SchedulingContext:
         limit: int = CHECKS_MAX,
     ) -> Result:
         """Tries nodes until the claims fit on ``enough`` of them, and returns the best one."""
-        stopped = 0
+        stopped_searches = 0
         error = ""
         short = ""
         fitting = list[Attempt]()
@@ -274,7 +276,7 @@ class SchedulingContext:
                     error=f"on node {node['metadata']['name']}: {failure}", failure=failure
                 )
             except AllocatorFailed as failure:
-                stopped += isinstance(failure, SearchStopped)
+                stopped_searches += isinstance(failure, SearchStopped)
                 error = str(failure)
             else:
                 short = short or attempt.short
@@ -283,11 +285,11 @@ class SchedulingContext:
                 if attempt.answer.hard and len(hard) < _STOPPED_MAX:
                     hard.append(attempt)
             needed = min(enough, 3) if hard else enough
-            if stopped == _STOPPED_MAX or len(fitting) >= needed:
+            if stopped_searches == _STOPPED_MAX or len(fitting) >= needed:
                 break
         if best := min(fitting, key=lambda candidate: candidate.rank, default=None):
-            return Result(best.node, not stopped, attempt=best, hard=hard)
-        return Result(complete=not stopped, error=error, short=short, hard=hard)
+            return Result(best.node, not stopped_searches, attempt=best, hard=hard)
+        return Result(complete=not stopped_searches, error=error, short=short, hard=hard)
 
 
 def scheduling_context(
@@ -309,7 +311,7 @@ def scheduling_context(
         return SchedulingContext(devices, classes, fleet.nodes, {}, None, fleet)
     backed = {} if gates.EXTENDED in devices.gates_off else backed_resources(pod, classes)
     extended_status = extended_claim_status(pod)
-    served = {
+    provided_by_dra = {
         *backed,
         *(mapping["resourceName"] for mapping in extended_status.get("requestMappings") or []),
     }
@@ -323,7 +325,7 @@ def scheduling_context(
         why = ""
         if fleet.known:
             try:
-                check_node(pod, node, fleet.used_on(node), served, needs)
+                check_node(pod, node, fleet.used_on(node), provided_by_dra, needs)
                 why = pod_rules.refusal(node) if pod_rules else ""
             except Unschedulable as error:
                 why = str(error)

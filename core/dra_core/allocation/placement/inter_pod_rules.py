@@ -19,7 +19,7 @@ from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of, is_deleting
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-#: Why a pod cannot run on a node.
+#: The reason given for a node that the pod's own anti-affinity rules out.
 REPELLED: Final = "ruled out by pod anti-affinity"
 
 
@@ -146,7 +146,7 @@ class InterPodRules:
             self.add(other)
 
     def add(self, other: JSON) -> None:
-        """Takes note of a pod on a node."""
+        """Records how a pod that has a node restricts where our pod may run."""
         pod = self._pod
         if self._ports:
             for number, protocol, address in _ports(other):
@@ -171,7 +171,10 @@ class InterPodRules:
         return term["topologyKey"], labels_of(node).get(term["topologyKey"]) if node else None
 
     def refusal(self, node: JSON, *, is_brief: bool = False) -> str:
-        """Returns why other pods keep the pod off the node, or "". A brief answer is quicker."""
+        """Returns why other pods keep the pod off the node, or "".
+
+        ``is_brief`` saves time by omitting the details of a violated spread constraint.
+        """
         labels = labels_of(node)
         if port := self._ports_used.get(node["metadata"]["name"]):
             return f"host port {port} is in use"
@@ -181,7 +184,7 @@ class InterPodRules:
             domains = self._barred_domains.keys() & labels.items()
             if domains:
                 return repelled_by(self._barred_domains[min(domains)])
-        # The first pod of a group that wants to be together can go anywhere.
+        # If no pod matches the affinity yet, a pod that matches it itself may go to any domain.
         is_first = not self._affinity_domains and self._matches_own_affinity
         for key in (term["topologyKey"] for term in self._affinity_terms):
             if key not in labels or not (is_first or (key, labels[key]) in self._affinity_domains):

@@ -21,8 +21,8 @@ def old_kubelet(node: JSON) -> str:
 def plugin_resources(node: JSON, driver: str) -> list[str]:
     """Returns the extended resources with which a device plugin offers the driver's hardware.
 
-    Only names tell that: ``nvidia.com/gpu`` and ``nvidia.com/mig-1g.5gb`` go with the driver
-    ``gpu.nvidia.com``, and ``gpu.intel.com/i915`` with ``gpu.intel.com``.
+    This is guessed from the names: ``nvidia.com/gpu`` and ``nvidia.com/mig-1g.5gb`` belong to the
+    driver ``gpu.nvidia.com``, and ``gpu.intel.com/i915`` to ``gpu.intel.com``.
     """
     resources = []
     for resource in allocatable_of(node):

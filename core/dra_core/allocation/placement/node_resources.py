@@ -73,9 +73,10 @@ def extra_resources(
 ) -> list[JSON]:
     """Returns the pod's own entry in ``status.extraNodeAllocatableResources`` of Kubernetes 1.38.
 
-    There ``perContainer`` counts for the containers of the device's request, and like their own
-    requests: an init container that ends adds only what exceeds the others. ``mappings`` names the
-    containers of the requests for extended resources.
+    In 1.38, a device's ``perContainer`` overhead is added to each container that uses its request.
+    It is then summed like container requests: an init container that is not a sidecar adds only the
+    amount by which it exceeds the other containers. ``mappings`` says which container uses each
+    request for an extended resource.
     """
     total: Amounts = Counter()
     by_container: defaultdict[str, Amounts] = defaultdict(Counter)
@@ -188,18 +189,18 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, entries: Sequence[JSON
     for resource in (pod["spec"].get("resources") or {}).get("requests") or {}:
         if parts[resource] > total[resource]:
             return f"the pod's own request for {resource} is less than containers and devices need"
-    of_containers = parts_requests(pod)
+    without_devices = parts_requests(pod)
     if not allocatable_of(node):
         return ""
     for resource, free in shortages(total, node, used):
-        if parts[resource] > of_containers[resource]:
+        if parts[resource] > without_devices[resource]:
             like = stored_quantity(allocatable_of(node).get(resource))
-            need = of_nanos(parts[resource] - of_containers[resource], like)
+            need = of_nanos(parts[resource] - without_devices[resource], like)
             claim_count = len(claims_in_statuses(with_devices))
             subject = "the claims need" if claim_count > 1 else "the claim needs"
             text = f"{subject} {need} of the node's {resource}"
-            if of_containers[resource]:
-                text += f" and the containers need {of_nanos(of_containers[resource], like)}"
+            if without_devices[resource]:
+                text += f" and the containers need {of_nanos(without_devices[resource], like)}"
             return f"{text}, but only {of_nanos(free, like)} is free on {node['metadata']['name']}"
     return ""
 

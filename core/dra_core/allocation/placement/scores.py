@@ -28,9 +28,9 @@ from dra_core.wire.pods import node_of
 #: The highest score of a plugin. It is also the most that ImageLocality could add to a node.
 MAX_SCORE: Final = 100
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
-#: What a container without a request counts as, in units of 10^-9.
+#: The requests that the scheduler assumes for a container without any, in units of 10^-9.
 _ASSUMED_REQUESTS: Final = {"cpu": 10**8, "memory": 200 * 2**20 * 10**9}
-#: ``maxSkew`` of the constraints for replicas that have none of their own.
+#: ``maxSkew`` by topology key, in the scheduler's default spread constraints for replicas.
 _DEFAULT_SKEWS: Final = {"kubernetes.io/hostname": 3, "topology.kubernetes.io/zone": 5}
 _SUBREQUESTS_MAX: Final = 8
 
@@ -44,7 +44,7 @@ class Scores:
         self._requests = requests(pod)
         self._namespace = pod["metadata"].get("namespace") or "default"
         self._pods_on: dict[str, list[JSON]] = defaultdict(list)
-        #: By node: what the devices needed of it, and the score with these.
+        #: Caches `_resources` by node: the node resources that the devices need, and the score.
         self._resource_scores: dict[str, tuple[Sequence[JSON], int]] = {}
         self._spread = [(rule, Counter[str]()) for rule in _spread_rules(pod)]
         self._affinity = [(rule, Counter[str]()) for rule in _affinity_rules(pod)]
@@ -52,7 +52,7 @@ class Scores:
             self.add(other)
 
     def add(self, other: JSON) -> None:
-        """Takes note of a pod on a node."""
+        """Counts a pod that has a node in the resource, spread and affinity scores."""
         name = node_of(other)
         if name not in self._fleet.nodes:
             return
@@ -70,7 +70,8 @@ class Scores:
         """Returns the score of each node. It depends on which others it is compared with."""
         nodes = [self._fleet.nodes[attempt.node] for attempt in attempts]
         taints = [len(list(untolerated(self._pod, node, preferred=True))) for node in nodes]
-        # Each plugin has its weight, and a score for each node.
+        # The weight and the node scores of TaintToleration, NodeAffinity, DynamicResources,
+        # PodTopologySpread, InterPodAffinity, and the two NodeResources plugins.
         plugins = (
             (3, [MAX_SCORE - score for score in _normalized(taints)]),
             (2, _normalized([node_preference(self._pod, node) for node in nodes])),
