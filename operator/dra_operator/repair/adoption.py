@@ -45,10 +45,10 @@ def repairs(observed: Observed) -> list[Repair]:
 def _completed(repair: Repair, observed: Observed) -> Repair:
     """Fills in the fields that a restore, a rollback or an earlier release has left out."""
     maintenance = observed.maintenances.get(repair.name)
-    if maintenance and repair.maintenance_uid:  # a restored one has another UID
+    if maintenance and repair.maintenance_uid:  # a restored maintenance has a new UID
         repair = replace(repair, maintenance_uid=maintenance["metadata"]["uid"])
     record = observed.records.get(repair.name)
-    if record and record.is_of_node:  # a rollback drops that from the status
+    if record and record.is_of_node:  # an operator rollback drops this flag from the status
         repair = repair.with_fault(is_of_node=True)
     if repair.started_at:
         return repair
@@ -90,7 +90,8 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
         maintenance_uid=maintenance["metadata"]["uid"],
         reboot=Reboot(
             boot_id=label_of(record.data, BOOT_LABEL),
-            # It is not known whether another fault has had its reboot.
+            # Only the reason NeedsReboot shows that a reboot is still due. For any other reason
+            # that is unknown, and the reboot is assumed to have happened.
             has_happened=record.reason != Reason.NEEDS_REBOOT.value,
         ),
     )

@@ -21,8 +21,8 @@ from dra_operator.repair.faults import Symptom
 from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.prometheus import Alert, Answer
 
-#: With this label, the alert of ``when.blind`` names one kind of fault that goes unnoticed. The
-#: cards are monitored otherwise, so it keeps none out.
+#: A ``when.blind`` alert with this label names one kind of fault that cannot be detected. The cards
+#: are still monitored for other faults, so such an alert keeps none out of service.
 _BLIND_TO: Final = "blind_to"
 
 
@@ -30,7 +30,8 @@ _BLIND_TO: Final = "blind_to"
 class Alerts:
     """What an answer of Prometheus means for one policy."""
 
-    #: When the rules were evaluated; for a policy without alerts, no answer is too old.
+    #: When the alerting rules were evaluated. The default, for a policy without alerts, never
+    #: counts as too old.
     time: datetime = times.LAST
     symptoms: list[Symptom] = field(default_factory=list)
     #: The name of a firing or pending alert for each device of its card.

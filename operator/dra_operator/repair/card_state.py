@@ -26,7 +26,7 @@ from dra_core.wire.pods import is_deleting
 from dra_operator.cache.confirmations import Drained, taints_of
 from dra_operator.cache.pools import PoolState
 
-#: Keys of the taints that dragoman's drivers give to a failed device.
+#: The key suffixes of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
 _CORDONED: Final = maintenance.Phase.CORDONED.value
 
@@ -107,7 +107,7 @@ class CardState:
 
     @property
     def uncertain(self) -> frozenset[DeviceId]:
-        """The devices that may be of the card, and that the repair does not hold."""
+        """The devices that may belong to the card, but that the repair does not drain."""
         return frozenset().union(*(self.cards[d].uncertain for d in self.own)) - self.published
 
     def as_published(self) -> Repair:
@@ -189,7 +189,8 @@ class CardState:
                 text = "; ".join([status["message"], *status.get("details", ())[:1]])
                 may_finish = status["phase"] == _CORDONED
                 return Wait(text, pauses_timeout=may_finish or self._may_leave())
-        # That status may be older than a new name, or than a claim that tolerates the taint.
+        # Check the devices too: the maintenance's status may predate a renamed device, or a new
+        # claim that tolerates the taint.
         return self.untainted() or self.in_use()
 
     def untainted(self) -> Wait | None:
@@ -222,7 +223,10 @@ class CardState:
         return None
 
     def _may_leave(self) -> bool:
-        """Returns whether a pod is left that waits for its budget, or terminates in time."""
+        """Returns whether the drain can still be expected to remove some of the card's pods.
+
+        Such a pod may wait for its PodDisruptionBudget, or be terminating and not yet overdue.
+        """
         groups = maintenance.groups(self.state.uses(self.devices))
         return any(self._may_leave_together(group) for group in groups)
 

@@ -32,7 +32,8 @@ def released(observed: Observed, ended: Iterable[Repair]) -> set[str]:
             if _is_over(repair, fleet, [latch.card], latch.latest):
                 names.add(latch.name)
         for cordon in remembered.wiped:
-            # A driver overwrites a fault with a later event under the same key.
+            # Match by key alone, because a driver can overwrite a fault's taint with a later event
+            # under the same key.
             taints = [taint for taint in cordon.taints if observed.spec.has_key(taint.key)]
             taint_times = [taint.time_added or times.FIRST for taint in taints]
             if taint_times and _is_over(repair, fleet, cordon.card, max(taint_times)):

@@ -34,7 +34,7 @@ class Symptom(NamedTuple):
     boot_id: str = ""
     #: For a latch whose card has been replaced by this one: the UUID of that card.
     replaced_uuid: str = ""
-    #: Whether it only shows that the node needs a reboot.
+    #: Whether the symptom only shows that the node needs a reboot, and does not blame this card.
     is_of_node: bool = False
 
     @property
@@ -96,9 +96,9 @@ class Fault:
     #: The symptom that describes the fault in messages.
     first: Symptom
     symptoms: tuple[Symptom, ...]
-    #: The cards of the group that have a fault, each with its beginning.
+    #: When the fault began, for each faulty card of the group.
     failed: dict[Selector, datetime]
-    #: Seconds until it has lasted for ``when.for``.
+    #: Seconds until the fault has lasted for ``when.for``. Zero or negative once it has.
     due_in: float
 
     @property

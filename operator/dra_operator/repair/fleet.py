@@ -139,8 +139,8 @@ class Fleet:
     def cards_named(self, names: set[str]) -> dict[str, set[Card]]:
         """Indexes cards by UUID and PCI address, for looking up ``names``.
 
-        The names must be in :func:`cards.spelling`. The index also has the other cards of their
-        pools.
+        The names must be normalized with :func:`cards.spelling`. The index covers all cards of each
+        pool that has one of the names.
         """
         if not names:
             return {}

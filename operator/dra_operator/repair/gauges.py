@@ -36,6 +36,7 @@ def export(metrics: Metrics, policy: str, plan: Plan, now: datetime) -> None:
     for repair in plan.out:
         if awaited := waits_for(repair):
             failed[repair.reason or Reason.UNKNOWN, awaited.value] += 1
+    # Set the policy's existing series to 0 if no repair has their labels any more.
     for family in metrics.repairs_failed.collect():
         for labels in (sample.labels for sample in family.samples):
             if labels["policy"] == policy:

@@ -28,8 +28,9 @@ _log = structlog.get_logger(__name__)
 _RESTORE_GRACE: Final = 120
 #: The most records that one call deletes.
 _PRUNE_MAX: Final = 200
-#: Seconds between deletions of old records: after a record was closed, and otherwise.
+#: Seconds between calls of prune(), which deletes old records if one was closed since the last.
 _PRUNE_SOON: Final = 60.0
+#: Seconds between deletions of old records while none is closed.
 _PRUNE: Final = 3600.0
 
 
@@ -141,7 +142,7 @@ class History:
         self.version += 1
         try:
             return self._client.create_device_repair(body)
-        except ApiConflict:  # it was closed while its policy did not work
+        except ApiConflict:  # the record was closed while its policy was missing or refused
             return self._client.device_repair(repair.name)
 
     def _close(self, record: DeviceRepair) -> None:
@@ -149,8 +150,8 @@ class History:
         if record_status.is_settled(record):
             self._write_labels(record)
         elif not record.is_request:
-            restored_until = times.add_seconds(created_at(record.data), _RESTORE_GRACE)
-            if record.status or self._dependencies.clock.now() >= restored_until:
+            grace_ends_at = times.add_seconds(created_at(record.data), _RESTORE_GRACE)
+            if record.status or self._dependencies.clock.now() >= grace_ends_at:
                 self._write(record, record_status.of_ended(record), {}, {})
 
     def _write(

@@ -51,7 +51,7 @@ class Latches:
     #: node was deleted long ago or has rebooted.
     dismissed: Sequence[Latch]
     expired: Sequence[Latch]
-    #: How many faults are beyond the limit.
+    #: The number of faults that are not latched, because LATCHES_MAX is reached.
     unrecorded: int
     wiped: Sequence[WipedCordon]
 
@@ -102,7 +102,8 @@ def new_latch(target: Target, symptom: Symptom, now: datetime) -> Latch:
         holds=target.selectors,
         fault=symptom.text,
         since=now,
-        # The Unhealthy of a test pod has its own rules, and must not count as a new fault.
+        # A fault from a pod's status gets no time, so that a test pod that reports Unhealthy does
+        # not count as a new fault. Such reports are handled with the test's result.
         latest=times.FIRST if symptom.from_pods else symptom.since.replace(microsecond=0),
         from_pods=symptom.from_pods,
         needs=symptom.needs,
@@ -171,7 +172,8 @@ class LatchReader:
             cards = [latch.card for latch in sharing]
             if len(cards) < 2 or not self._has_booted(node, boot_id):
                 continue
-            # A source can lag behind the boot, and its flag would be latched as a new one.
+            # Keep the latches while a source still reports on these cards. It can lag behind the
+            # reboot, and its stale flag would be latched as a new fault.
             if not reported.isdisjoint(self.fleet.among(cards)):
                 continue
             for latch in sharing:
@@ -212,7 +214,8 @@ class LatchReader:
             latch = replace(latch, name=maintenance_name(latch.device, unique, latches.LATCHED))
         if latch.boot_id or not self.fleet.spec.follows_boots:
             return latch
-        # Without a boot ID, as in a sandbox, the node is not asked again at each step.
+        # Use the cache for a stored latch. Otherwise a node that has no boot ID, as in a sandbox,
+        # would be read again in every step.
         read = self.recent_node if is_stored else self.fresh_node
         return replace(latch, boot_id=read(latch.node).boot_id)
 

@@ -30,8 +30,8 @@ def why_driver_must_stay(observed: Observed, repair: Repair, boot_id: str) -> st
 def why_card_may_be_lost(observed: Observed, repair: Repair) -> str:
     """Returns a message if some, but not all, cards of the node have no metrics, or else "".
 
-    That is the only symptom of a card that is lost without an Xid. It is no proof, so it causes no
-    eviction and no reboot request.
+    That is the only symptom of a card that is lost without an Xid, NVIDIA's error report. It is no
+    proof, so it causes no eviction and no reboot request.
     """
     unmonitored = {card for card in observed.alerts.unmonitored if card.node == repair.node}
     if not unmonitored:

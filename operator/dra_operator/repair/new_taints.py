@@ -1,7 +1,7 @@
-"""Keeps each version of a pool in which a taint was new, until the policies have looked at it.
+"""Captures each new taint with its pool (a *sighting*), until the policies have processed it.
 
-A driver can overwrite a taint before the next step, or before this instance takes over from a
-leader that is dead already.
+The driver could otherwise overwrite the taint before a policy's next step, or before this instance
+takes over from a dead leader.
 """
 
 from __future__ import annotations

@@ -35,10 +35,14 @@ def marked(symptoms: Sequence[Symptom], fleet: Fleet, repairs: Sequence[Repair])
 
 def marked_unpublished(faults: Sequence[Fault], latches: Sequence[Latch]) -> list[Fault]:
     """Sets ``is_of_node`` on the faults of unpublished cards that several latches share."""
-    cards = Counter((latch.node, latch.fault) for latch in latches if latch.needs is Remedy.REBOOT)
+    latch_counts = Counter(
+        (latch.node, latch.fault) for latch in latches if latch.needs is Remedy.REBOOT
+    )
     result = []
     for fault in faults:
-        symptom = fault.first._replace(is_of_node=cards[fault.target.node, fault.first.text] > 1)
+        symptom = fault.first._replace(
+            is_of_node=latch_counts[fault.target.node, fault.first.text] > 1
+        )
         result.append(replace(fault, first=symptom, symptoms=(symptom,)))
     return result
 

@@ -30,12 +30,13 @@ from dra_operator.repair.dependencies import Dependencies, RepairSettings
 
 T = TypeVar("T")
 
-#: Seconds in which a node that is back reports its pods, and a driver publishes its cards.
+#: Seconds that a node gets to report its pods after it becomes ready, and that a driver gets to
+#: publish its cards.
 CATCH_UP: Final = 60
-#: Seconds for which an answer holds at least. With more nodes it holds longer, so that they
-#: cause about one request a second.
+#: The minimum time for which a polled result is cached, in seconds. It grows with the number of
+#: nodes, so that polling causes about one request a second.
 _RECHECK: Final = 3
-#: Seconds after which a node is forgotten that nobody has asked for.
+#: Seconds after its last request at which a node is dropped from the cache.
 _FORGET: Final = 900
 
 #: The devices of a claim, each with its taints.
@@ -90,7 +91,7 @@ class NodePods:
 
     node: str
     count: int = 0
-    #: By ``namespace/name`` of their DaemonSet.
+    #: The DaemonSet pods, by the ``namespace/name`` of their DaemonSet.
     daemons: Mapping[str, Sequence[JSON]] = field(default_factory=dict)
     #: The claims of the DaemonSet pods, by ``namespace/name``, as far as they are cached.
     claims: Mapping[str, TaintedResults] = field(default_factory=dict)

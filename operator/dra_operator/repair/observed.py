@@ -117,7 +117,7 @@ class Observed:
     # -- faults
     alerts: Alerts
     latches: Latches
-    #: What the sources say now, and what latches and cordons keep.
+    #: The symptoms that taints, pods and alerts report now, and those kept in latches and cordons.
     symptoms: Sequence[Symptom]
     faults: Sequence[Fault]
     #: A message for each driver whose faults trip the circuit breaker.
@@ -126,10 +126,9 @@ class Observed:
     #: Messages about broken cards that another node publishes.
     moved: Sequence[str]
 
-    # -- what is polled, as far as the phases of the repairs need it
-    #: The policy's DeviceRepairs that are not closed; and if it has no status, the returned ones.
+    # The policy's DeviceRepairs that are not closed, by name.
     records: Mapping[str, DeviceRepair]
-    returned: Sequence[DeviceRepair]
+    returned: Sequence[DeviceRepair]  # its Returned ones, read only if the policy has no status
     #: By name: the pods and the claims of the repairs of all policies.
     pods: Mapping[str, JSON]
     read_claims: Mapping[str, ClaimInUse] | None

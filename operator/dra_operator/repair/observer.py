@@ -32,7 +32,7 @@ from dra_operator.repair.reboot_queue import RebootQueue
 from dra_operator.repair.recent_faults import RecentFaults
 from dra_operator.repair.sources import DeviceTaints, Sources
 
-#: A driver, and the ``nodeName`` of slices.
+#: A driver name and a ``nodeName``, by which ResourceSlices are listed.
 _Place = tuple[str, str]
 
 
@@ -88,7 +88,7 @@ class Observer:
         self._moved_cards = MovedCards(name, history, dependencies.clock)
         self._recent_faults = RecentFaults()
         self._layouts: Layouts | None = None
-        #: The policy that last stored its latches, and those latches.
+        #: The UID of the policy that last stored its latches, and those latches.
         self._stored_uid = ""
         self._stored_latches: Sequence[Latch] = ()
 
@@ -153,12 +153,12 @@ class Observer:
         self.sources.note_sightings(layouts)
         symptoms = self.sources.in_cluster(fleet, taints, unhealthy)
         alerts = self.sources.in_prometheus(fleet, policy.repairs, other_repairs)
-        inherited = () if self._stored_uid == policy.uid else self._stored_latches
+        inherited_latches = () if self._stored_uid == policy.uid else self._stored_latches
         reader = LatchReader(
             policy, fleet, watched.maintenances, now, self.nodes.recent, reads.node
         )
         symptoms += alerts.symptoms
-        latches = reader.read(inherited, self.sources.noted.values(), symptoms)
+        latches = reader.read(inherited_latches, self.sources.noted.values(), symptoms)
         self._moved_cards.refresh()
         symptoms += [*latches.symptoms(fleet), *self._moved_cards.symptoms(fleet)]
         symptoms = node_faults.marked(symptoms, fleet, policy.repairs)

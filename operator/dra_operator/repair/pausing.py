@@ -61,7 +61,7 @@ class Pauses:
         pause = self._repair.pause
         if pause is None:
             return Step(self._begin())
-        # The driver is the last, since it unprepares the claims of the others.
+        # The driver is evicted last, because it has to unprepare the other clients' claims.
         driver = pause.clients[-1]
         others = [name for name in self._clients if name != driver]
         step = self._keep_off(job) or restarts.count_stop(self._repair, self._now)
@@ -90,8 +90,8 @@ class Pauses:
     def _keep_off(self, job: Job) -> Step | None:
         """Returns the step that starts the gate and then the holder, or None once both run.
 
-        The pod slots for the critical holder are counted once the gate keeps other pods from taking
-        them.
+        The holder is a critical pod, so it must not start on a full node. The free pod slots are
+        checked again for it once the gate keeps other pods from taking them.
         """
         for role, slots in ((Role.GATE, 2), (Role.HOLDER, 1)):
             name = self._repair.name_for(role)

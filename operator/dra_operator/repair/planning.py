@@ -108,13 +108,13 @@ def _stopped_daemon_sets(observed: Observed) -> Iterator[tuple[str, str]]:
 def _mass_fault(observed: Observed) -> MassFault:
     """Returns the next state of the policy's circuit breaker."""
     before = observed.policy.mass_fault
-    faulty = {
+    faulty_drivers = {
         fault.device.driver
         for fault in observed.faults
         if not fault.first.replaced_uuid
         if fault.has_lasted or fault.is_latched or before.holds
     }
-    return before.next(observed.mass_fault_messages, faulty, observed.policy.confirmed)
+    return before.next(observed.mass_fault_messages, faulty_drivers, observed.policy.confirmed)
 
 
 def _reboots(observed: Observed, repairs: Sequence[Repair]) -> dict[str, str]:

@@ -20,8 +20,10 @@ def create(observed: Observed, job: Job, card: CardState) -> CreatePod:
     """Returns the action that creates a job's pod and claim. Raises ApiError and InvalidValue."""
     repair = card.repair
     template = observed.templates[job.template]
-    failed = card.own & {repair.device}
-    attributes = (d.device.attributes for d in _devices([card.state.pool]) if d.id in failed)
+    failed_devices = card.own & {repair.device}
+    attributes = (
+        d.device.attributes for d in _devices([card.state.pool]) if d.id in failed_devices
+    )
     body = repair_pods.pod(template, job, observed.policy.name, repair, next(attributes, {}))
     if not job.device_class:
         return CreatePod(body, needs=card.as_drained())

@@ -23,9 +23,10 @@ from dra_operator.repair import sidecars
 
 #: The most characters of a termination message that are kept.
 _WORDS_MAX: Final = 300
-#: What containerd and the kubelet call a container that has not started, or whose end they missed.
+#: The termination reasons that containerd and the kubelet give a container that never started, or
+#: whose exit they missed.
 _NO_RESULT: Final = ("StartError", "Unknown", "ContainerStatusUnknown")
-#: What the kubelet calls a container that waits, but not for an error.
+#: The waiting reasons of a container that is starting normally.
 STARTING: Final = ("", "ContainerCreating", "PodInitializing")
 #: Seconds after its time limit and grace period at which a pod counts as hanging.
 _HANGS_AFTER: Final = 30
@@ -144,7 +145,8 @@ def ended_between(pod: JSON, earliest: datetime, now: datetime) -> datetime:
 def _decisive_end(pod: JSON) -> JSON:
     """Returns the terminated container state that decides the pod's result, or {}.
 
-    A container that failed comes first, then one of the template, then the last.
+    A failed container is preferred, then one from the PodTemplate over an injected one, and then
+    the last in the pod's status.
     """
     ends = reversed(_ends(pod))
     return max(ends, key=lambda end: (end["exitCode"] != 0, end["isOwn"]), default={})

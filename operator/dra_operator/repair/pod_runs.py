@@ -25,13 +25,15 @@ from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.pausing import Pauses
 
-#: Seconds that the kubelet gets to end a pod at its time limit. That keeps its log.
+#: Seconds that the kubelet gets to end a pod at its time limit, before the operator deletes the
+#: pod. Deleting it would lose its log.
 _GRACE: Final = 10
 #: Seconds that it takes to kill a pod that was deleted by force.
 _KILL: Final = 60
-#: Seconds in which Kubernetes has noticed a node that went down as a pod started.
+#: Seconds after which a test pod no longer counts as starting. Had its node gone down as the pod
+#: started, Kubernetes would have noticed by then.
 _SLOW_START: Final = 120
-#: Seconds for which a probe waits for an Unhealthy device, as long as repeated tests do.
+#: Seconds for which a probe waits for an Unhealthy device to recover. Repeated tests wait as long.
 _PROBE_SECONDS: Final = repair_steps.RETESTS * repair_steps.RETEST_PAUSE
 
 
@@ -151,7 +153,7 @@ class PodRun:
             repair = replace(repair, mode=Mode.TEST_FIRST)  # the reset may have stopped halfway
         is_node_down = self._has_rebooted or self._node.ready_since is None
         if end.failure and is_node_down and self._may_have_run and not repair.pod.rerun_reason:
-            end = end._replace(blames_card=False)  # its boot ID stays, so that a crash is counted
+            end = end._replace(blames_card=False)  # keep pod_boot_id, so that a crash is counted
         else:
             repair = repair.with_reboot(pod_boot_id="")
         return repair_steps.after_pod(repair, self._spec, end, self._now)
@@ -172,7 +174,8 @@ class PodRun:
             return Step(repair_steps.postpone(repair, why, self._now, reason))
         if obstacle := self._obstacle():
             return Step(obstacle)
-        # A claim without its pod, from before a restart, may ask for a name of that time.
+        # First delete any claim that was left without its pod before a restart, because it may
+        # request a device name that has changed since.
         return self._delete_claim() or self._create(job)
 
     @property
@@ -238,10 +241,10 @@ class PodRun:
     def _follow_time(self, repair: Repair, pod: JSON) -> Repair:
         """Records when the pod started to run, and whether it has exceeded its time limit."""
         is_waiting = not (pod_results.has_started(pod) or is_deleting(pod))
-        if is_waiting and not repair.waiting_since:  # after a dry run its time begins anew
+        if is_waiting and not repair.waiting_since:  # restart the timeout after a dry run
             return replace(repair, since=self._now, waiting_since=self._now)
         if repair.waiting_since == repair.since and not is_waiting and self._is_late:
-            return replace(repair, waiting_since=None)  # no operator has seen that wait end
+            return replace(repair, waiting_since=None)  # the pod's wait ended unobserved
         if not pod_results.is_running(pod) or is_deleting(pod):
             return repair
         if not repair.pod.started_at:
@@ -320,7 +323,7 @@ class PodRun:
             failure = f"pod {self._name} {pod_results.describe(pod)}{self._pending_note}"
             is_own = has_overrun or pod_results.has_failed_by_itself(pod) or self._had_its_time(pod)
             return PodEnd(self._now, failure, pod_results.verdict_code(pod), blames_card=is_own)
-        # A test that is told to stop may end with 0.
+        # A disrupted test does not count as passed, because it may exit with 0 when told to stop.
         if pod and not (self._is_test and pod_results.is_disrupted(pod)):
             return PodEnd(pod_results.ended_between(pod, self._repair.since, self._now))
         outcome = "was deleted"

@@ -32,14 +32,17 @@ from dra_operator.repair.reporting import Reporter
 from dra_operator.repair.setup_checks import SetupChecks
 from dra_operator.repair.status import Plan, status
 
-#: Seconds until the next step: after one that has changed a repair, while pods are polled, while
-#: nodes or the setup are, and otherwise.
+#: Seconds until the next step, after a step that has changed a repair.
 _SOON: Final = 0.1
+#: Seconds between steps while the pods of a repair are polled.
 _BUSY: Final = 1.0
+#: Seconds between steps while only nodes or the policy's setup are polled.
 _WAITING: Final = 3.0
+#: Seconds between steps otherwise.
 _IDLE: Final = 60.0
 #: Seconds for which requests may fail before the status says so.
 _OUTAGE: Final = 10.0
+#: The phases in which a repair's pods need no frequent polling.
 _AT_REST: Final = (Phase.RECOVERING, Phase.FAILED, Phase.RETURNED)
 
 
@@ -59,7 +62,7 @@ class PolicyRunner:
         self._history = history
         self._observer = Observer(name, dependencies, history, reboots)
         self._checks = SetupChecks(dependencies, history)
-        #: Since when a request has failed in each step, and whether one has in the latest.
+        #: When the current run of steps with a failed API request began, in monotonic time.
         self._failing_since: float | None = None
         self._has_failed = False
         self.sightings = self._observer.sources.sightings
@@ -72,7 +75,7 @@ class PolicyRunner:
         try:
             data = self._client.read_policy(self._name)
         except ApiNotFound:
-            return _WAITING  # until the store knows it
+            return _WAITING  # until the watch reports the deletion
         if is_deleting(data):
             return _IDLE
         policy = Policy.read(data)
@@ -216,7 +219,8 @@ def _needs_write(observed: Observed, plan: Plan) -> bool:
     """Returns whether the plan needs a write that must first be confirmed by fresh reads."""
     if plan.cordons_to_delete or plan.to_cordon:
         return True
-    # A DeviceRepair with neither a repair nor a maintenance is closed, and a request answered.
+    # A write is also due to answer a manual request, or to close a DeviceRepair whose maintenance
+    # is gone.
     for name, record in observed.records.items():
         answer = plan.answers.get(name)
         if answer and answer.phase != record.phase:

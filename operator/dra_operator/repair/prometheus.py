@@ -1,7 +1,7 @@
 """Reads alerts from Prometheus, in a thread of its own, so that no repair waits for an answer.
 
-It asks for rules and not for alerts. A Prometheus that has just started has no alerts either, and
-only its rules say that they have not been evaluated yet.
+It queries the alerting rules instead of the list of alerts. That list is also empty when Prometheus
+has just started, and only the rules show that nothing has been evaluated yet.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ from dra_service.kube.client import json_object
 _log = structlog.get_logger(__name__)
 
 NAME: Final = "alerts"
-#: The most that an answer may take, in seconds and in bytes, and the most alerts of one name.
+#: Limits for one response: its duration, its size, and the number of alerts with one name.
 _SECONDS: Final = 10.0
 _BYTES: Final = 16 * 2**20
 _ALERTS_MAX: Final = 5000
-#: Seconds for which an answer counts, and a name is read after a policy has asked for it.
+#: Seconds for which an answer stays valid, and for which an alert is still polled after a policy
+#: last asked for it.
 _FORGET: Final = 120.0
 _TEXT_MAX: Final = 200
 #: Seconds for which an alert is remembered after its end, since another replica may still have it.
@@ -97,14 +98,15 @@ class Prometheus:
     def answer(self, names: Collection[str]) -> Answer:
         """Returns the last answer without waiting, and adds these alerts to the next poll."""
         self._wanted.update(dict.fromkeys(names, self._clock.monotonic()))
-        # Only the leader asks. What it heard in an earlier term may be about a repaired card.
+        # Only the leader polls, so an old answer may be from its earlier term, and describe a card
+        # that has been repaired since.
         is_current = self._clock.now() <= times.add_seconds(self._answer.time, _FORGET)
         return self._answer if is_current else Answer()
 
     def poll(self) -> bool:
         """Ask for the wanted alerts. Returns whether the state of all of them is known."""
         oldest = self._clock.monotonic() - _FORGET
-        asked = self._clock.now()
+        asked_at = self._clock.now()
         names = sorted(name for name, at in self._wanted.copy().items() if at > oldest)
         try:
             answer = _read(self._get(names), names) if names else Answer()
@@ -112,8 +114,8 @@ class Prometheus:
             answer = Answer(problems=dict.fromkeys(names, printable(error)))
         for text in {*answer.problems.values()} - {"", *self._answer.problems.values()}:
             _log.warning("alerts are not known", reason=text)
-        alerts = self._with_first_times(answer, asked)
-        self._answer = replace(answer, time=asked, alerts=alerts)
+        alerts = self._with_first_times(answer, asked_at)
+        self._answer = replace(answer, time=asked_at, alerts=alerts)
         return not any(answer.problems.values())
 
     def _with_first_times(self, answer: Answer, now: datetime) -> tuple[Alert, ...]:

@@ -25,10 +25,10 @@ _SPARE: Final = 2
 
 
 class RequestState(enum.StrEnum):
-    """The reason of the condition. It is True only while the node is asked."""
+    """The ``reason`` of the condition. The condition's status is True only for ASKED."""
 
     ASKED = "ResetCannotCure"
-    GAVE_WAY = "GaveWay"
+    GAVE_WAY = "GaveWay"  # the request timed out, and another node was asked instead
     WITHDRAWN = "Withdrawn"
     #: The node has rebooted, but is not yet ready and uncordoned.
     REBOOTED = "Rebooted"
@@ -158,7 +158,7 @@ def _held_up_by_drains(
         node = nodes.get(repair.node)
         if node is None or not repair.is_out or repair.phase is not Phase.DRAINING:
             continue
-        if repair.asks_for_reboot:  # a person tests a card that is drained already
+        if repair.asks_for_reboot:  # a manual repair of a card that is already drained
             continue
         # An open request is not withdrawn for a drain that has only begun.
         waits_for_pods = repair.message and not repair.waiting_since

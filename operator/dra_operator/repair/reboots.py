@@ -49,11 +49,11 @@ class RebootRequests:
             self._has_listed = True
         with self._dependencies.store.lock:
             stored = self._dependencies.store.policies.all()
-        nodes, line = self._decide(policies_of(stored), self._recent_node, limit)
-        if line.changes:
-            nodes, line = self._decide(self._read_policies(), self._nodes.fresh, limit)
-        self._apply(line.changes, nodes, limit)
-        self.line = line
+        nodes, queue = self._decide(policies_of(stored), self._recent_node, limit)
+        if queue.changes:
+            nodes, queue = self._decide(self._read_policies(), self._nodes.fresh, limit)
+        self._apply(queue.changes, nodes, limit)
+        self.line = queue
 
     def _decide(
         self, policies: Sequence[Policy], read: Callable[[str], NodeState], limit: int
@@ -120,7 +120,7 @@ class RebootRequests:
             raise errors[0]
 
     def _write(self, change: ConditionChange, node: NodeState) -> None:
-        self._unsettled.add(change.node)  # also if the answer is lost
+        self._unsettled.add(change.node)  # first, since a write that raises may still be stored
         self._nodes.forget(change.node)
         now = self._dependencies.clock.now()
         message = truncate(change.message)

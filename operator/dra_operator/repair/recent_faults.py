@@ -23,7 +23,7 @@ class RecentFaults:
     def __init__(self) -> None:
         #: When each card failed.
         self._failed: dict[Selector, datetime] = {}
-        #: The node of each of them that has needed a reboot.
+        #: The node of each failed card that has needed a reboot.
         self._nodes: dict[Selector, str] = {}
         #: By driver: when it had the most cards, and how many. The current number would be too low
         #: while a driver restarts, because its slices vanish.

@@ -183,9 +183,9 @@ class RepairReconciler:
             self._follow_reboot_need,
             self._give_up,
         ):
-            followed = follow()
-            if followed != self._repair:
-                return Step(followed)
+            updated = follow()
+            if updated != self._repair:
+                return Step(updated)
         return None
 
     def _step_of_phase(self) -> Step:
@@ -204,7 +204,7 @@ class RepairReconciler:
         }
         return steps[repair.phase]()
 
-    # -- the beginning, and ends without a return
+    # -- starting, cancelling and handing over a repair
 
     def _begin(self) -> Step:
         """Create the repair's DeviceMaintenance, or adopt it if it already exists."""
@@ -329,7 +329,7 @@ class RepairReconciler:
         return updated
 
     def _has_skipped_reset(self) -> bool:
-        """Returns whether the card has a further fault, whose reset gave way to the reboot."""
+        """Returns whether the card has another fault, whose reset was skipped for the reboot."""
         repair = self._repair
         if repair.reason is not Reason.NEEDS_REBOOT or repair.reboot.is_needed:
             return False
@@ -437,7 +437,7 @@ class RepairReconciler:
             return Step(obstacle)
         is_tainted = bool(card.fault_taints(self._spec))
         if repair.mode is Mode.TEST_ONLY and self._has_lost_card:
-            is_tainted = False  # no restart may lift the taint, so the test goes ahead with it
+            is_tainted = False  # the driver must not restart to lift the taint, so test with it
         updated = repair_steps.after_drain(
             repair, self._spec, self._now, has_fault_taint=is_tainted
         )
@@ -528,6 +528,6 @@ class RepairReconciler:
         deletions = self._delete_maintenances()
         if self._card.is_tainted():
             return Step(Wait("Kubernetes deletes the DeviceTaintRules"), deletions)
-        card = tuple(item for item in repair.holds[:1] if item.is_card)
+        card_selectors = tuple(item for item in repair.holds[:1] if item.is_card)
         returned = repair.enter(Phase.RETURNED, self._now, "back in service")
-        return Step(replace(returned, devices=(), holds=card, reason=None), deletions)
+        return Step(replace(returned, devices=(), holds=card_selectors, reason=None), deletions)

@@ -177,7 +177,7 @@ def _attempts(before: Iterable[JSON], pods: Mapping[str, JSON]) -> list[JSON]:
             runs.setdefault(attempt["number"], {})[run["name"]] = kept
     for pod in sorted(pods.values(), key=created_at):
         number = repair_pods.variable(pod, "REPAIR_ATTEMPT")
-        if number.isdecimal():  # the pods of a pause have none
+        if number.isdecimal():  # gate and holder pods belong to no attempt
             runs.setdefault(int(number), {})[pod["metadata"]["name"]] = _run(pod)
     return [{"number": number, "pods": _latest(runs[number].values())} for number in sorted(runs)]
 
@@ -195,7 +195,7 @@ def _run(pod: JSON) -> JSON:
         "startTime": times.text(created_at(pod)),
         "result": phase_of(pod),
     }
-    if role == Role.PROBE and phase_of(pod) == "Failed":  # it is killed once it has served
+    if role == Role.PROBE and phase_of(pod) == "Failed":  # a probe is killed after use
         return run | {"result": "Deleted"}
     if (code := pod_results.exit_code(pod)) is not None:
         run["exitCode"] = code
@@ -222,7 +222,7 @@ def labels(record: DeviceRepair) -> dict[str, str]:
         state = State.CARD_GONE if is_gone else State.CLOSED
     progress = record.progress
     derived = device_repair.labels_of(record.spec)
-    if progress and progress.node:  # a person's request need not name it
+    if progress and progress.node:  # a manual request's spec may omit the node
         derived[device_repair.NODE_LABEL] = device_repair.label_value(progress.node)
     return derived | {
         device_repair.RETRY_LABEL: "true" if progress and progress.is_postponed else "",

@@ -21,6 +21,7 @@ from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
 
+#: The type and reason of the Event that is recorded when a repair enters a phase.
 _EVENTS: Final = {
     Phase.DRAINING: ("Warning", "RepairDraining"),
     Phase.REPAIRING: ("Normal", "RepairRunning"),
@@ -37,6 +38,7 @@ _NOTES: Final = {
     Phase.RETURNED: "Device {card} is back in service",
     Phase.FAILED: "The repair of {card} failed",
 }
+#: The reason of the Warning Event that is recorded when a policy enters a phase.
 _WARNINGS: Final[Mapping[str, str]] = {
     PolicyPhase.BRAKING: "RepairBraking",
     PolicyPhase.HELD: "RepairHeld",

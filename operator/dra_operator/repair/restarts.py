@@ -33,7 +33,8 @@ from dra_operator.repair.observed import Observed
 
 #: How often the retries of all repairs may stop the clients of one node in a day.
 _RETRY_STOPS_MAX: Final = 3
-#: Seconds after its grace period at which a client that still runs hangs in the kernel.
+#: A client pod that still runs this many seconds after its grace period is assumed to hang in the
+#: kernel.
 _HANGS_AFTER: Final = 600
 
 
@@ -42,7 +43,8 @@ def why_not_stop(observed: Observed, repair: Repair) -> str:
     node = observed.nodes[repair.node]
     if why := lost_cards.why_driver_must_stay(observed, repair, node.boot_id):
         return why
-    # The rest is checked once, when it is this repair's turn.
+    # The remaining checks apply only before this repair begins to stop the driver, and not while it
+    # waits for another repair's restart.
     if repair.restart.driver_pod_uid or other_restart(observed, repair):
         return ""
     if why := lost_cards.why_card_may_be_lost(observed, repair):

@@ -25,8 +25,9 @@ from dra_operator.repair.history import History
 from dra_operator.repair.observed import Inspection, Observed, Setup
 from dra_operator.repair.observer import Reads
 
-#: Seconds for which a check holds.
+#: Seconds for which the results of the checks are cached.
 _RECHECK: Final = 10.0
+#: A placeholder repair, from which the pods for the dry runs are built.
 _EXAMPLE: Final = Repair(
     device=DeviceId._make(("driver", "pool", "device")),
     node="node",
@@ -48,7 +49,7 @@ class SetupChecks:
         self._version = ("", 0)
         self._valid_until = float("-inf")
         self._pods_problem = ""
-        #: The step in which the pods were tried.
+        #: Identifies the step that last tried the pods: each step has its own ``Reads``.
         self._tried_in: Reads | None = None
         #: Only failed inspections are cached, since a new repair must store a fresh boot ID.
         self._inspections: dict[Target, Inspection] = {}

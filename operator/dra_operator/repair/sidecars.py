@@ -10,6 +10,7 @@ from dra_core.repair import repair_pods
 from dra_core.wire import JSON
 from dra_core.wire.pods import status_of
 
+#: Matches the remark that :func:`note_for` returns.
 _NOTE: Final = re.compile(r" \(the injected container [^()]*\)")
 #: The exit codes of a container that the kubelet has stopped with SIGKILL or SIGTERM.
 _STOPPED: Final = (137, 143)

@@ -123,7 +123,8 @@ class Sources:
     def _match_after_restart(self, fleet: Fleet, unplaced: Sequence[Alert]) -> None:
         """Keep the alerts that match no card during a driver restart, and match them later.
 
-        Without its driver a card is not published, and its alert may end before it is.
+        A card is not published while its driver is stopped, and its alert may end before the card
+        is published again.
         """
         if self._clock.monotonic() >= self._unplaced_until:
             self._unplaced = []

@@ -65,8 +65,8 @@ class RepairStarter:
         For each inspection that has found a problem, one more card is inspected without a
         reservation.
         """
-        futile = sum(bool(item.problem) for item in self._inspections.values())
-        if len(plan.to_inspect) >= futile:
+        problem_count = sum(bool(item.problem) for item in self._inspections.values())
+        if len(plan.to_inspect) >= problem_count:
             plan = replace(plan, reserved=plan.reserved + 1)
         return replace(plan, to_inspect=(*plan.to_inspect, target))
 
@@ -184,7 +184,8 @@ class RepairStarter:
     # -- faults
 
     def _admit_faults(self, plan: Plan) -> Plan:
-        # The faults of a repair that has just ended were read before it did.
+        # Include the repairs that have ended in this step. The faults were read before they ended,
+        # and must not start them again.
         open_repairs = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
         selectors = {item for repair in open_repairs for item in repair.selectors}
         in_repair = self._fleet.among(selectors)
@@ -221,7 +222,7 @@ class RepairStarter:
             plan = replace(plan, previews=(*plan.previews, repair))
             why = repair.give_up_message or fault.first.text
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
-        if fault.is_of_node:  # the card's own return still counts for a relapse
+        if fault.is_of_node:  # keep returns from the card's own faults, to detect a relapse
             earlier = [item for item in earlier if item.fault.is_of_node]
         kept = tuple(item for item in plan.repairs if item not in earlier or item.retry.stops)
         return replace(plan, repairs=kept).with_repair(repair)

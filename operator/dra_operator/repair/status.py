@@ -38,13 +38,13 @@ class Plan:
     brake: Brake = field(default_factory=Brake)
     #: The number of faults that ``maxUnavailable`` or the circuit breaker holds back.
     waiting: int = 0
-    #: The beginning of each fault whose repair could not run, and so has not begun.
+    #: The start time of each fault that gets no repair, because its inspection found a problem.
     blocked_since: tuple[datetime, ...] = ()
-    #: Devices that an earlier policy of this name has left out of service, without a record.
+    #: The number of maintenances that an earlier policy of this name left without a DeviceRepair.
     inherited: int = 0
     #: Repairs that would have begun without the dry run. They count as the real ones would.
     previews: tuple[Repair, ...] = ()
-    #: Repairs that may begin once their card is inspected.
+    #: The room under ``maxUnavailable`` that is reserved for cards in ``to_inspect``.
     reserved: int = 0
     #: The number of repairs that the dry run suspends.
     paused: int = 0
@@ -87,7 +87,7 @@ class Plan:
 
     @property
     def unavailable(self) -> int:
-        """What counts for ``maxUnavailable``."""
+        """The number that is compared with ``maxUnavailable``."""
         return self.brake.count(self.counted).unavailable + self.inherited
 
     def why_held_back(self, *, needs_room: bool = True) -> str:

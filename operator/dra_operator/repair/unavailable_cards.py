@@ -22,9 +22,11 @@ from dra_core.repair.repair_waits import is_broken
 
 
 class Count(NamedTuple):
-    #: What counts for ``maxUnavailable``.
+    """How much of each limit the cards that are out of service use up."""
+
+    #: The number that is compared with ``maxUnavailable``.
     unavailable: int
-    #: What ``maxFailed`` covers.
+    #: The number of Failed cards or places that ``maxFailed`` exempts from ``maxUnavailable``.
     set_aside: int
 
 
