@@ -52,7 +52,7 @@ class ConditionWriter:
                     metrics.claim_condition_writes_total.labels(state=state.value, result=result)
         self._now = now
         self._lock = threading.Lock()
-        #: By UID of a claim. Writes for its devices would only make each other fail.
+        #: One lock per claim UID, because concurrent writes for its devices would conflict.
         self._claim_locks: weakref.WeakValueDictionary[str, threading.Lock] = (
             weakref.WeakValueDictionary()
         )

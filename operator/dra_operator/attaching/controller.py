@@ -47,7 +47,7 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between updates of metrics.
 _REPORT_PERIOD: Final = 1.0
-#: For how many devices of a driver all namespaces together may have a step running.
+#: The most concurrent steps for one driver, which all namespaces share (see ``RunningRequests``).
 STEPS: Final = 16
 #: Values of the label ``state`` of the metric ``attachments``.
 STATES: Final = ("pending", "ready", "failed", "detaching")
@@ -189,7 +189,8 @@ class AttachmentController:
         result = "listed"
         listed_at = clock.monotonic()
         with self._lock:
-            # Read first, because the list of attachments may be older than a later rule.
+            # Read the rules before listing. Otherwise a rule that is newer than the list could be
+            # ended because the list lacks its device.
             rules = self._taints.attached_elsewhere_rules(driver)
         try:
             attachments = list(self._attachers[driver].list_attachments(self._limits.call))

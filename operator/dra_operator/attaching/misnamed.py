@@ -23,7 +23,7 @@ def must_keep(records: AttachmentRecords, unmatched: AttachmentRecord, claim: Cl
     Read ``claim`` from the API server: the previous leader may just have set its conditions.
     """
     if any(other.target for other in records.others(unmatched)):
-        return False  # a true leftover would block that claim
+        return False  # another claim needs this device, and a real leftover would block it
     unlisted = records.unlisted_targets(unmatched, claim)
     return any(may_be_in_use(binding.condition_state(target, claim.devices)) for target in unlisted)
 

@@ -77,7 +77,7 @@ class Reconciler:
         self._evicting_taint = dependencies.evicting_taint
         self._limits = limits
         self._lock = lock
-        #: Each is logged once.
+        #: The missing RBAC permissions that were logged, so that each is logged only once.
         self._missing_permissions: set[str] = set()
 
     def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> Again:
@@ -155,7 +155,7 @@ class Reconciler:
             raise
         except Exception as error:  # noqa: BLE001 - an attacher can raise anything
             return self._retry_or_give_up(record, target, reason, error)
-        if self._evicting_taint(target.claim.uid):  # it came during the calls
+        if self._evicting_taint(target.claim.uid):  # the device was tainted during the calls
             return Again.now()
         ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
         try:
@@ -301,7 +301,8 @@ class Reconciler:
         """Give up attaching: taint the device, set the failure condition, and detach the device.
 
         The taint comes first, so that the scheduler does not allocate the same device again. A
-        device that was attached, for this claim or another, is sound: that counts as no failure.
+        device that did get attached, for this claim or another, is working, so it gets no failure
+        taint.
         """
         if record.failure is None and not self._give_up_if_attached_elsewhere(record, target):
             self._set_failure(record, target, self._timeout_failure(record))
@@ -469,7 +470,7 @@ class Reconciler:
             return
         try:
             self._write_conditions(record, target, report)
-        except ApiError as error:  # attaching goes on at its own pace
+        except ApiError as error:  # a failed progress report must not delay the attachment
             record.reported_at = self._clock.monotonic()
             self._report_api_error(record, error)
 

@@ -82,9 +82,11 @@ class AttachmentRecord:
     reported_reasons: set[str] = field(default_factory=set)
     #: For an attachment that matches no device of its claim: the last list that contained it.
     unmatched_in: Listing | None = None
-    #: That attachment stays until the next list, since it may be a ready device under a wrong name.
+    #: Whether an unmatched attachment is kept until the next list, because it may be a ready device
+    #: that is listed under a wrong name (see ``misnamed.py``).
     kept: bool = False
-    #: The names that were logged as listed instead of this device, and whether each was kept.
+    #: The wrong names under which this device may have been listed, each with whether that
+    #: attachment was kept. They are remembered so that each is logged once.
     reported_names: set[tuple[DeviceId, bool]] = field(default_factory=set)
 
     @property
@@ -174,7 +176,7 @@ class AttachmentRecords:
         self._claims_by_device: dict[DeviceId, set[str]] = {}
         #: By UID of a claim: the devices for which a step is running.
         self._busy: dict[str, set[DeviceId]] = {}
-        #: The same for all claims.
+        #: The devices for which a step of any claim is running.
         self.busy_devices: set[DeviceId] = set()
         #: By UID of a claim: how often it has lost a device that was being attached.
         self._withdrawals: Counter[str] = Counter()
@@ -237,7 +239,7 @@ class AttachmentRecords:
 
     def _count_withdrawal(self, uid: str, targets: Mapping[DeviceId, AttachTarget]) -> None:
         if uid in self._failed_claims:
-            return  # that is why the scheduler withdraws all its devices
+            return  # the scheduler withdraws the allocation because of that failure, not a timeout
         for device in self._devices_by_claim.get(uid, ()):
             record = self.records[uid, device]
             is_kept = device in targets and record.has_allocation(targets[device])
@@ -276,7 +278,7 @@ class AttachmentRecords:
             record.reset(target, now)
             for other in self.others(record):
                 if other.kept:
-                    other.due = LONG_AGO  # it would block this claim
+                    other.due = LONG_AGO  # the kept attachment would block this claim
             return
         record.target = target
         if record.condition_state is not previous_state:
@@ -361,7 +363,8 @@ class AttachmentRecords:
             return
         is_pending = record.target is not None and record.condition_state is ConditionState.PENDING
         if is_pending and any(other.attachment == attachment for other in self.others(record)):
-            return  # its next step decides whether it may join them
+            # Other claims use the attachment; the next step decides whether this one may share it.
+            return
         record.attachment = attachment
 
     def _compare_record(

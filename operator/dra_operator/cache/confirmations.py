@@ -1,8 +1,10 @@
 """Checks the store against the API server, because a watch can miss changes without an error.
 
-Claims cannot be selected by their devices, so a read lists all of them, and answers every caller
-that asked before it began. It lists the rules last. A rule that the store had before the read, and
-that the server has at its end, has kept new claims off its device all the time.
+A caller asks to confirm a *statement*, such as that some devices are drained, and gets a *doubt*
+until the server agrees. Claims cannot be selected by their devices, so one *read* lists all of
+them, and answers every caller that asked before it began. It lists the rules last. A rule that the
+store had before the read, and that the server has at its end, has kept new claims off its device
+all the time.
 """
 
 from __future__ import annotations
@@ -23,11 +25,11 @@ from dra_operator.process.interfaces import Clock
 from dra_operator.process.resources import CLAIMS, RULES
 from dra_service.process.retries import Retry
 
-#: Seconds between two reads, at least. Drains that end in this time share the next one.
+#: The shortest pause between two reads, in seconds. Drains that end meanwhile share the next read.
 _INTERVAL: Final = 1.0
 #: Seconds for which a caller's wait for the next read is too brief to report.
 _BRIEF: Final = 5.0
-#: Seconds after its end for which a read can still confirm a statement.
+#: How many seconds a finished read remains valid for confirming statements.
 _ANSWER_AGE: Final = 10.0
 #: Seconds after which a statement that nobody asks about again is forgotten.
 _QUESTION_AGE: Final = 60.0
@@ -106,7 +108,7 @@ class Confirmations:
     """Confirms statements about the store with a consistent list of claims and rules.
 
     Thread-safe. One caller reads, and the others ask again later instead of waiting for it.
-    ``on_outdated`` gets a resource about which the store was wrong.
+    ``on_outdated`` is called with the plural name of a resource about which the store was wrong.
     """
 
     def __init__(

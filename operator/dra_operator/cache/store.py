@@ -120,7 +120,8 @@ class Store:
             self.update(item, listed=kind is None, data=data)
         elif kind == "DELETED":
             self.remove(plural, [uid])
-        elif uid in self.cluster.pods:  # a device plugin serves its extended resources
+        elif uid in self.cluster.pods:
+            # The pod no longer needs DRA, because a device plugin serves its extended resources.
             self._remove(plural, uid)
 
     def update(

@@ -21,7 +21,7 @@ _log = structlog.get_logger(__name__)
 NAME: Final = "attachments"
 #: Threads that delete expired taints.
 _DELETING_THREADS: Final = 2
-#: How often the start asks for the ID of the cluster. The probes are not served meanwhile.
+#: Attempts to read the cluster's ID at startup. The probes are not served meanwhile.
 _TRIES: Final = 6
 
 

@@ -13,7 +13,7 @@ from dra_operator.manager import Manager, When
 
 _log = structlog.get_logger(__name__)
 
-#: The accepted difference in seconds, as in ``dra doctor``. A slow response also looks like one.
+#: The accepted clock skew in seconds, as in ``dra doctor``. A slow response also looks like skew.
 _TOLERANCE: Final = 30.0
 #: Seconds between checks, and between warnings.
 _PERIOD: Final = 5.0

@@ -1,6 +1,6 @@
 """Counts devices for ``/metrics``, using the same code as ``dra devices``.
 
-The store's changes only mark pools. :meth:`DeviceCounts.report` counts those again.
+A change in the store only marks pools as outdated. :meth:`DeviceCounts.report` recounts them.
 """
 
 from __future__ import annotations
@@ -102,7 +102,8 @@ class DeviceCounts:
         #: The store's lock guards these two: pools to count again, and the waiting pods.
         self._outdated: set[PoolId] = set()
         self._waits = PodWaits(clock)
-        #: By UID of a claim: whose binding conditions it waits for. The same lock guards it.
+        #: By claim UID: the drivers whose binding conditions it waits for. The store's lock guards
+        #: this too.
         self._awaited: dict[str, set[DriverName]] = {}
         self._by_pool: dict[PoolId, Counts] = {}
         self._total = Counts(Counter(), Counter())
@@ -194,7 +195,8 @@ class DeviceCounts:
     def _pending_waits(self) -> dict[tuple[str, str], list[int]]:
         """Returns how long pods have waited for each unallocated claim, by namespace and class.
 
-        A pod gets its claim for extended resources only once it fits. Until then it counts as one.
+        The scheduler creates a pod's claim for extended resources only once the pod fits. Until
+        then, the pod counts as one unallocated claim.
         """
         claim_waits: dict[tuple[str, str], int] = {}
         extended_waits = []

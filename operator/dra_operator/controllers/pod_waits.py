@@ -69,7 +69,8 @@ class PodWaits:
         self._binding_waits: dict[tuple[str, DriverName], _BindingWait] = {}
         #: By claim UID: the claim's name, and the drivers whose conditions are not met.
         self._unmet: dict[str, tuple[_ClaimName, set[DriverName]]] = {}
-        #: Also has the allocations that began and failed since the last measurement.
+        #: By claim name: the drivers with unmet conditions at any time since the last measurement.
+        #: This includes allocations that began and failed in between.
         self._recently_unmet: dict[_ClaimName, set[DriverName]] = {}
         #: By driver: when the conditions of one of its claims were last met.
         self._met_at: dict[DriverName, float] = {}

@@ -32,7 +32,8 @@ class _WatchLog:
     namespace: str | None
     #: The last advice that was logged. It is empty while the watch works.
     advice: str = ""
-    #: False also before the first answer, and for errors that kopf still retries by itself.
+    #: Whether the watch works. It is also False before the first response, and during errors that
+    #: kopf still retries by itself.
     is_watching: bool = False
 
     def failed(self, error: Exception) -> None:

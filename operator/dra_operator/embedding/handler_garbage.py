@@ -20,7 +20,7 @@ from dra_operator.embedding.kopf_internals import wrapped
 _TURNS: Final = 5
 #: The most objects that are remembered between two pauses.
 _OBJECTS_MAX: Final = 1000
-#: Bytes from which an event can cause a pause. Claims and most pods are smaller.
+#: The smallest event that can cause a pause, in bytes. Claims and most pods are smaller.
 _LARGE_EVENT: Final = 32 * 2**10
 
 
@@ -29,7 +29,8 @@ class _Download:
 
     kopf reads changes faster than it handles those of one object, and queues them without limit.
     It handles different objects at the same time, so only a repeated object needs a pause.
-    Small events get none: kopf repeats a handler if the watch delays its own patch by five seconds.
+    Small events cause no pause, because kopf runs a handler again if the event for its own patch
+    arrives five seconds late.
     """
 
     def __init__(self, content: aiohttp.StreamReader) -> None:
@@ -61,8 +62,8 @@ class _Download:
     async def iter_chunked(self, size: int) -> AsyncIterator[bytes]:
         """Gives kopf one event at a time, and pauses in between.
 
-        A pause must be part of kopf's read. Its inactivity timeout cancels the task, which anywhere
-        else would end the watch for good.
+        The pause must happen while kopf is reading. kopf's inactivity timeout cancels the task, and
+        a cancellation anywhere else would end the watch for good.
         """
         async for chunk in self._content.iter_chunked(size):
             for line in io.BytesIO(chunk):

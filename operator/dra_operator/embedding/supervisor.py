@@ -42,7 +42,7 @@ STALLED = 30.0
 _CHECK: Final = 0.2
 #: Seconds between signs of life of the event loop.
 _BEAT: Final = 1.0
-#: Seconds before the Lease expires at which a process ends whose threads do not get to run.
+#: The exit timer fires this many seconds before the Lease expires, even if all threads are blocked.
 _MARGIN: Final = 2.0
 #: kopf ends this task first when it stops, for any reason, and stops when this task ends.
 _KOPF_TASK: Final = "stop-flag checker"
@@ -72,7 +72,7 @@ class Supervisor:
         self._expiry: float | None = None
         self._heartbeat_at = time.monotonic()
         self._grace_ends_at = math.inf
-        #: Why the handlers had to stop, if nobody has asked for that.
+        #: The error that forced the handlers to stop; empty after a requested stop.
         self.fault = ""
 
     def start(self) -> None:
@@ -121,7 +121,8 @@ class Supervisor:
             _log.error("exiting after an error", error=fault, exc_info=is_unexpected)
             self.fault = fault
         else:
-            self._stop_kopf()  # a signal can arrive before kopf handles them
+            # A signal may have stopped the operator before kopf installed its signal handlers.
+            self._stop_kopf()
 
     def _stop_kopf(self) -> None:
         with contextlib.suppress(RuntimeError):  # its loop is closed already
@@ -207,5 +208,5 @@ class Supervisor:
             return
         self._expiry = expiry
         seconds = max(_CHECK, expiry - _MARGIN - time.monotonic())
-        with contextlib.suppress(RuntimeError):  # the limit of processes leaves it no thread
+        with contextlib.suppress(RuntimeError):  # at the process limit, the timer gets no thread
             faulthandler.dump_traceback_later(seconds, exit=True, file=_STANDARD_ERROR)

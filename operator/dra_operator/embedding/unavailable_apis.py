@@ -30,7 +30,7 @@ Read = Callable[..., Awaitable[Resources]]
 
 #: Seconds between requests to an API that is down.
 _PERIOD: Final = 5.0
-#: kopf would log an error for each of those requests.
+#: A muted logger for discovery, because kopf would log an error for each failed request.
 _SILENT: Final = logging.getLogger(f"{__name__}.requests")
 _SILENT.setLevel(logging.CRITICAL)
 
@@ -60,9 +60,9 @@ class _Discovery:
         self._settings = settings
         self._groups: set[str] = set()
         self._failed_groups: set[str] = set()
-        #: By name of an APIService: its last answer. An outage must not end running watches.
+        #: The last known resources of each APIService, so that an outage does not end its watches.
         self._resources: dict[str, Resources] = {}
-        #: By name of an APIService that is down: repeats the request.
+        #: By name of an APIService that is down: a function that repeats its discovery request.
         self._unavailable: dict[str, Read] = {}
         self._task: asyncio.Task[None] | None = None
 

@@ -22,7 +22,8 @@ _TOLERATED: Final = (
     "the claim tolerates the taint, so new pods get the same device; remove the toleration, or add "
     "a NoSchedule taint that it does not tolerate, then delete the pod"
 )
-#: A device, and key, value and time of a taint. Not its source: a driver can replace its slices.
+#: Identifies a taint by its device, key, value and time. Its source is left out, because a driver
+#: can replace its slices.
 _Key = tuple[DeviceId, str, str, datetime]
 
 

@@ -4,8 +4,9 @@ A pod is written to ``status.evicting`` before it is evicted. Another instance c
 over at any moment without exceeding ``maxTerminating`` or splitting a group (pods that
 share claims and are evicted together).
 
-A step waits only briefly for an answer, and a later step reads it. So an eviction that hangs delays
-neither the status nor the pods of other namespaces.
+A *step* is one reconciliation. It waits only briefly for the answer to an eviction, and leaves a
+late answer to a later step. So an eviction that hangs delays neither the status nor the pods of
+other namespaces.
 """
 
 from __future__ import annotations
@@ -56,7 +57,8 @@ _RETRY_MAX: Final = 30.0
 _BUSY: Final = 1.0
 #: Seconds until the next step, if only a change in the cluster can bring work.
 _IDLE: Final = 60.0
-#: Seconds between checks of a missing right, and of a rule that the watch has not brought.
+#: Seconds between checks while an RBAC permission is missing, or while the watch has not yet
+#: reported a rule that was created or deleted.
 _RECHECK: Final = 10.0
 #: Seconds for which the status of a dry run waits for answers. ``dra drain`` warns after five.
 _PREVIEW_WAIT: Final = 4.0
@@ -101,9 +103,10 @@ class Drain:
         self._reasons: Reasons = {}
         #: Monotonic time since which all devices are tainted.
         self._tainted_since: float | None = None
-        #: By key of a group: the last answer, unless it was that of a dry run that has passed.
+        #: By key of a group: the answer to its last request. A successful dry run removes the
+        #: entry.
         self._answers: dict[str, Answer] = {}
-        #: By key of a group: the dry runs after which the present step may evict.
+        #: By key of a group: a dry run's answer that allows the current step to evict the group.
         self._passed: dict[str, Answer] = {}
         self._evicted_at = dependencies.clock.monotonic()
         #: By key of a group: the answer for the preview, if the maintenance is a dry run.
@@ -524,7 +527,8 @@ def _idle_report(seen: Observed) -> Report:
     text = f"waiting for {counted(len(seen.pods), 'pod')} on {devices} to finish"
     if not seen.is_paused:
         return Report(Phase.CORDONED, text, details, evicting=())
-    # A pause can be as short as one failed request, so the evictions that have begun still count.
+    # Keep status.evicting unchanged: a pause can be as short as one failed request, so the
+    # evictions that have begun still count.
     text = f"DeviceRepairPolicy {seen.maintenance.policy} is suspended; {text}"
     return Report(Phase.CORDONED, text, details)
 

@@ -19,7 +19,7 @@ from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import MAINTENANCES
 
 NAME: Final = "maintenance metrics"
-#: How many unfinished drains are named. The oldest come first, so a new one displaces none.
+#: The most unfinished drains that get a series. The oldest come first, so a new one displaces none.
 SERIES_MAX: Final = 500
 
 
@@ -68,5 +68,5 @@ def _state_of(stored: CustomObject) -> _State:
     elif maintenance.evict:
         due_at = times.parse(stored.data["metadata"]["creationTimestamp"])
     else:
-        due_at = maintenance.deadline  # a cordon has none
+        due_at = maintenance.deadline  # None for a cordon, which never evicts
     return _State(maintenance.name, phase, due_at)

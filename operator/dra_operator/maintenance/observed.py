@@ -96,7 +96,8 @@ def observe(
         policy = store.policies.get(maintenance.policy)
         named_rules = cache.rules_of_maintenance(maintenance.name)
         rules, orphans = _own_and_orphaned(named_rules, maintenance)
-        # The rules of a removed item can be in pools that no selector names any more.
+        # If an item was removed from spec.devices, its rules can be in pools that no selector names
+        # any more.
         for pool_id in {device.pool_id for device, _ in rules} - pools.keys():
             pools |= {pool.id: pool for pool in cache.pools(*pool_id)}
     selection = selectors.select(pools)

@@ -43,8 +43,8 @@ class Answer:
     has_evicted: bool = False
     #: The pods that were certainly not evicted.
     spared: tuple[Pod, ...] = ()
-    #: The pods whose dry run only a webhook has refused, with 429. Such a webhook may move
-    #: the workload first, as that of KubeVirt does, and a dry run would never make it begin.
+    #: The pods whose dry run a webhook, rather than a budget, has refused with 429. Such a webhook
+    #: may migrate the workload first, as KubeVirt's does, and only a real eviction starts that.
     postponed: tuple[Pod, ...] = ()
 
 

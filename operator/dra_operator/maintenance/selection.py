@@ -99,8 +99,8 @@ class Selectors:
         self._of_cards = [item for item in selectors if item.is_card]
         self._plain = [item for item in selectors if not (item.is_card or item.expression)]
         self._matcher = Matcher([item for item in selectors if not item.is_card])
-        #: Selectors that work without a slice. A node is replaced by the pool with its name, and
-        #: later also by the pools that it has published.
+        #: Selectors that match by name alone, for devices without a slice. A selected node stands
+        #: for the pool named after it, and later also for each pool that it was seen to publish.
         self._by_name = {
             Selector(item.driver, item.node or item.pool, item.device)
             for item in self._plain

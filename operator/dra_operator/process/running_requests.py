@@ -1,7 +1,7 @@
 """Keeps the requests of one namespace from delaying those of another.
 
-An admission webhook can hold each write in its namespaces for half a minute. So a controller asks
-here before it starts one, and lets the namespaces that answer go first.
+An admission webhook can hold each write in its namespaces for half a minute. So a controller checks
+here before it starts a write, and serves the namespaces with quick responses first.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 SLOW: Final = 0.5
 #: Seconds for which a namespace counts as slow after a slow request, unless a quick one follows.
 _SLOW_FOR: Final = 120.0
-#: A namespace may always have so many requests running, whatever the others do.
+#: The number of concurrent requests that each namespace may have, even beyond the shared limit.
 _GUARANTEED: Final = 2
 
 

@@ -34,7 +34,7 @@ class _Entry:
     begun_at: float = -math.inf
     is_running: bool = False
     retry: Retry = field(default_factory=Retry)
-    #: A change cuts a backoff short, but not the wait that the server has asked for.
+    #: The end of the server's Retry-After. A change cuts a backoff short, but not this wait.
     not_before: float = -math.inf
 
     def is_spent(self, now: float) -> bool:
