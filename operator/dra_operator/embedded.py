@@ -30,9 +30,11 @@ async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
     command = own_handlers.kopf_command()
     control = program.Control()
     try:
-        ours = _settings(is_clusterwide=settings.peering.clusterwide)
-        logs.configure(ours.log_level, cast("logs.LogFormat", ours.log_format))
-        manager = await asyncio.to_thread(app.build, ours, control)
+        operator_settings = _settings(is_clusterwide=settings.peering.clusterwide)
+        logs.configure(
+            operator_settings.log_level, cast("logs.LogFormat", operator_settings.log_format)
+        )
+        manager = await asyncio.to_thread(app.build, operator_settings, control)
         _HOOKS.prepare(settings, manager, control)
     except DraError as error:
         if command:

@@ -95,7 +95,8 @@ class Dependencies:
     clock: Clock
     submit_for: SubmitFor
     submit: Submit
-    #: By UID of a claim: describes a taint that would evict its first pod at once, or returns "".
+    #: Takes a claim's UID, and describes a taint that would evict its first pod at once. Returns ""
+    #: if there is none.
     evicting_taint: Callable[[str], str]
     may_write: Callable[[], bool] = lambda: True
     wake: Callable[[], None] = lambda: None

@@ -329,8 +329,8 @@ class Reconciler:
         if record.unwritten:
             message = f"attached, but its condition could not be written {within}"
             return StatusReport(ReportedState.FAILED, _NOT_WRITTEN, message)
-        own_seconds = self._clock.monotonic() - record.waited_at
-        if self._waits_for_other_claim(record) or own_seconds < self._limits.deadline / 2:
+        seconds_unblocked = self._clock.monotonic() - record.waited_at
+        if self._waits_for_other_claim(record) or seconds_unblocked < self._limits.deadline / 2:
             message = (
                 f"not attached {within}, because it was attached for another claim; run all pods "
                 "of a device on one node, also those with admin access"

@@ -89,6 +89,6 @@ class TimeLimitedAttacher:
 
 
 def _log_late(key: _Key, error: BaseException | None) -> None:
-    about = {"device": str(key[0]), "uid": key[1].uid} if key else {}
+    log_fields = {"device": str(key[0]), "uid": key[1].uid} if key else {}
     text = repr(error) if error else None
-    _log.warning("attacher returned after its timeout, result ignored", error=text, **about)
+    _log.warning("attacher returned after its timeout, result ignored", error=text, **log_fields)

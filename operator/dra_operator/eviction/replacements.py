@@ -72,14 +72,14 @@ class Replacements:
         if claim is None or due is None or created is None or created < due.replace(microsecond=0):
             return ""
         originals = self._originals.get(_key(cause.device, cause.taint))
-        replaces = originals is not None and pod.uid not in originals
+        is_replacement = originals is not None and pod.uid not in originals
         if eviction.outlasts(claim, pod):
             advice = eviction.held_by_group([claim]) or eviction.JOINED_CLAIM
-            return advice if replaces or self._is_newer(pod, cause) else ""
-        if replaces and cause.tolerated_seconds:
+            return advice if is_replacement or self._is_newer(pod, cause) else ""
+        if is_replacement and cause.tolerated_seconds:
             return _TOLERATED
-        noticed = created >= times.add_seconds(due, eviction.SCHEDULER_DELAY)
-        return eviction.ignored_taint_advice(pod) if replaces and noticed else ""
+        scheduler_saw_taint = created >= times.add_seconds(due, eviction.SCHEDULER_DELAY)
+        return eviction.ignored_taint_advice(pod) if is_replacement and scheduler_saw_taint else ""
 
     def _is_newer(self, pod: Pod, cause: Cause) -> bool:
         """Returns whether the pod is surely newer than the taint, which a new leader can tell too.

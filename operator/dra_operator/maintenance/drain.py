@@ -286,7 +286,9 @@ class Drain:
         Results are kept for a minute, because every change in the pools repeats the preview.
         """
         now = self._dependencies.clock.monotonic()
-        self._previewed = {key: it for key, it in self._previewed.items() if now < it.at + _IDLE}
+        self._previewed = {
+            key: answer for key, answer in self._previewed.items() if now < answer.at + _IDLE
+        }
         started = []
         for group in groups:
             if _key(group) in self._previewed or _key(group) in self._unread:

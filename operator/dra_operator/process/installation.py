@@ -80,7 +80,7 @@ class DeletionRights:
     def _find_missing(self) -> str:
         for namespace in self._namespaces:
             for verb, part, text in (("delete", "", "pods"), ("patch", "status", "pods/status")):
-                asked = {"verb": verb, "subresource": part, "namespace": namespace}
-                if not is_allowed(self._api, resource="pods", **asked):
+                attributes = {"verb": verb, "subresource": part, "namespace": namespace}
+                if not is_allowed(self._api, resource="pods", **attributes):
                     return f"the operator is not allowed to {verb} {text}; {DELETING_HINT}"
         return ""
