@@ -35,11 +35,11 @@ def enable_tracebacks() -> None:
 
     def call_keeping(numbers: Iterable[int], function: Callable[[], object]) -> None:
         """Call ``function``, and then restore the handlers of these signals."""
-        kept = {number: ctypes.create_string_buffer(_SIGACTION_SIZE) for number in numbers}
-        for number, action in kept.items():
+        saved_actions = {number: ctypes.create_string_buffer(_SIGACTION_SIZE) for number in numbers}
+        for number, action in saved_actions.items():
             sigaction(number, None, action)
         function()
-        for number, action in kept.items():
+        for number, action in saved_actions.items():
             sigaction(number, action, None)
 
     enable = partial(faulthandler.enable, _STANDARD_ERROR, all_threads=False)

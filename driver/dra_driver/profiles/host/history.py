@@ -213,8 +213,10 @@ class History:
             return bool(self._nodes(path))
         # Earlier releases, whose records lack `owners`, published /dev/snd even without a sound
         # card. Such a device still counts as present, so that its pods are not evicted.
-        kept = record.owners is None and path == "/dev/snd" and self._nodes("/dev/snd/timer")
-        return bool(kept or self._machine.matches(path))
+        is_legacy_sound = (
+            record.owners is None and path == "/dev/snd" and self._nodes("/dev/snd/timer")
+        )
+        return bool(is_legacy_sound or self._machine.matches(path))
 
     def _nodes(self, path: str) -> list[Node]:
         return [node for _, nodes in self._machine.matches(escape(path)) for node in nodes]

@@ -36,8 +36,8 @@ class Origin:
 
     def is_exclusive(self, first: DeviceName, second: DeviceName) -> bool:
         """Returns whether claims for two different forms exclude each other."""
-        parts = first in self.replacements and second in self.replacements
-        return not (parts or self.device.allow_multiple_allocations)
+        are_both_replacements = first in self.replacements and second in self.replacements
+        return not (are_both_replacements or self.device.allow_multiple_allocations)
 
 
 def origins(pool: Pool, names: Collection[DeviceName]) -> dict[DeviceName, Origin]:

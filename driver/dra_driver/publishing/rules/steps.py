@@ -216,10 +216,10 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
     for name in draft.replaced:
         # A copy made by a fallback needs no taint: its use is counted exactly while it is
         # published, so another claim may get it.
-        counted = name in origins[name].replacements
+        is_copy = name in origins[name].replacements
         form = renamed_devices.former_form(origins[name], name, facts.last.devices)
         form = removed_devices.marked(form, removed=False)
-        retained.append((form, None if counted else removed_devices.replaced_taint(driver)))
+        retained.append((form, None if is_copy else removed_devices.replaced_taint(driver)))
     return retained
 
 
