@@ -259,6 +259,6 @@ class _DescribedDriver(PoolSource, Protocol):
     def DRIVER_NAME(self) -> str: ...  # noqa: N802
 
 
-#: A class that is a :class:`Profile`, told by its instances. On the class itself, pyright would
-#: accept only constants that are annotated as ``ClassVar``.
+#: The type of a driver class that serves as a :class:`Profile`. It looks for the constants on the
+#: instances, because on the class, pyright accepts only those annotated as ``ClassVar``.
 DriverClass = Callable[[Context], _DescribedDriver]

@@ -311,7 +311,7 @@ def _report_cards_in_use(client: ApiClient, selectors: Sequence[Selector]) -> No
 
 
 def _is_confirmed(client: ApiClient, devices: set[DeviceId]) -> bool:
-    """Asks the user if the drain is risky."""
+    """Returns whether to go ahead. On a terminal, a risky drain needs the user's confirmation."""
     risks = drained_pods.risks(client, devices) if is_interactive() else []
     for text in risks:
         _warn(text)

@@ -53,7 +53,10 @@ def attempts_by_pod(cluster: ClusterSnapshot) -> dict[str, list[Attempts]]:
 
 
 def attempts_until(end: datetime, attempts: Sequence[Attempts]) -> Attempts:
-    """Combines the attempts that lead up to ``end`` without a long gap."""
+    """Combines the attempts that lead up to ``end`` without a long gap.
+
+    In the result, ``last`` is ``end``, and ``count`` is 0 if there is no such attempt.
+    """
     earlier_count = sum(attempt.count for attempt in attempts if attempt.first < end)
     longest_gap = _GAP_AFTER_FAILURES if earlier_count > 1 else _ATTEMPT_GAP
     start = end

@@ -364,7 +364,10 @@ class ClusterSnapshot:
         return [user["name"] for user in users if user.get("resource") == "pods" and is_gone(user)]
 
     def _claim_usage(self, claim: str) -> tuple[JSON, list[JSON], bool]:
-        """Returns a claim's metadata and users, and whether these are pods that are all gone."""
+        """Returns a claim's metadata and users, and whether these are pods that are all gone.
+
+        For a claim without users, the last value tells whether it is being deleted.
+        """
         namespace, _, name = claim.partition("/")
         stored = self.find("ResourceClaim", namespace, name) or {"metadata": {}}
         users = status_of(stored).get("reservedFor") or []

@@ -76,7 +76,8 @@ class Reason(enum.Enum):
     UNKNOWN = "Unknown"
 
 
-#: The reasons for which a card must be replaced. It requests no reboot, and none returns it.
+#: The reasons for which a card must be replaced. Such a card requests no reboot, and a reboot does
+#: not return it to service.
 PERMANENT: Final = frozenset({Reason.NEEDS_REPLACEMENT, Reason.RELAPSE, Reason.REPEATED_FAULTS})
 #: The reasons of failed repairs whose card still needs its reset.
 NOT_RESET: Final = frozenset(

@@ -59,7 +59,8 @@ class PodClaims:
         """Finds the nodes on which the pod can run, apart from its unallocated claims.
 
         With ``anywhere``, it does not matter where the allocated claims have their devices. With
-        ``alone``, rules about other pods are not checked. ``only`` restricts the nodes.
+        ``alone``, rules about other pods are not checked. ``only`` names the nodes to consider, in
+        place of those to which the pod is pinned.
         """
         allocated = () if anywhere else self.allocated
         context = scheduling_context(

@@ -102,7 +102,10 @@ class Orphans:
         return due
 
     def _skips_unprepare(self, checkpoint: Checkpoint | None) -> bool:
-        """Returns whether the kubelet leaves unpreparing to the driver. That makes no orphan."""
+        """Returns whether the kubelet leaves unpreparing to the driver.
+
+        Once such a claim has ended, it is unprepared without being reported as an orphan.
+        """
         return checkpoint is not None and self._recoverer.preparer.skips_unprepare(checkpoint)
 
     def _check(self) -> None:

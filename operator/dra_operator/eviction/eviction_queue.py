@@ -40,7 +40,7 @@ class PlannedEviction:
     ``rules`` are the UIDs of all DeviceTaintRules that evict the pod, now or later. The queue may
     contain an eviction several times; only the item with the number ``entry`` is valid.
     ``delete_at`` is set when an attempt first fails: from this monotonic time on, the pod is
-    deleted instead of evicted (``--delete-after``).
+    deleted if its eviction fails again (``--delete-after``).
     """
 
     pod: Pod

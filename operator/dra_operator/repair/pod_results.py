@@ -122,7 +122,10 @@ def exit_code(pod: JSON) -> int | None:
 
 
 def verdict_code(pod: JSON) -> int:
-    """Returns the exit code if a container of the template has exited by itself, otherwise 0."""
+    """Returns the exit code that decides the pod's result, if a container of the template gave it.
+
+    Returns 0 otherwise, or if the pod has a ``status.reason``, such as DeadlineExceeded.
+    """
     end = _decisive_end(pod)
     was_stopped = bool(status_of(pod).get("reason"))
     return int(end["exitCode"]) if end.get("isOwn") and not was_stopped else 0

@@ -219,7 +219,8 @@ class RepairReconciler:
     def _cancel(self) -> Step:
         """Clean up after a repair whose maintenance is gone.
 
-        The repair counts towards the policy's limits until its pods and its taints are gone too.
+        The repair counts towards the policy's limits until its pods and its taints are gone too,
+        unless ``waitTimeout`` passes or its Node was deleted.
         """
         repair = self._repair
         deletions = [*self._delete_maintenances(), *self._stop_pods()]
@@ -429,8 +430,8 @@ class RepairReconciler:
         if repair.revocable and (step := self._call_off()):
             return step
         card = self._card
-        # No pod will start on an unpublished card that is given up, so it does not matter whether
-        # unpublished devices in use may be part of it.
+        # A repair that is given up starts no pod. If its card is unpublished and unused, it need
+        # not wait for claims on other unpublished devices, which might be partitions of the card.
         is_gone = repair.give_up_message and not (card.published or card.state.uses(card.devices))
         obstacle = card.other_holder() if is_gone else card.obstacle()
         if obstacle:
