@@ -268,8 +268,12 @@ def _select(
     snapshot = read_devices(client)
     lookup = NamedDevices(snapshot, node, driver)
     # A card that is drained already may be in another slot now, or not be published.
-    stored = [s for m in existing if not m.policy for s in m.selectors if driver in ("", s.driver)]
-    by_uuid = [name for name in names for s in stored if is_card_of(Selector(uuid=s.uuid), name)]
+    stored: list[Selector] = []
+    for drain in existing:
+        if not drain.policy:
+            stored += [selector for selector in drain.selectors if driver in ("", selector.driver)]
+    stored_uuids = [Selector(uuid=selector.uuid) for selector in stored]
+    by_uuid = [name for name in names for uuid in stored_uuids if is_card_of(uuid, name)]
     drained_cards, other_names = stored_cards(by_uuid, node, stored)
     other_names += [name for name in names if name not in by_uuid]
     new_selectors = []

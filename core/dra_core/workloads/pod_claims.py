@@ -82,13 +82,17 @@ class PodClaims:
             selector = pod["spec"].get("nodeSelector")
             is_unknown = runtime and not cluster.find("RuntimeClass", "default", runtime)
             if is_unknown and selector != self.pod["spec"].get("nodeSelector"):
+                # The RuntimeClass may have a node selector that conflicts with the changed one.
                 return False
             if any(admission.violations(pod, cluster)):
                 return False
         after = quotas.claims_usage(claims, cluster)
         before = quotas.claims_usage(self.waiting, cluster)
         room = quotas.room(namespace_of(pod), after - before, cluster)
-        return room is None or room[0] > 0
+        if room is None:
+            return True
+        allowed_pods, _ = room
+        return allowed_pods > 0
 
     def quota_room(
         self, cluster: ClusterSnapshot, *, exists: bool = False
@@ -104,10 +108,12 @@ class PodClaims:
         elif missing := next(quotas.missing_amounts(self.pod, cluster), None):
             return 0, missing
         else:
+            # The unary plus drops the resources that the pod does not use.
             need = +quotas.new_pod_usage(self.pod, self.made, cluster)
             claims_from_manifests = (
                 c for c in self.waiting if c not in self.made and not c.metadata.uid
             )
+            # The usage already includes these claims, so they only need their quota to hold.
             need.update(dict.fromkeys(quotas.claims_usage(claims_from_manifests, cluster), 0))
         return quotas.room(namespace_of(self.pod), need, cluster)
 

@@ -80,7 +80,7 @@ class CardState:
         return self.repair.among(self.cards)
 
     @cached_property
-    def own(self) -> frozenset[DeviceId]:
+    def card_devices(self) -> frozenset[DeviceId]:
         """The failed card's published devices, or the one device if only its name is known."""
         first = self.repair.selectors[0]
         if first.is_card:
@@ -100,7 +100,7 @@ class CardState:
     @property
     def replacement(self) -> str:
         """The UUID of another card that is in the place of the repair's, or ""."""
-        uuids = {self.cards[device].uuid for device in self.own} - {""}
+        uuids = {self.cards[device].uuid for device in self.card_devices} - {""}
         if not self.repair.uuid or spelling(self.repair.uuid) in map(spelling, uuids):
             return ""
         return min(uuids, default="")
@@ -108,11 +108,14 @@ class CardState:
     @property
     def uncertain(self) -> frozenset[DeviceId]:
         """The devices that may belong to the card, but that the repair does not drain."""
-        return frozenset().union(*(self.cards[d].uncertain for d in self.own)) - self.published
+        return (
+            frozenset().union(*(self.cards[d].uncertain for d in self.card_devices))
+            - self.published
+        )
 
     def as_published(self) -> Repair:
         """Returns the repair with the device names under which its card is published now."""
-        card_devices = self.own
+        card_devices = self.card_devices
         names = self.published if card_devices else self.devices
         repair = replace(self.repair, devices=tuple(sorted(device.device for device in names)))
         if card_devices:
@@ -157,7 +160,8 @@ class CardState:
         repair = self.repair
         cards = dict(self.cards)
         devices = self.devices or frozenset({repair.device._replace(device="")})
-        if not self.own:  # the selectors of others are compared with what the card last was
+        if not self.card_devices:
+            # Compare the selectors of other maintenances with the card as it was last published.
             unpublished = devices.difference(cards)
             last_known_card = Card(
                 unpublished, repair.node, (repair.uuid,), (repair.selectors[0].address,)
@@ -191,9 +195,9 @@ class CardState:
                 return Wait(text, pauses_timeout=may_finish or self._may_leave())
         # Check the devices too: the maintenance's status may predate a renamed device, or a new
         # claim that tolerates the taint.
-        return self.untainted() or self.in_use()
+        return self.why_not_tainted() or self.in_use()
 
-    def untainted(self) -> Wait | None:
+    def why_not_tainted(self) -> Wait | None:
         """Returns a Wait until the scheduler has had time to see our taint on each device."""
         seen_by_scheduler = times.add_seconds(self.now, -SCHEDULER_DELAY)
         for device in sorted(self.published):
@@ -256,9 +260,9 @@ class CardState:
         """Returns whether a rule of the repair's maintenances is left."""
         return any(self._is_own(rule.spec.taint) for rule in self.state.rules)
 
-    def broken(self, spec: Spec) -> Wait | None:
+    def why_not_healthy(self, spec: Spec) -> Wait | None:
         """Returns a Wait if the card is unpublished, has a fault taint, or is Unhealthy."""
-        if not (self.own and self.state.pool.is_complete):
+        if not (self.card_devices and self.state.pool.is_complete):
             text = "stays out until the driver publishes the device"
             return Wait(text, blames_card=True, reset_may_help=True)
         if item := next(self._faults(spec), None):

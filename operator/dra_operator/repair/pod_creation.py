@@ -20,7 +20,7 @@ def create(observed: Observed, job: Job, card: CardState) -> CreatePod:
     """Returns the action that creates a job's pod and claim. Raises ApiError and InvalidValue."""
     repair = card.repair
     template = observed.templates[job.template]
-    failed_devices = card.own & {repair.device}
+    failed_devices = card.card_devices & {repair.device}
     attributes = (
         d.device.attributes for d in _devices([card.state.pool]) if d.id in failed_devices
     )
@@ -35,7 +35,7 @@ def why_untestable(
 ) -> str:
     """Returns why no claim could get the card for its test, or ""."""
     try:
-        if card.own:
+        if card.card_devices:
             _claim(observed, job, card, classes)
     except InvalidValue as error:
         return str(error)
@@ -50,7 +50,7 @@ def _claim(observed: Observed, job: Job, card: CardState, classes: Sequence[Devi
     """Returns the claim for a test, through the job's DeviceClass or else any that fits."""
     repair = card.repair
     neighbours = _devices(observed.fleet.pools_near(repair))
-    card_devices = [item for item in neighbours if item.id in card.own]
+    card_devices = [item for item in neighbours if item.id in card.card_devices]
     preferred_classes = [item for item in classes if item.metadata.name == job.device_class]
     tested = repair_pods.tested_devices(preferred_classes, card_devices, repair)
     if not tested:

@@ -209,7 +209,7 @@ class PodRun:
                 return wait
         if wait := self._card.obstacle():
             return wait
-        if self._is_test and not self._card.own:
+        if self._is_test and not self._card.card_devices:
             text = "the driver does not publish the device"
             return Wait(text, blames_card=True, reset_may_help=True, reason=Reason.NOT_RECOVERED)
         if self._spec.by_card and not self._is_test and (others := self._card.uncertain):

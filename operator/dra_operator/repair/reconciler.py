@@ -8,6 +8,10 @@ A step acts only on the *stored* repair, and can be repeated. So another instanc
 any moment, and nothing happens that the policy's limits (:mod:`.unavailable_cards`) have not
 counted. This module finds what is to be done; :mod:`dra_core.repair.repair_steps` says which phase
 follows.
+
+A *latched* fault is remembered after its source stops reporting it. A *revocable* repair is
+cancelled if its fault clears. A repair's *holds* select the devices that it keeps out of service,
+and a *verdict* is a reason to give it up, such as NeedsReplacement.
 """
 
 from __future__ import annotations
@@ -244,7 +248,7 @@ class RepairReconciler:
             return Step(replace(repair, successor=""))
         has_pods = bool(self._observed.live_pods(repair))
         card = self._observed.card_of(successors[0])
-        is_tainted_by_successor = card.own_maintenances() and not card.untainted()
+        is_tainted_by_successor = card.own_maintenances() and not card.why_not_tainted()
         if is_tainted_by_successor and card.published and not has_pods:
             return Step(repair, self._delete_maintenances())
         if successors[0].phase is Phase.FAILED and not card.own_maintenances():
@@ -296,7 +300,7 @@ class RepairReconciler:
             return Step(repair) if repair.replaced_by else None
         if card.replacement or repair.replaced_by:
             return Step(replace(repair, replaced_by=card.replacement, revocable=False))
-        holds = self._observed.fleet.widened(repair, card.own)
+        holds = self._observed.fleet.widened(repair, card.card_devices)
         if holds != repair.holds:
             return Step(replace(repair, holds=holds, revocable=False))
         maintenances = card.own_maintenances().values()
@@ -368,7 +372,7 @@ class RepairReconciler:
 
         A card that is missing while the node's other cards are published has a fault of its own.
         """
-        if not self._card.own:
+        if not self._card.card_devices:
             return self._repair.fault.is_of_node and not self._card.cards
         symptoms = list(self._symptoms())
         present = [item for item in symptoms if not item.is_latched] or symptoms
@@ -451,7 +455,7 @@ class RepairReconciler:
         has_begun = drain.status.get("evicted") or drain.status.get("evicting")
         if has_begun or drain.is_overdue(self._now):
             return None
-        if self._card.broken(self._spec) or self._card.has_key_of(self._spec):
+        if self._card.why_not_healthy(self._spec) or self._card.has_key_of(self._spec):
             return None
         if repair.fault.from_pods and not self._is_healthy_for_its_pods():
             return None
@@ -503,7 +507,7 @@ class RepairReconciler:
     def _health_obstacle(self) -> Wait | None:
         """Returns why the card does not count as healthy yet, or None if it does."""
         repair = self._repair
-        if wait := self._card.broken(self._spec):
+        if wait := self._card.why_not_healthy(self._spec):
             return wait
         since = repair.since if repair.phase is Phase.RECOVERING else times.FIRST
         if repair.restart.clients_ready_at:

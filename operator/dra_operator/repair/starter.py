@@ -95,7 +95,7 @@ class RepairStarter:
         for other in plan.out:
             if other.uuid == old.replaced_by and other.device.pool_id == old.device.pool_id:
                 return plan.with_successor(old, other)
-        target = Target.of(self._fleet, min(card.own), runs_pods=False)
+        target = Target.of(self._fleet, min(card.card_devices), runs_pods=False)
         if target not in self._inspections:
             return self._inspect_first(plan, target)
         return plan.with_successor(old, self._replacement(target, old.uuid))
@@ -174,7 +174,7 @@ class RepairStarter:
         """Returns why another repair, maintenance or claim rules out a manual repair, or ""."""
         if holder and holder.phase is not Phase.FAILED:
             return f"{holder.name} is repairing the card"
-        if holder and target.device not in self._observed.card_of(holder).own:
+        if holder and target.device not in self._observed.card_of(holder).card_devices:
             return f"the card is out together with {holder.device}; start the repair of that one"
         uses = self._observed.pools[target.device.pool_id].uses(target.group)
         if uses and self._spec.dry_run:

@@ -52,9 +52,8 @@ def convert(
             continue
         guessed = list(itertools.islice(_likely_names(expression.pattern), _NAMES_MAX))
         exact = re.fullmatch(r"\^([\w/-]|\\\W)+\$", pattern)
-        # In a resource's name, "_" may stand for the "/" of a path.
-        in_use = [next(filter(expression.search, (n, n.replace("_", "/"))), "") for n in used]
-        candidates = [*(_files(dev) if dev and not exact else guessed), *in_use]
+        candidates = _files(dev) if dev and not exact else guessed
+        candidates += [_file_of_resource(name, expression) for name in used]
         files = [name for name in dict.fromkeys(candidates) if name and expression.search(name)]
         if not files:
             result.leave_out(subject, "no file is known to match; name a node's folder with --dev")
@@ -67,6 +66,13 @@ def convert(
             resource = _PREFIX + file.replace("/", "_")
             values = {"nodes": [f"/dev/{escape(file)}"], "shares": count, "resourceName": resource}
             result.add(file, values)
+
+
+def _file_of_resource(name: str, expression: re.Pattern[str]) -> str:
+    """Returns the file behind a resource name, in which "_" may stand for the "/" of a path."""
+    if expression.search(name):
+        return name
+    return name.replace("_", "/")
 
 
 def _files(dev: Path) -> list[str]:
