@@ -22,10 +22,10 @@ may_install_driver() {
   [ -z "$installed" ]
 }
 
-# With --raw, kubectl sends one request, without discovery.
+# `kubectl get --raw` would drop the path of a server's URL, such as Rancher's /k8s/clusters/ID.
 has_autoscaler_status() {
-  kubectl --context "$context" --request-timeout 2s \
-    get --raw /api/v1/namespaces/kube-system/configmaps/cluster-autoscaler-status >/dev/null 2>&1
+  kubectl --context "$context" --namespace kube-system --request-timeout 2s \
+    get configmap cluster-autoscaler-status --output name >/dev/null 2>&1
 }
 
 registry=${REGISTRY:-}

@@ -1,17 +1,21 @@
 """``make install``, with scripts in place of docker, kubectl and helm."""
 
+import http.server
 import re
+import shutil
 import subprocess
+import threading
 from pathlib import Path
 
 import pytest
 
 import dra_core
+from testcluster import kubeconfig
 
 ROOT = Path(__file__).resolve().parents[3]
 REGISTRY = "REGISTRY=registry.example.com:5000/team"
 IMAGE = "registry.example.com:5000/team/dragoman"
-STATUS = "--request-timeout 2s get --raw /api/v1/namespaces/kube-system/configmaps/cluster-autos"
+STATUS = "cluster-autoscaler-status"
 NOT_FOUND = "echo 'Error from server (NotFound)' >&2; false"
 FORBIDDEN = "echo 'Error from server (Forbidden)' >&2; false"
 
@@ -136,3 +140,44 @@ def test_a_new_driver_beside_cluster_autoscaler_is_warned_of_before_the_build(
     assert (bool(warning), after_build) == (warns, "")
     assert ("seems to run (ConfigMap kube-system/cluster-autoscaler-status)" in warning) is warns
     assert ("safe to stop now" in warning) is warns
+
+
+@pytest.fixture
+def url_with_path(embedded_api):
+    """The address of a gateway that serves the cluster below a path, as Rancher does."""
+    prefix = "/k8s/clusters/c-1"
+
+    class Gateway(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            if not self.path.startswith(prefix):
+                self.send_error(404)
+                return
+            self.send_response(307)
+            self.send_header("Location", embedded_api.url + self.path.removeprefix(prefix))
+            self.end_headers()
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Gateway) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}{prefix}"
+        server.shutdown()
+
+
+@pytest.mark.variation
+@pytest.mark.skipif(not shutil.which("kubectl"), reason="needs kubectl")
+def test_the_autoscaler_is_found_if_the_address_of_the_cluster_has_a_path(
+    install, embedded_api, url_with_path, tmp_path
+):
+    config = kubeconfig.write(tmp_path / "config", url_with_path)
+    # The last timeout applies, and a busy machine needs a long one.
+    flags = f"--kubeconfig {config} --cache-dir {tmp_path}/cache --request-timeout 60s"
+    answers = {STATUS: f'{shutil.which("kubectl")} "$@" {flags}', "--dry-run": dry_run("install")}
+
+    def warns():
+        status, messages, _ = install(REGISTRY, "CONTEXT=default", answers=answers)
+        assert status == 0
+        return "seems to run" in messages
+
+    assert not warns()
+    config_map = {"metadata": {"name": STATUS}}
+    embedded_api.ok("POST", "/api/v1/namespaces/kube-system/configmaps", config_map)
+    assert warns()
