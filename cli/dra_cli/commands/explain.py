@@ -130,6 +130,7 @@ def explain(
         owner_namespace = default_namespace if client else namespace or "default"
         objects = [_look_up(item, owner_namespace, client, snapshot) for item in named]
         if client:
+            # Read one namespace if that is enough, and otherwise all ("").
             namespaces = set(map(namespace_of, objects)) or {scope}
             namespace_to_read = min(namespaces) if len(namespaces) == 1 else ""
             nodes = _nodes_if_running(objects)
@@ -138,6 +139,7 @@ def explain(
             )
         else:
             objects = objects or _workloads_in_files(snapshot)
+        # Apply the flags again, now that the snapshot has the cluster's version.
         set_scheduler(snapshot, kubernetes_version, feature_gates)
         with cluster.valid(", ".join(map(str, named)) or "the pods"):
             pods = _waiting_pods(objects, scope, labels, snapshot)

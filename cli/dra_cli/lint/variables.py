@@ -21,7 +21,8 @@ def find_around(
 ) -> tuple[list[Finding], list[tuple[int, str]]]:
     """Runs ``find``, and drops the findings that a variable causes.
 
-    Returns the other findings, and the object's index and the name of each such variable.
+    Returns the remaining findings, and the variables that caused the dropped ones. Each variable is
+    a pair: the index of its object in ``data``, and its text, such as ``${APP}``.
     """
     findings = find(data)
     causes = [(finding.index, _variable(finding, data[finding.index])) for finding in findings]
@@ -56,7 +57,10 @@ def _variable(finding: Finding, obj: Mapping[str, Any]) -> str:
 
 
 def _locate(value: Any, field: str) -> Iterator[tuple[Any, Any]]:
-    """Yields the collection and the key for a path such as ``a.b[0].c[example.com/d]``."""
+    """Finds a field by a path such as ``a.b[0].c[example.com/d]``, and yields (parent, key).
+
+    Keys can contain dots, so the path is matched against the actual keys instead of being split.
+    """
     if not isinstance(value, Mapping | list):
         return
     field = field.removeprefix(".")

@@ -83,6 +83,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
         details += admitted.changes
     details += other_factors.autoscaler(pod, cluster)
     details += not_modelled.of_pod(admitted.pod, cluster)
+    # The scheduler's own message goes last.
     details.sort(key=lambda item: item.code in (Code.SCHEDULER, Code.NO_CLAIMS))
     if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
         text = (
@@ -132,6 +133,7 @@ def explain_new_pod(
     if admitted.refusals:
         return reasons(pod)
     refused = pod_claims(admitted.pod, cluster, planned=True).context(cluster).refused
+    # Nodes that refuse the pod for the same reason and have the same drivers are explained once.
     similar_nodes: dict[object, list[str]] = {}
     for name in nodes:
         pools = cluster.devices.pools_for(cluster.fleet().nodes[name])
@@ -206,6 +208,7 @@ def _explain_deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
 def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Yields what keeps the pod off the nodes, or else what the scheduler says about it."""
     pod = claims.pod
+    # First look at the nodes without regard to where the pod's allocated claims are.
     anywhere = claims.context(cluster, anywhere=True)
     if not anywhere.nodes:
         yield from claims.volumes.obstacles
@@ -245,7 +248,10 @@ def _explain_devices(
     *,
     blocked: bool = False,
 ) -> Iterator[Finding]:
-    """Explains the claims, and adds findings on drivers and nodes. The main cause comes first."""
+    """Explains the claims, and adds findings on drivers and nodes. The main cause comes first.
+
+    ``blocked`` says that something else already keeps the pod from being scheduled.
+    """
     if claims and not cluster.whole and not cluster.knows("DeviceClass"):
         yield unknown("DeviceClass", "devices cannot be matched to the request")
         return
@@ -329,7 +335,10 @@ def _quote_scheduler(pod: JSON) -> str:
 
 
 def _scheduler_finding(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
-    """Quotes the scheduler about a pod for which we have found no obstacle."""
+    """Quotes the scheduler about a pod for which we have found no obstacle.
+
+    ``devices`` are the findings on the pod's devices. There are none if it has no claims.
+    """
     quote = _quote_scheduler(pod)
     if not devices:
         return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {quote}")
@@ -361,7 +370,11 @@ def _volume_problem(message: str, volumes: Sequence[str]) -> str:
 
 
 def _no_node(claims: PodClaims, context: SchedulingContext, labels: Iterable[str]) -> Finding:
-    """Explains a pod that no node can run, by the most common reasons."""
+    """Explains a pod that no node can run, by the most common reasons.
+
+    Each reason gets the first change to the pod that would make it fit one of those nodes, if any.
+    ``labels`` are messages about the labels in the pod's nodeSelector that no node has.
+    """
     trials = Trials(claims.waiting, replace(context, allocated=claims.allocated))
     with_devices = set(context.devices.node_names())
     details = []

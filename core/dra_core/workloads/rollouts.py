@@ -42,6 +42,7 @@ class Progress:
     placed: list[Placed] = field(default_factory=list)
     #: The waiting pods of other workloads that got a node during the update.
     winners: list[Placed] = field(default_factory=list)
+    #: Whether the update ends with all wanted replicas and without old pods.
     finishes: bool = False
     #: Whether the last steps were simulated as one, to save time.
     is_cut: bool = False
@@ -78,7 +79,7 @@ class Rollout:
             strategy = RECREATE
         progress = Progress(list(self.old))
         steps_left = affordable_steps(self.cluster, self.tie_breaks)
-        while True:
+        while True:  # each step deletes the old pods that may go, then places the new ones that fit
             new = [*self.done, *(item.pod for item in progress.placed)]
             if steps_left <= 0 and progress.old:
                 progress.is_cut = True
@@ -139,10 +140,12 @@ class Rollout:
         if strategy.type != "RollingUpdate":
             return old
         if self.is_per_node:
-            lacking = self._nodes_without(new) or set()
-            leaving = [pod for pod in old if node_of(pod) not in lacking or not is_available(pod)]
-            serving = [pod for pod in old if node_of(pod) in lacking and is_available(pod)]
-            allowed = strategy.unavailable - (len(lacking) - len(serving))
+            # An old pod can always go if it is unavailable, or if its node needs no new pod. The
+            # others count against maxUnavailable, as do the nodes that no pod serves.
+            outdated = self._nodes_without(new) or set()
+            leaving = [pod for pod in old if node_of(pod) not in outdated or not is_available(pod)]
+            serving = [pod for pod in old if node_of(pod) in outdated and is_available(pod)]
+            allowed = strategy.unavailable - (len(outdated) - len(serving))
             return leaving + self.tie_breaks.in_order_of_removal(serving)[: max(allowed, 0)]
         surplus = len(old) + len(new) - (self.wanted - strategy.unavailable)
         return self.tie_breaks.in_order_of_removal(old)[: max(surplus, 0)]

@@ -347,6 +347,7 @@ class Publisher:
         if self._inbox.awaits_registration:
             is_complete = all(pool.name in published_names for pool in pools)
             pools = [pool for pool in pools if pool.name in published_names]
+        # A pool that waits for the write limit, or is incomplete, is published first.
         pools.sort(key=lambda pool: pool.name != self._pool_writer.pacing.first)
         minor = self.features.minor or NEWEST.minor
         publish = partial(self._pool_writer.publish, only_devices_in_use=only_devices_in_use)
@@ -392,7 +393,11 @@ class Publisher:
         return valid | {pool.name: ValidatedPool(pool, {}) for pool in removed}
 
     def _pools_without_report(self) -> _Pools:
-        """Returns the published pools of which nothing newer is known, e.g. as discovery fails."""
+        """Returns the last known state of the published pools that have no valid report.
+
+        These are all pools until the driver has reported any, for example because discovery fails.
+        Afterwards, they are the pools that the driver has only ever reported as invalid.
+        """
         published = self._pool_writer.published()
         self._retention.remember(published)
         names = {item.pool for item in published}
@@ -422,7 +427,7 @@ class Publisher:
                 raise
             except WriteDelayed as delayed:
                 again = min(again, Again.after(delayed.seconds))
-                if delayed.others:
+                if delayed.others:  # the delay applies to the remaining pools, too
                     break
                 continue
             except Exception as error:  # noqa: BLE001 - other pools must be published
@@ -440,6 +445,10 @@ class Publisher:
         return again
 
     def _report_failure(self, errors: Mapping[str, Exception], others: Again) -> Again:
+        """Log and count the errors of tasks. Returns when the next step is due.
+
+        ``others`` is when the tasks that have not failed need their next step.
+        """
         texts = [_describe(error) for error in errors.values()]
         self._last_error = f"failed to publish: {'; '.join(texts)}"
         self._metrics.failures_total.inc()

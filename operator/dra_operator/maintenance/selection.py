@@ -24,7 +24,7 @@ class Selection:
     pools: Mapping[PoolId, StoredPool]
     #: The matching devices, each with the digests of the selectors that match it.
     devices: Mapping[DeviceId, set[str]]
-    #: Selectors for devices that are allocated, but not published any more.
+    #: Selectors that need no slice. They find allocated devices that are not published any more.
     by_name: frozenset[Selector] = frozenset()
     #: Why an expression has failed for a device.
     error: str = ""
@@ -43,7 +43,10 @@ class Selection:
         )
 
     def reasons(self, device: DeviceId) -> set[str]:
-        """Returns the digests of the selectors that match the device, or its name if it is gone."""
+        """Returns the digests of the selectors that match the device.
+
+        A device that is not published can match only by its name.
+        """
         if self.card_of(device):
             return set(self.devices.get(device, ()))
         plain = (item for item in self.selectors if not (item.is_card or item.expression))
@@ -78,6 +81,7 @@ class Selection:
                 yield from filter(selector.has_names_of, allocated)
 
     def unpublished(self, devices: Collection[DeviceId]) -> set[DeviceId]:
+        """Returns those of the devices that no slice of the selected pools contains."""
         missing = set(devices)
         for pool in {device.pool_id for device in devices} & self.pools.keys():
             missing.difference_update(*(item.traits for item in self.pools[pool].slices))
@@ -99,8 +103,9 @@ class Selectors:
         self._of_cards = [item for item in selectors if item.is_card]
         self._plain = [item for item in selectors if not (item.is_card or item.expression)]
         self._matcher = Matcher([item for item in selectors if not item.is_card])
-        #: Selectors that match by name alone, for devices without a slice. A selected node stands
-        #: for the pool named after it, and later also for each pool that it was seen to publish.
+        #: Selectors that match by name alone, for devices without a slice. Only a slice tells a
+        #: device's node, so a selector's node is replaced by the pool of the same name.
+        #: ``_remember_pool`` adds the other pools that the node is seen to publish.
         self._by_name = {
             Selector(item.driver, item.node or item.pool, item.device)
             for item in self._plain

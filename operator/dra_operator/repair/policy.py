@@ -1,7 +1,8 @@
 """Carries out one DeviceRepairPolicy: observe, decide, act, store.
 
-A step decides from the store. If that would change a repair, a cordon or the policy's status, it
-reads from the API server and decides again. Only the second decision is carried out (ADR 28).
+A step first decides from the store, the operator's cache of watched objects. If that would change a
+repair, a cordon or the policy's status, it reads from the API server and decides again. Only the
+second decision is carried out (ADR 28).
 
 Writing the status with the resourceVersion that was read enforces ``maxUnavailable``: two instances
 cannot both start the last repair that it allows. The DeviceRepairs are written afterwards.
@@ -64,8 +65,11 @@ class PolicyRunner:
         self._checks = SetupChecks(dependencies, history)
         #: When the current run of steps with a failed API request began, in monotonic time.
         self._failing_since: float | None = None
+        #: Whether an API request has failed in the latest step. If none has, the run is over.
         self._has_failed = False
+        #: The queue of new taints that the watches have seen. The controller appends to it.
         self.sightings = self._observer.sources.sightings
+        #: The plan that the policy's status shows.
         self.plan = Plan()
         #: Why the last step could not carry on the repairs, or "".
         self.problem = ""
@@ -87,16 +91,19 @@ class PolicyRunner:
             observed = self._observer.from_store(policy, reads)
         except (ApiError, InvalidValue) as error:
             return self._refuse(policy, error)
-        moves = planning.moves(observed)
-        if not moves:
+        next_steps = planning.moves(observed)
+        if not next_steps:
             observed, plan = self._plan(observed, reads, {})
             if not _needs_write(observed, plan):
                 return self._finish(observed, plan)
         with self._dependencies.write_lock:
-            return self._act(observed, reads, list(moves))
+            return self._act(observed, reads, list(next_steps))
 
     def _act(self, draft: Observed, reads: Reads, moving: Sequence[Repair]) -> float:
-        """Decide again from fresh reads, and carry that out. Returns the seconds to wait."""
+        """Decide again from fresh reads, and carry that out. Returns the seconds to wait.
+
+        ``draft`` comes from the store, and ``moving`` are the repairs that had a step to take then.
+        """
         try:
             observed = self._observer.afresh(draft, reads, moving)
         except (ApiError, InvalidValue) as error:
@@ -118,6 +125,7 @@ class PolicyRunner:
         reconciler = RepairReconciler(observed, repair)
         created = []
         for action in step.actions:
+            # A pod is created only once the API server has confirmed what the pod relies on.
             needs = action.needs if isinstance(action, CreatePod) else None
             doubt = self._dependencies.confirmations.doubt(needs) if needs else None
             if doubt:

@@ -1,4 +1,8 @@
-"""Decides which repairs start now: for replaced cards, manual requests, retries, then faults."""
+"""Decides which repairs start now: for replaced cards, manual requests, retries, then faults.
+
+A card is *out* while it is out of service. A *return* is an ended repair whose card is back in
+service. A *record* is a DeviceRepair object, which is also how users request a manual repair.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ _OUT_MAX: Final = REPAIRS_MAX + FAILED_MAX
 
 
 class RepairStarter:
-    """Adds new repairs to a plan. It reads ``observed`` alone, and sends nothing."""
+    """Adds new repairs to a plan. It only reads ``observed``, and sends no API requests."""
 
     def __init__(self, observed: Observed) -> None:
         self._observed = observed
@@ -41,6 +45,7 @@ class RepairStarter:
         }
 
     def start(self, plan: Plan) -> Plan:
+        """Returns the plan with the repairs that start now, and the reasons why others wait."""
         for repair in plan.out:
             if repair.replaced_by and not (plan.refusal or plan.dry_run):
                 plan = self._admit_replacement(plan, repair)
@@ -85,7 +90,7 @@ class RepairStarter:
     # -- replacements
 
     def _admit_replacement(self, plan: Plan, old: Repair) -> Plan:
-        """Hands a repair over to one for the new card in its slot.
+        """Lets a new repair take over from ``old``, whose card has been replaced in its slot.
 
         The limits do not apply, since the slot is out of service already.
         """
@@ -116,6 +121,7 @@ class RepairStarter:
         """Refuses a manual request, leaves it pending, or starts its repair."""
         devices = self._fleet.among([record.card])
         device = self._fleet.selected(devices, record.device)
+        # The holder is the repair that already keeps this card out of service, if there is one.
         holder = next((r for r in plan.out if devices & self._fleet.among(r.selectors)), None)
         if device is None:
             why = "the policy does not select the card" if devices else "the card is not published"
@@ -126,7 +132,8 @@ class RepairStarter:
         if why := plan.refusal or plan.why_held_back(needs_room=holder is None):
             plan = plan.with_details(f"{device}: DeviceRepair {record.name} waits: {why}")
             return plan.with_answer(record, Report(PENDING, why))
-        # Label the request as seen first, so that it does not start again after a restore.
+        # A new request has no state label. Answer it first, which labels it as seen, so that it
+        # does not start again after a restore.
         if not record.state:
             return plan.with_answer(record, Report(PENDING, "accepted"))
         return self._start_request(plan, record, target, holder)
@@ -153,6 +160,7 @@ class RepairStarter:
         return plan.with_successor(holder, repair) if holder else plan.with_repair(repair)
 
     def _why_driver_must_stay(self, repair: Repair, target: Target) -> str:
+        """Returns why the driver may not be stopped, if the repair would do so next, or ""."""
         is_tainted = bool(self._observed.card_of(repair).fault_taints(self._spec))
         if not repair_steps.stops_driver_next(repair, self._spec, has_fault_taint=is_tainted):
             return ""
@@ -160,6 +168,7 @@ class RepairStarter:
         return lost_cards.why_driver_must_stay(self._observed, repair, boot_id)
 
     def _why_invalid(self, record: DeviceRepair) -> str:
+        """Returns why the policy cannot run this manual request in its present form, or ""."""
         if record.mode is Mode.TEST_ONLY and not self._spec.test:
             return "the policy has no spec.test"
         if not (self._spec.test or self._spec.repair or self._spec.restart_driver):
@@ -184,14 +193,15 @@ class RepairStarter:
     # -- faults
 
     def _admit_faults(self, plan: Plan) -> Plan:
+        """Considers a repair for each fault that has lasted long enough, and has no repair yet."""
         # Include the repairs that have ended in this step. The faults were read before they ended,
         # and must not start them again.
         open_repairs = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
         selectors = {item for repair in open_repairs for item in repair.selectors}
         in_repair = self._fleet.among(selectors)
         for fault in node_faults.in_order(self._observed.faults):
-            is_held = fault.target.selectors[0] in selectors or in_repair & fault.target.group
-            if fault.has_lasted and not is_held:
+            has_repair = fault.target.selectors[0] in selectors or in_repair & fault.target.group
+            if fault.has_lasted and not has_repair:
                 plan = self._admit_fault(plan, fault)
         return plan
 
@@ -199,6 +209,7 @@ class RepairStarter:
         """Adds a repair for a fault to the plan, or a status detail on why none starts."""
         if why := self._why_left_alone(fault.target):
             return plan.with_details(f"{fault.device}: {why}")
+        # A card that waits for the same reboot as others may need no room under maxUnavailable.
         has_place = fault.needs_reboot and plan.brake.has_place_for(plan.counted, fault.target.node)
         why = plan.why_held_back(needs_room=not has_place)
         if not why and len(plan.counted) >= _OUT_MAX:
@@ -210,9 +221,10 @@ class RepairStarter:
             return self._inspect_first(plan, fault.target)
         oldest = self._observed.oldest_return
         returned = (r for r in plan.repairs if not r.is_open and r.since > oldest)
+        # The card's recent returns help to decide whether it has failed too often.
         earlier = [repair for repair in returned if fault.target.is_card_of(repair, self._fleet)]
         repair = self._repair_of(plan, fault, earlier)
-        runs_pods = not repair.give_up_message
+        runs_pods = not repair.give_up_message  # a repair that gives up only drains the card
         if runs_pods and (why := self._inspections[fault.target].problem):
             plan = replace(plan, blocked_since=(*plan.blocked_since, fault.first.since))
             return plan.with_details(f"{fault.device}: not drained: {why}")
@@ -222,6 +234,8 @@ class RepairStarter:
             plan = replace(plan, previews=(*plan.previews, repair))
             why = repair.give_up_message or fault.first.text
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
+        # The new repair replaces the card's returns in the status, except those that record when
+        # their retries stopped the node's clients.
         if fault.is_of_node:  # keep returns from the card's own faults, to detect a relapse
             earlier = [item for item in earlier if item.fault.is_of_node]
         kept = tuple(item for item in plan.repairs if item not in earlier or item.retry.stops)
@@ -259,7 +273,8 @@ class RepairStarter:
         verdict = None
         if not fault.is_of_node:
             verdict = repeated_faults.of_card(self._observed, inspection, earlier)
-        # Once the lost card is out for good, a further reboot is worth a try for the others.
+        # If a card that needed a reboot is out for good, it may have caused the node's faults.
+        # Another reboot is then worth a try for the node's other cards.
         is_cause_out = any(
             item.node == repair.node and item.reason in PERMANENT and item.reboot.is_needed
             for item in plan.counted

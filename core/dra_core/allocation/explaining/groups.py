@@ -28,8 +28,8 @@ _OF_REQUEST: Final = frozenset(
 class Group:
     """Devices that cannot be allocated for a request, all for the same reasons.
 
-    ``values`` has one entry per reason, with details that differ from device to device. For the
-    reason "in use", these are the names of the pods.
+    ``values`` has one entry per reason: the details that differ from device to device, in a dict
+    that serves as an ordered set. For the reason "in use", these are the names of the pods.
     """
 
     reasons: tuple[Reason, ...]
@@ -109,6 +109,7 @@ def _candidates(
 ) -> Iterator[tuple[PublishedDevice, tuple[Reason, ...]]]:
     """Yields each device of the request's DeviceClass, with any reasons to reject the device."""
     for pool in context.devices.pools():
+        # The pool's problems are no reason against the devices that the scheduler tries anyway.
         tried = _tried_anyway(pool, context)
         usable_pool = replace(pool, problems=()) if tried else pool
         for published in dict.fromkeys([*pool.devices, *tried]):
@@ -131,11 +132,13 @@ def _candidates(
 def _tried_anyway(pool: PublishedPool, context: SchedulingContext) -> dict[PublishedDevice, None]:
     """Returns the devices that the scheduler tries although their pool is changing or unusable.
 
-    It does if the slices of a node are a complete pool by themselves.
+    The scheduler tries a node's devices if that node's slices form a complete pool by themselves.
+    The result is an ordered set.
     """
     slices = context.devices.slices(pool.id)
     if not pool.problems and len(slices) == len(pool.slices):
         return {}
+    # A slice without nodeName is looked at from the first node.
     names = dict.fromkeys(item.spec.node_name or next(iter(context.nodes), "") for item in slices)
     nodes = (context.nodes[name] for name in names if name in context.nodes)
     views = (view for node in nodes for view in context.devices.node_pools(node))

@@ -57,7 +57,11 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
 
 
 def _distance(facts: dict[str, str]) -> float:
-    """Returns how far the device's value is from the one in the selector, from 0 to 1."""
+    """Returns how far the device's value is from the one in the selector, from 0 to 1.
+
+    Versions and quantities are compared as numbers, and other values by their spelling. The result
+    is 1 if :func:`_compared` found no pair of values.
+    """
     if "value" not in facts:
         return 1.0
     texts = [facts[name].strip("\"'") for name in ("compared", "value")]
@@ -68,6 +72,7 @@ def _distance(facts: dict[str, str]) -> float:
             numbers = [Quantity.parse(text).approximate_float() for text in texts]
     except InvalidValue:
         return 1 - difflib.SequenceMatcher(None, texts[0].lower(), texts[1].lower()).ratio()
+    # atan maps any relative difference to less than 0.5, and keeps the order.
     return math.atan(abs(numbers[0] - numbers[1]) / max(abs(numbers[0]), 1e-9)) / math.pi
 
 
@@ -98,6 +103,7 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
     The result is empty unless the condition compares one device field with one literal.
     """
     all_literals = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
+    # If the condition has strings, ignore other literals, such as the 0 in compareTo(…) >= 0.
     literals = [literal for literal in all_literals if literal[0] in "\"'"] or all_literals
     values = [value for _, value in _fields(operand, published)]
     if len(literals) != 1 or len(values) != 1 or values[0] is None or isinstance(values[0], tuple):
@@ -189,6 +195,7 @@ def _about_missing(
     if _has_field(published, other):
         kind = "a capacity" if other.map == "capacity" else "an attribute"
         return other, f"; {field.identifier} is {kind}: {other}"
+    # The selector may have the whole name in the brackets, as in attributes["example.com/model"].
     domain, _, identifier = field.domain.partition("/")
     split = replace(field, domain=domain, identifier=identifier)
     if _has_field(published, split):

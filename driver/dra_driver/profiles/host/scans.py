@@ -44,6 +44,7 @@ class Alarm:
         self._timer: threading.Timer | None = None
 
     def set(self, seconds: float | None) -> None:
+        """Ring after this many seconds instead of at the previous time. None cancels the alarm."""
         if self._timer:
             self._timer.cancel()
         if seconds is not None:
@@ -66,6 +67,7 @@ class Scans:
         #: By a USB device's name and bus address: when it was first seen, its nodes, and when those
         #: last changed.
         self._seen: dict[tuple[str, str], tuple[float, tuple[Node, ...], float]] = {}
+        #: The keys of ``_seen`` whose devices seem to have all their nodes.
         self._settled: set[tuple[str, str]] = set()
 
     def new(self) -> Scan:
@@ -76,7 +78,7 @@ class Scans:
         return self._last or self.after(None)
 
     def after(self, outdated: Scan | None) -> Scan:
-        """Returns a newer scan. Of the threads that ask at the same time, only one makes it."""
+        """Returns a newer scan than ``outdated``. Threads that ask at the same time share one."""
         with self._lock:
             if self._last and self._last is not outdated:
                 return self._last
@@ -124,8 +126,10 @@ class Scans:
         kinds = {node.number: sysfs.subsystem(node) for node in sysfs.nodes_below(folder)}
         if _STORAGE_DRIVERS.intersection(drivers) and "block" not in kinds.values():
             return False
-        give = device.device_set.give
-        wanted = {number for number, kind in kinds.items() if not give or kind in give}
+        given_kinds = device.device_set.give  # empty if pods get the nodes of all subsystems
+        wanted = {
+            number for number, kind in kinds.items() if not given_kinds or kind in given_kinds
+        }
         if not wanted <= {node.number for node in device.nodes}:  # a node appeared during the scan
             return False
         if not milliseconds:  # a kernel without power management
