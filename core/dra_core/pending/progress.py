@@ -137,26 +137,20 @@ def explain_new_pod(
     similar_nodes: dict[object, list[str]] = {}
     for name in nodes:
         pools = cluster.devices.pools_for(cluster.fleet().nodes[name])
-        similar_nodes.setdefault((refused.get(name), *{pool.id[0] for pool in pools}), []).append(
-            name
-        )
+        drivers = {pool.id[0] for pool in pools}
+        similar_nodes.setdefault((refused.get(name), *drivers), []).append(name)
+    largest_first = sorted(similar_nodes.values(), key=len, reverse=True)
     findings = []
     remarks = dict[str, Finding]()
-    for names in sorted(similar_nodes.values(), key=len, reverse=True)[: 2 * _REASONS_SHOWN]:
+    for names in largest_first[: 2 * _REASONS_SHOWN]:
         node_findings = reasons(workloads.pinned(pod, names))
         remarks |= {item.text: item for item in node_findings if item.code in REMARKS - {Code.FITS}}
         if cause := cause_of(node_findings):
             details = tuple(
                 item for item in node_findings if item.code not in {*REMARKS, Code.NO_DEVICES}
             )
-            findings.append(
-                Finding(
-                    Code.NODE,
-                    f"on {listed(names)}: {cause}",
-                    {"nodes": len(names), "names": names},
-                    details,
-                )
-            )
+            facts = {"nodes": len(names), "names": names}
+            findings.append(Finding(Code.NODE, f"on {listed(names)}: {cause}", facts, details))
     return [*findings, *remarks.values()]
 
 
@@ -418,12 +412,17 @@ def _not_usable(
         names = [v for term in selector.terms for item in term.match_fields for v in item.values]
         consumers = claim.status.reserved_for if claim.status else ()
         users = [user.name for user in consumers]
-        fix = f"{'pods' if users[1:] else 'pod'} {listed(users, 10)}" if users else "the claim"
         if groups := pod_groups(consumers):
-            fix = f"PodGroup {listed(groups)} and its pods"
+            to_delete = f"PodGroup {listed(groups)} and its pods"
+        elif users:
+            noun = "pods" if len(users) > 1 else "pod"
+            to_delete = f"{noun} {listed(users, 10)}"
+        else:
+            to_delete = "the claim"
+        deleted_node = f"node {names[0]}" if names else "a node"
         text = (
-            f"claim {name} is allocated on {f'node {names[0]}' if names else 'a node'}, which no "
-            f"longer exists; to release it, delete {fix}"
+            f"claim {name} is allocated on {deleted_node}, which no longer exists; to release it, "
+            f"delete {to_delete}"
         )
         return Finding(Code.NODE_DELETED, text, {"claim": name, "users": users})
     text = f"claim {name} is allocated on a node where the pod cannot run"

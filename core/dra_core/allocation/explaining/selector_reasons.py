@@ -106,13 +106,18 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
     # If the condition has strings, ignore other literals, such as the 0 in compareTo(…) >= 0.
     literals = [literal for literal in all_literals if literal[0] in "\"'"] or all_literals
     values = [value for _, value in _fields(operand, published)]
-    if len(literals) != 1 or len(values) != 1 or values[0] is None or isinstance(values[0], tuple):
+    if len(literals) != 1 or len(values) != 1:
         return {}
-    value = value_text(values[0])
-    if isinstance(values[0], Version | Quantity):
-        value = f'"{value}"'
     literal = literals[0]
-    return {} if literal.replace("'", '"') == value else {"compared": literal, "value": value}
+    actual = values[0]
+    if actual is None or isinstance(actual, tuple):
+        return {}
+    actual_text = value_text(actual)
+    if isinstance(actual, Version | Quantity):
+        actual_text = f'"{actual_text}"'
+    if literal.replace("'", '"') == actual_text:
+        return {}
+    return {"compared": literal, "value": actual_text}
 
 
 def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> tuple[str, str]:
@@ -202,10 +207,8 @@ def _about_missing(
         return split, f"; did you mean {split}?"
     if near := similar_field(field, [published.candidate.input]):
         if _has_field(published, near):
-            return (
-                near,
-                f"; did you mean {near.identifier if near.domain == field.domain else near}?",
-            )
+            suggestion = near.identifier if near.domain == field.domain else str(near)
+            return near, f"; did you mean {suggestion}?"
         field = near
     identifiers = published.candidate.input.identifiers(field.map).get(field.domain, ())
     if not identifiers and "." not in field.domain:

@@ -99,9 +99,16 @@ class Scans:
         began = self._clock()
         devices = self._find()
         nodes = {node.number: node for device in devices for node in device.nodes}
-        usb = {(d.name, d.hardware.bus_address): d for d in devices if _gets_more_nodes(d)}
+        usb = {
+            (device.name, device.hardware.bus_address): device
+            for device in filter(_gets_more_nodes, devices)
+        }
         self._seen = {key: seen for key, seen in self._seen.items() if key in usb}
-        self._settled = {k for k, d in usb.items() if k in self._settled or self._has_settled(k, d)}
+        settled = set()
+        for key, device in usb.items():
+            if key in self._settled or self._has_settled(key, device):
+                settled.add(key)
+        self._settled = settled
         self._last = Scan(
             began,
             {device.name: device for device in devices},
