@@ -293,8 +293,11 @@ class Reason:
     """A reason why a device cannot be allocated for a request.
 
     ``summary`` is a short text for scheduler messages. ``text`` and ``value`` together form a
-    longer one, such as "in use by" and "team/train-7". If the device has too little capacity,
-    ``distance`` is the requested amount divided by the available amount; otherwise it is 0.
+    longer one, such as "in use by" and "team/train-7".
+
+    ``distance`` ranks near misses, lower being nearer. If the device has too little capacity, it is
+    the requested amount divided by the available amount. For a false condition of a selector, it
+    says from 0 to 1 how much the values differ. Otherwise it is 0.
     """
 
     code: Code

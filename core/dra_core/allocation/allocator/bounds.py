@@ -56,10 +56,12 @@ def _merged(needs: Sequence[Need]) -> Need | None:
 def can_fit(requests: Sequence[Sequence[Need]], chosen: PartialAllocation) -> bool:
     """Returns False if the devices cannot suffice, whichever alternatives are chosen.
 
-    True only means that counting does not rule out a solution.
+    True only means that counting does not rule out a solution. ``requests`` has the alternatives of
+    each remaining request. Their ``offers`` may be narrowed in place.
     """
     possible = []
     for needs in requests:
+        # Of several alternatives, keep those that could fit by themselves.
         viable = [n for n in needs if len(needs) == 1 or can_fit([[n]], chosen)]
         if not viable or len(viable[0].offers) < viable[0].count:
             return False
@@ -88,6 +90,7 @@ def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
     """
     values = [need.by_value(rule) for need in needs]
     if rule.distinct:
+        # Each device needs a value of its own, so match the requests with the values.
         all_values = {value for available in values for value in available}
         numbers = {value: index for index, value in enumerate(all_values)}
         wanted = [
@@ -97,6 +100,8 @@ def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
         return _can_match(wanted, {})
     exclusive = [index for index, need in enumerate(needs) if _is_exclusive(need)]
     total = sum(needs[index].count for index in exclusive)
+    # A value is viable if it has enough devices for each request, and for the exclusive requests
+    # together.
     viable_values = set()
     for value in values[0]:
         masks = [available.get(value, 0) for available in values]
@@ -120,13 +125,15 @@ def _narrow(rule: Rule, needs: Sequence[Need]) -> bool:
 def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
     """Returns whether there are enough devices for all equal groups of matched requests.
 
-    For example, four pairs of a GPU and a NIC need room for four pairs, summed over all values.
+    A *group* is the requests to which one ``matchAttribute`` applies. For example, four pairs of a
+    GPU and a NIC need room for four pairs, summed over all values.
     """
     # Counts the groups of each shape. A shape pairs each set of candidate devices, split by
     # attribute value, with the number of devices that the group needs from that set.
     shapes: Counter[frozenset[tuple[frozenset[tuple[Hashable, int]], int]]] = Counter()
     counted: set[tuple[str, Need]] = set()
     for rule, needs in groups.items():
+        # If two constraints on one attribute share a request, only the first is counted.
         members = {(rule.attribute, need) for need in needs}
         if rule.distinct or members & counted or not all(map(_is_exclusive, needs)):
             continue
@@ -136,14 +143,15 @@ def _groups_fit(groups: dict[Rule, list[Need]]) -> bool:
             by_value = need.by_value(rule).items()
             shape[frozenset(((rule.attribute, v), bits) for v, bits in by_value)] += need.count
         shapes[frozenset(shape.items())] += 1
-    for kinds, number in shapes.items():
-        parts = [(dict(devices), count) for devices, count in kinds]
+    for group_shape, group_count in shapes.items():
+        parts = [(dict(devices), count) for devices, count in group_shape]
         first_masks, _ = parts[0]
+        # For each value, the number of such groups that its devices can serve.
         room = (
             min(masks.get(value, 0).bit_count() // count for masks, count in parts)
             for value in first_masks
         )
-        if sum(room) < number:
+        if sum(room) < group_count:
             return False
     return True
 
@@ -170,8 +178,11 @@ def _budgets_suffice(requests: Sequence[Sequence[Need]], chosen: PartialAllocati
                     amounts[name].append(amount)
             sums: Counter[Hashable] = Counter()
             for name, offer_amounts in amounts.items():
+                # At best, the request gets the devices that need none of this budget, and then
+                # those that need the least.
                 not_consuming = len(need.offers) - len(offer_amounts)
                 sums[name] = sum(sorted(offer_amounts)[: max(need.count - not_consuming, 0)])
+            # For each budget, `&` keeps the lowest sum among the alternatives.
             least = sums if least is None else least & sums
         total.update(least)
     return all(amount <= sum(map(chosen.left, budgets[name])) for name, amount in total.items())
@@ -218,6 +229,7 @@ def _can_match(wanted: Sequence[tuple[int, Sequence[int]]], room: dict[int, int]
     owners: dict[int, list[int]] = defaultdict(list)
 
     def extend(entry: int, visited: set[int]) -> bool:
+        """Gives the entry one more candidate. Other entries may have to swap theirs for it."""
         candidates = [p for p in wanted[entry][1] if p not in visited and entry not in owners[p]]
         for candidate in candidates:
             if len(owners[candidate]) < room.get(candidate, 1):

@@ -52,6 +52,7 @@ def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Q
         consumed = next((value for value in policy.valid_values if not value < amount), amount)
     if consumed.sign() < 0:
         raise Aborted(f"capacity value {consumed} is negative")
+    # The policy's default is allowed without a check of the range or the valid values.
     if consumed is policy.default or (consumed is amount and consumed == policy.default):
         return consumed
     if valid_range is not None:
@@ -71,6 +72,7 @@ def _rounded(amount: Quantity, low: Quantity, allowed: RequestRange, fractions: 
     step = to_integer(allowed.step)
     fits = _is_in_thousandths(amount) if milli else not Quantity.whole(_INT64_MAX) < amount
     if fits and step:
+        # The difference is not positive, so the floor division rounds the amount up.
         rounded = start - (start - to_integer(amount)) // step * step
         if rounded <= _INT64_MAX and milli and rounded % 1000:
             return Quantity.of_milli(rounded, allowed.step.format)
@@ -82,6 +84,7 @@ def _rounded(amount: Quantity, low: Quantity, allowed: RequestRange, fractions: 
 
 
 def _is_in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> bool:
+    """Returns whether the amount is on a step of the range, and not above its maximum."""
     if allowed.maximum is not None and allowed.maximum < amount:
         return False
     if allowed.step is None:

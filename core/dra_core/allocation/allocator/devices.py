@@ -59,18 +59,21 @@ class Devices:
         self._slices: dict[PoolId, dict[str, PublishedSlice]] = {}
         #: Caches each pool as nodes see it, by the visible slices and the scheduler's features.
         self._views: dict[PoolId, dict[object, NodePool | None]] = {}
+        #: The pools in which a slice has had shared counters.
         self._with_counters: set[PoolId] = set()
         self._pool_of_slice: dict[str, PoolId] = {}
         self._pools: dict[PoolId, PublishedPool] = {}
         #: Pools by the ``nodeName`` of their slices; "" for slices without one.
         self._node_pools: dict[str, set[PoolId]] = {}
         self.rules = taints.Rules()
+        #: By claim, its devices in the form that :meth:`_set_use` takes.
         self._allocations: dict[str, list[tuple[DeviceId, Counter[str] | None]]] = {}
         #: The claims that use each device as a whole.
         self._in_use: dict[DeviceId, list[str]] = {}
         #: For each shared device, the number of shares that each claim has.
         self._shares: dict[DeviceId, Counter[str]] = {}
         self._consumed: dict[DeviceId, Counter[str]] = {}
+        #: Caches the results of :meth:`counters`, for each view of a pool.
         self._counters: dict[PoolId, dict[object, PoolCounters]] = {}
         #: Caches the results of :meth:`have`.
         self._fields: dict[DeviceField, bool] = {}
@@ -332,7 +335,7 @@ class Devices:
     def removed_devices(self, pool: PoolId) -> Iterator[tuple[PublishedDevice, int]]:
         """Yields each device that was removed from the pool, with the last generation it was in."""
         if len(self._slices[pool]) == len(self.pool(pool).slices):
-            return
+            return  # no slice of an older generation is left
         seen_names = {entry.id.device for entry in self.pool(pool).devices}
         for entry in sorted(
             self._slices[pool].values(), key=lambda entry: -entry.spec.pool.generation
@@ -347,6 +350,7 @@ class Devices:
         features = self.features
         names = [*self._node_pools.get(node["metadata"]["name"], ()), *self._node_pools.get("", ())]
         visible_pools = []
+        # The oldest allocator (`stable`) also sees the counter slices of other nodes.
         for pool in {*names, *(self._with_counters if features.stable else ())}:
             slices = self._slices[pool]
             seen = tuple(name for name, item in slices.items() if item.is_seen(node, features))

@@ -28,6 +28,7 @@ from dra_core.model.requests import DeviceClass, DeviceConstraint
 from dra_core.schema import behaviours
 from dra_core.wire import JSON
 
+#: A device's values of one attribute (see :func:`items`), or its compatibility groups.
 Values = frozenset[Hashable]
 #: A cache of options, by the ``id()`` of claim and request. The options keep these objects alive.
 KnownOptions = dict[tuple[int, int], list[Option]]
@@ -37,6 +38,7 @@ Budget = tuple[Hashable, str, str]
 #: Stands for a list attribute before 1.38, while DRAListTypeAttributes is off. Such a device
 #: satisfies a constraint only if it is the first one chosen.
 FIRST_ONLY: Final[Values] = frozenset({"first only"})
+#: Stands for an empty list of compatibility groups, so that two such devices are compatible.
 _NO_GROUP: Final[Values] = frozenset({""})
 
 
@@ -107,11 +109,13 @@ class Problem:
         self._devices = devices
         self.features = devices.features
         self.pools = devices.node_pools(node)
+        #: The devices by position, each with its pool.
         self.devices = [(pool, device) for pool in self.pools for device in pool.devices]
         #: How much of each budget the claims that are already allocated have left.
         self.left: dict[Budget, int] = {}
         #: By counter set, the compatibility groups that its allocated devices have in common.
         self.groups: dict[Hashable, Values] = {}
+        #: The requests of all claims in order, each as the list of its alternatives.
         self.requests: list[list[Demand]] = []
         for number, claim in enumerate(claims):
             self._add_claim(number, claim, classes)
@@ -134,6 +138,7 @@ class Problem:
                 raise Aborted(f"{name}: {error}") from error
             self._option_cache[key] = alternatives
             self.requests.append([self._demand(number, option, rules) for option in alternatives])
+            # The alternative with the fewest devices counts.
             total += min(demand.count for demand in self.requests[-1])
             if total > DEVICES_MAX:
                 raise Aborted(
@@ -142,6 +147,7 @@ class Problem:
                 )
 
     def _rule(self, name: str, constraint: DeviceConstraint) -> Rule:
+        """Converts a constraint to a rule. ``name`` says in errors which claim it is from."""
         if constraint.match_attribute is not None:
             return Rule(constraint.match_attribute, distinct=False)
         if constraint.distinct_attribute is None:
@@ -232,6 +238,7 @@ class Problem:
             offer.barred = True
         if published.device.consumes_counters and demand.option.consumes:
             self._add_counters(offer, pool)
+        # With allocationMode: All, a barred device cannot be skipped: it makes the request fail.
         if offer.barred and not demand.needs_all:
             return None
         consumed = self._devices.consumed(published)
@@ -248,6 +255,7 @@ class Problem:
         return offer
 
     def _selects(self, demand: Demand, published: PublishedDevice) -> bool:
+        """Returns whether the selectors match the device, and the scheduler can use it here."""
         device = published.device
         if device.binding_conditions and not self.features.binding:
             return False
@@ -274,7 +282,7 @@ class Problem:
                     if amount and not capacities[name].value < amount
                 }
             if fitting is not None and len(fitting) != len(capacities):
-                fitting = None
+                fitting = None  # one capacity is too small, or its policy forbids the amount
             demand.option.last_amounts = key, fitting
         return demand.option.last_amounts[1]
 
@@ -308,6 +316,8 @@ class Problem:
         for consumed in offer.published.device.consumes_counters:
             key = pool.id, consumed.counter_set
             offer.groups += ((key, frozenset(consumed.compatibility_groups) or _NO_GROUP),)
+            # Find the groups that the allocated devices of this counter set have in common, unless
+            # an earlier offer has done so.
             groups: list[Values] = [
                 frozenset(consumption.compatibility_groups)
                 for other in (() if key in self.groups else consumers)

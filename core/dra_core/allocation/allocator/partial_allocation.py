@@ -51,6 +51,8 @@ class PartialAllocation:
         self.checks += 1
         holders = self.holders.get(offer.position)
         is_taken = self._consumers.get(offer.position)
+        # A device that is not shared can be chosen again only for another claim, and only with
+        # admin access or if no earlier choice consumes it.
         if (
             holders
             and not offer.shared
@@ -61,8 +63,9 @@ class PartialAllocation:
             raise offer.error
         if offer.barred or (offer.amounts and not demand.needs_all and self._lacks(offer.amounts)):
             return False
-        consumes = (offer.counters or offer.groups) and not (is_taken and offer.shared)
-        if consumes and (self._lacks(offer.counters) or self._is_incompatible(offer)):
+        # A shared device consumes its counters only once, with its first share.
+        needs_counters = (offer.counters or offer.groups) and not (is_taken and offer.shared)
+        if needs_counters and (self._lacks(offer.counters) or self._is_incompatible(offer)):
             return False
         for rule, values in zip(demand.rules, offer.values, strict=True):
             if not self._satisfies(rule, values):
@@ -72,6 +75,7 @@ class PartialAllocation:
                         f"not be satisfied ({rule.attribute})"
                     )
                 return False
+        # With allocationMode: All, capacity is checked last, so a violated constraint raises first.
         return not (demand.needs_all and self._lacks(offer.amounts))
 
     def _lacks(self, amounts: tuple[tuple[Budget, int], ...]) -> bool:
@@ -98,6 +102,7 @@ class PartialAllocation:
         chosen_values = self.values.get(rule)
         if chosen_values is None or not values:
             return bool(values)
+        # matchAttribute needs a value in common with the earlier devices, distinctAttribute none.
         return values is not FIRST_ONLY and chosen_values.isdisjoint(values) == rule.distinct
 
     def add(self, demand: Demand, offer: Offer) -> None:

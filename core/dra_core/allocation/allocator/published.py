@@ -1,4 +1,8 @@
-"""Devices and pools in ResourceSlices: as a whole, and as the scheduler sees them for one node."""
+"""Devices and pools in ResourceSlices: as a whole, and as the scheduler sees them for one node.
+
+``features.stable`` means that kube-scheduler runs the oldest of its three allocators. See
+:class:`gates.Features`.
+"""
 
 from __future__ import annotations
 
@@ -97,7 +101,8 @@ def is_for(device_or_slice: Device | SliceSpec, node: Mapping[str, Any]) -> bool
 
 
 def _published(spec: SliceSpec) -> Iterator[PublishedDevice]:
-    selections: dict[object, dict[str, bool]] = {}
+    """Yields a slice's devices. Those that look the same to selectors share a result cache."""
+    caches: dict[object, dict[str, bool]] = {}
     for device in spec.devices:
         selector_inputs = (
             id(device.attributes),
@@ -105,7 +110,7 @@ def _published(spec: SliceSpec) -> Iterator[PublishedDevice]:
             device.allow_multiple_allocations,
         )
         identity = DeviceId(spec.driver, spec.pool.name, device.name)
-        yield PublishedDevice(identity, device, spec, selections.setdefault(selector_inputs, {}))
+        yield PublishedDevice(identity, device, spec, caches.setdefault(selector_inputs, {}))
 
 
 class PublishedSlice:
@@ -212,9 +217,9 @@ def node_pool(
     if len(node_slices) != count:
         if any(item.spec.pool.generation > generation for item in all_slices):
             return None
-        ignored = gates.COMPATIBILITY in features.off
+        ignores_groups = gates.COMPATIBILITY in features.off
         pool_slices = [item for item in all_slices if item.spec.pool.generation == generation]
-        pool_slices = [item for item in pool_slices if not (ignored and item.has_groups)]
+        pool_slices = [item for item in pool_slices if not (ignores_groups and item.has_groups)]
     if len(pool_slices) != count:
         problem = f"incomplete: {len(pool_slices)} of {count} slices"
         if len(pool_slices) > count:

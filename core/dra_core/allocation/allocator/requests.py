@@ -43,6 +43,7 @@ class Option:
     derived: DerivedAttributes
     features: gates.Features
     #: What the request consumes of the last device examined; the next one is usually the same.
+    #: Like ``_last_total``, which caches :meth:`total_refusals`, it is a pair of key and result.
     last_amounts: tuple[object, Mapping[str, int] | None] = None, None
     _last_total: tuple[object, tuple[Reason, ...]] = None, ()
 
@@ -207,6 +208,7 @@ def _counter_refusals(published: PublishedDevice, devices: Devices) -> Iterator[
         )
     if exhausted := counters.shortage(published.counters):
         names = {"counterSet": exhausted[0], "counter": exhausted[1]}
+        # "1Ki" only selects the binary format, as in 40Gi.
         needed = capacity.of_nanos(published.counters[exhausted], Quantity.parse("1Ki"))
         free = capacity.of_nanos(max(counters.left[exhausted], 0), Quantity.parse("1Ki"))
         yield Reason(

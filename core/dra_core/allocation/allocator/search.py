@@ -81,6 +81,8 @@ def allocate(
         answer = Answer(problem, _Search(problem, _PLAIN_CHECKS).run(), hard=False)
     except SearchStopped:
         answer = Answer(problem, _PrunedSearch(problem, limit).run(), hard=True)
+    # Older schedulers abort if their search gets as far as an invalid pool. Newer ones skip the
+    # pool, and report it for this node only if nothing fits.
     for number, pool in enumerate(problem.pools):
         if not pool.invalid:
             continue
@@ -214,6 +216,7 @@ class _Search:
                 return end
             if end is not _End.TOO_MANY:
                 result = end
+        # The limit is per claim, so TOO_MANY is not passed on to the requests of earlier claims.
         return result if already_chosen else _End.NONE
 
     def _choose_all(self, index: int, demand: Demand) -> _End:
@@ -271,6 +274,7 @@ class _Search:
     def _is_hopeless(
         self, _index: int, _demand: Demand, _start: int, _missing: int, _failed: frozenset[Hashable]
     ) -> bool:
+        """Returns whether the branch can be skipped. The plain search skips none."""
         return False
 
 
@@ -290,11 +294,14 @@ class _PrunedSearch(_Search):
             same_claim = (demand for demand in remaining if demand.claim == alternatives[0].claim)
             rules = (rule for demand in same_claim for rule in demand.rules)
             self._rules.append(list(dict.fromkeys(rules)))
+        #: How the search has ended from each state that it has already been in.
         self._dead_ends: dict[Hashable, _End] = {}
         # An error aborts the search when it is reached, so bounds must not prune a request that can
         # raise one.
         self._may_fail = [any(map(self._can_fail, demands)) for demands in self._requests]
         if any(self._may_fail):
+            # Nor may they prune a request that can exceed the claim's device limit: TOO_MANY ends
+            # the search sooner than NONE, which decides whether an error is reached.
             most_devices: Counter[int] = Counter()
             for number, alternatives in enumerate(self._requests):
                 most_devices[alternatives[0].claim] += max(demand.count for demand in alternatives)
@@ -320,9 +327,10 @@ class _PrunedSearch(_Search):
     def _choose(
         self, index: int, demand: Demand, start: int, missing: int, failed: frozenset[Hashable]
     ) -> _End:
-        # The key usually omits `start`: choices with earlier devices have already failed.
+        # Computing the state takes time for each chosen device, so it counts towards the limit.
         self._chosen.checks += len(self._chosen.holders)
         state = self._symmetry.state(self._chosen, demand, self._rules[index])
+        # The key usually omits `start`: choices with earlier devices have already failed.
         key = demand, missing, state, start if self._ordered else 0
         if key not in self._dead_ends:
             self._dead_ends[key] = super()._choose(index, demand, start, missing, failed)

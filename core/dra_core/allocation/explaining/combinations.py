@@ -1,4 +1,9 @@
-"""Explains why requests that can be satisfied individually cannot be satisfied together."""
+"""Explains why requests that can be satisfied individually cannot be satisfied together.
+
+An *option* is a request or subrequest, and only the name of a subrequest contains a "/". A device
+is *fitting* if the option alone could get it now, and *taken* if only its use by other claims
+prevents that. A *group* is the constraints of a claim that have the same kind and attribute.
+"""
 
 from __future__ import annotations
 
@@ -96,6 +101,7 @@ def _describe_shortage(fitting: _Fitting, trials: Trials) -> str:
     for option, devices in exact_requests.items():
         reachable = (node for device in devices for node in trials.context.nodes_for(device))
         nodes[option] = Counter(node["metadata"]["name"] for node in reachable)
+    # By request, the nodes that have enough devices for it alone.
     enough = {
         option: [name for name, count in devices.items() if count >= option.request.device_count]
         for option, devices in nodes.items()
@@ -106,6 +112,7 @@ def _describe_shortage(fitting: _Fitting, trials: Trials) -> str:
     if not common:
         shown = {listed(names): option for option, names in enough.items()}
         return ": " + "; ".join(f"request {o.name} fits on {names}" for names, o in shown.items())
+    # Look for requests that can only use the devices of one request, and together need too many.
     for option, devices in exact_requests.items():
         device_set = set(devices)
         competing = [
@@ -150,10 +157,12 @@ def _suggest_lower_count(base: Sequence[Edit], trials: Trials) -> tuple[Finding,
     for claim in trials.claims:
         for request in claim.spec.devices.requests:
             if exact := request.exactly:
+                # "All" counts as more than any number, so it is tried first.
                 count = DEVICES_MAX + 1 if exact.allocation_mode == "All" else exact.device_count
                 wanted.append((count, claim, request, exact))
     for count, claim, request, exact in sorted(wanted, key=lambda item: -item[0]):
         edit = functools.partial(count_edit, claim, request.name, exact)
+        # The new count replaces one that `base` sets for the same request.
         others = [e for e in base if e.where != edit(1).where or not e.sets_count]
         if best_count := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
             best_edit = edit(best_count)
@@ -187,6 +196,7 @@ def _without_duplicate_request(claim: Claim, trials: Trials) -> Iterator[Edit]:
     uses = (
         [(c.get("resources") or {}).get("claims") or [] for c in containers_of(pod)] if pod else []
     )
+    # A request must stay if a container or a config names it, or a constraint its subrequest.
     referenced = {entry.get("request") for entries in uses for entry in entries}
     referenced.update(n.partition("/")[0] for config in devices.config for n in config.requests)
     referenced.update(
@@ -330,6 +340,7 @@ def _holders(
     for by_value in _by_value(constraint.match_attribute, free_or_taken, trials).values():
         for matching in by_value.values():
             only_free = {option: [d for d in matching[option] if d in free] for option in matching}
+            # Report a value only if it has enough devices with the taken ones, but not without.
             if not _times_covered(matching, free_or_taken) or _times_covered(
                 only_free, free_or_taken
             ):
@@ -371,7 +382,11 @@ def _constraint_finding(
     trials: Trials,
     changes: tuple[Finding, ...],
 ) -> Finding:
-    """Builds the finding for a group of constraints that cannot be satisfied."""
+    """Builds the finding for a group of constraints that cannot be satisfied.
+
+    ``concerned`` has the fitting devices of the requests to which the group applies. ``changes``
+    become the finding's details.
+    """
     attribute = _attribute(group[0])
     first = group[0]
     values: dict[str, dict[str, None]] = {}
@@ -424,7 +439,10 @@ def _type_mismatch(attribute: str, fitting: _Fitting) -> str:
 
 
 def _are_on_one_card(attribute: str, fitting: _Fitting, groups: int, trials: Trials) -> bool:
-    """Returns whether only partitions of a single card share a value in sufficient number."""
+    """Returns whether only partitions of a single card share a value in sufficient number.
+
+    ``groups`` is the number of constraints on the attribute. With several, the result is False.
+    """
     if groups > 1 or not fitting or any("/" in option.name for option in fitting):
         return False
     nodes = _by_value(attribute, fitting, trials).values()
@@ -445,7 +463,11 @@ def _are_on_one_card(attribute: str, fitting: _Fitting, groups: int, trials: Tri
 def _describe_counts(
     constraint: DeviceConstraint, fitting: _Fitting, groups: int, trials: Trials
 ) -> str:
-    """Says how many free devices share a value, or have a partner, on the best node."""
+    """Says how many free devices share a value, or have a partner, on the best node.
+
+    ``groups`` is the number of constraints like this one, such as 4 for four pairs of a GPU and a
+    NIC. Returns "" if the numbers do not explain the failure, or if there are subrequests.
+    """
     nodes = _by_value(_attribute(constraint), fitting, trials)
     if not nodes or any("/" in option.name for option in fitting):
         return ""

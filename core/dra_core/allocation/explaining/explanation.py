@@ -65,6 +65,7 @@ def explain_claims(
     if not failing:
         findings.append(explain_together(result, trials))
     elif not trials.succeeded and (trials.partial or context.backed):
+        # No change has helped by itself, so combine the changes that make each request fit.
         changes = remedies([edit for edits in trials.partial.values() for edit in edits], trials)
         if len(failing) == 1:
             failed = findings[failing[0]]
@@ -104,6 +105,7 @@ def _extended_resource_claim(context: SchedulingContext) -> Iterator[Claim]:
     node_claims = list(filter(None, map(context.extended_on, context.nodes.values())))
     if not node_claims:
         return
+    # Nodes that need the same claim get the same object from `extended_on`.
     commonest = Counter(map(id, node_claims)).most_common(1)[0][0]
     claim = next(item for item in node_claims if id(item) == commonest)
     resources = {item["requestName"]: item["resourceName"] for item in claim.mappings}
@@ -147,6 +149,7 @@ def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Fin
             code = Code.ALLOCATOR_ERROR
             text = f"{name}: {_aborted(result, alone, request.name)}"
         else:
+            # One alternative fits, so forget the edits that were found for the others.
             trials.partial.pop((claim.metadata.name, request.name), None)
     return Finding(code, text, {"request": request.name}, tuple(parts))
 
@@ -219,6 +222,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
         return Finding(Code.NO_DEVICES, text, facts, unpublished, summary)
     trial = RequestTrials(option.claim, option.name, option.request, trials)
     text = f"{title}: {_how_many_fit(len(fitting), total)}"
+    # In these cases, nodes without a fitting device can change the result, so they are tried too.
     if option.needs_all or any(
         g.codes & {Code.SELECTOR_ERROR, Code.POOL_GENERATION} for g in groups
     ):
@@ -229,6 +233,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
         return Finding(Code.FITS, text, facts)
     if result.short:
         return Finding(Code.NODE_RESOURCES, f"{text}; {result.short}", facts)
+    # `most` is 0 unless the request is too large for every node, even with all devices free.
     most = 0 if unpublished else shortages.most_ever(option, fitting, groups, context)
     # If no node has enough devices, it does not matter who uses them.
     shown = [
@@ -247,6 +252,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
         )
     else:
         if option.needs_all:
+            # "All" means the devices that the request selects, not all of the class.
             total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)
         too_few = _too_few(option, fitting, total, trial, result)
         finding = Finding(
@@ -328,6 +334,7 @@ def _group_findings(
     total: int,
 ) -> Iterator[Finding]:
     """Yields a finding for each group of rejected devices, with a change that would help."""
+    # Groups with the same codes get only one change between them.
     solved: set[frozenset[Code]] = set()
     for group in ordered[:_GROUPS_SHOWN]:
         change = () if group.codes in solved else trial.change(option, group, fitting)
@@ -348,7 +355,10 @@ def _group_findings(
 def _holders(
     option: Option, in_use: Group, trial: RequestTrials, *, advise: bool
 ) -> tuple[Finding, ...]:
-    """Names unused or terminating claims that hold the devices, or else advises to wait."""
+    """Names unused or terminating claims that hold the devices, or else advises to wait.
+
+    It gives the advice only with ``advise``, and only if one node has enough of these devices.
+    """
     devices = trial.context.devices
     claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
     left_over = []
@@ -374,7 +384,11 @@ def _too_few(
     trial: RequestTrials,
     result: Result,
 ) -> Finding:
-    """Explains why the matching devices are not enough for the request, and suggests a change."""
+    """Explains why the matching devices are not enough for the request, and suggests a change.
+
+    ``total`` counts the devices of the class or, for ``allocationMode: All``, those that the
+    request selects. ``result`` is from the failed search for this request alone.
+    """
     best = trial.most_on_one_node(fitting)
     wanted = option.request.device_count
     if option.needs_all:

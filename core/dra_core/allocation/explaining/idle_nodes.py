@@ -73,7 +73,8 @@ def find(
     if not all(need.nodes for need in needs):
         # If no node has a requested kind of device, that is the cause, and no node stands out.
         return IdleNodes()
-    # Some drivers take a device out of their slice while it is in use.
+    # Some drivers take a device out of their slice while it is in use. Such a pool is
+    # assumed to have the name of its node.
     pools_with_hidden_devices = {device.pool for device in context.devices.unpublished()}
     evidence = {need: _evidence(context.pod, need, needs, context) for need in needs}
     suspect: dict[str, list[str]] = {}
@@ -89,7 +90,7 @@ def find(
         if name in troubled:
             suspect.setdefault(missing, []).append(name)
         elif has_class:
-            continue
+            continue  # the node has its devices, and they are just not the requested ones
         elif evidence[need].should_have(node, has_driver=_has_driver(need, node, context)):
             suspect.setdefault(missing, []).append(name)
         else:
@@ -133,6 +134,7 @@ def _need_for(
     for pool in context.devices.pools():
         for device in pool.devices:
             name = device.node_selection[0]
+            # Skip the selectors for a device whose nodes are already known to have a match.
             is_covered = name in node_names if name else device.node_selection in seen_selections
             if is_covered or not any(may_select(_selectors(o), device) for o in alternatives):
                 continue

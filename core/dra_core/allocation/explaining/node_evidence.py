@@ -73,11 +73,13 @@ class Evidence:
         self._label_counts = _count_labels(nodes.values())
         self._publisher_label_counts = _count_labels(publishers)
         self._required_keys = set(_selected_keys(pod))
+        #: The words in the class names, such as "gpu" and "nvidia". ``_kinds`` omits the vendor.
         self._hardware_words = {"accelerator"}.union(*map(_words, class_names)) - _FILLERS
         self._drivers = drivers
         self._kinds = _kinds(class_names, drivers)
         self._vendors = _VENDORS & _words(" ".join([*class_names, *drivers]))
         self._selects_no_publisher = not any(_is_selected(pod, node) for node in publishers)
+        #: The nodes that should have the device because they have another that the pod needs.
         self._with_companion: set[str] = set()
         for name, peers in companions.items():
             with_both = sum(peer in having for peer in peers)
@@ -126,6 +128,7 @@ class Evidence:
             return False
         if self._is_everywhere(key, value) and key not in self._required_keys:
             return False
+        # The nodes of a node pool are taken to be alike if they have a real instance type.
         is_uniform_group = _NODE_GROUP.search(key) and _has_instance_type(node)
         if is_uniform_group or self._kinds & _words(value):
             return not self._needs_no_driver(node)

@@ -44,6 +44,7 @@ class RequestTrials:
         self.context = trials.context
         #: Whether the pod requests an extended resource, of which only the amount can change.
         self._is_resource = claim.metadata.name == CLAIM_NAME
+        #: The key of this request in ``trials.partial``. Subrequests share that of their request.
         self._key = claim.metadata.name, name if self._is_resource else name.partition("/")[0]
 
     def alone(
@@ -53,7 +54,11 @@ class RequestTrials:
         context: SchedulingContext | None = None,
         enough: int = 1,
     ) -> Result:
-        """Searches for this request without the others, and without constraints."""
+        """Searches for this request without the others, and without constraints.
+
+        ``exact`` and ``context`` replace the request and the pod's context, to try a change.
+        ``enough`` is as for :meth:`SchedulingContext.find_node`.
+        """
         request = DeviceRequest(self._name, exactly=replace(exact or self._exact, name=""))
         claim = with_devices(self._claim, DeviceClaim((request,)))
         return (context or self.context).find_node([claim], nodes, enough=enough)
@@ -91,7 +96,11 @@ class RequestTrials:
     def change(
         self, option: Option, group: Group, fitting: Sequence[PublishedDevice]
     ) -> tuple[Finding, ...]:
-        """Suggests the smallest change with which the pod can use devices of ``group``, if any."""
+        """Suggests the smallest change with which the pod can use devices of ``group``, if any.
+
+        A change with which this request fits, but the whole pod does not, goes into
+        ``trials.partial``. So does one that would also need a lower count.
+        """
         free_first = sorted(group.devices, key=lambda d: self.context.devices.is_in_use(d.id))
         device_nodes = list(itertools.islice(self.trials.nodes([*free_first, *fitting]), _NODES))
         for pod_edits, context, nodes in self._pod_edits(group, free_first, device_nodes):
@@ -119,7 +128,8 @@ class RequestTrials:
     ) -> Iterator[tuple[list[Edit], SchedulingContext, Sequence[JSON]]]:
         """Yields edits that let the pod run on the devices' nodes.
 
-        Each list of edits comes with the resulting context, and the nodes to try.
+        Each list of edits comes with the resulting context, and the nodes to try. If the nodes are
+        not what rules out the devices, it yields no edits, with the nodes in ``near``.
         """
         if Code.NODE not in group.codes:
             yield [], self.context, near
@@ -139,7 +149,7 @@ class RequestTrials:
         variants = [
             [r for r in reasons if r.code is not Code.NODE] for reasons in group.variants.values()
         ]
-        if not variants[0]:
+        if not variants[0]:  # only the node rules out the devices
             yield [], self._exact
         elif not self._is_resource:
             for change in changes(variants):
@@ -196,7 +206,7 @@ def _is_same_kind(name: str, other: str) -> bool:
         return True
     only_in_name = "".join(word for word in words if word not in others)
     only_in_other = "".join(word for word in others if word not in words)
-    if not only_in_name or not only_in_other:
+    if not only_in_name or not only_in_other:  # one name has all the words of the other
         return words[0] in others or others[0] in words
     is_transposed = sorted(only_in_name) == sorted(only_in_other)
     is_plural = only_in_name == f"{only_in_other}s" or only_in_other == f"{only_in_name}s"

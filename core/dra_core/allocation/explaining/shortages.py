@@ -1,4 +1,8 @@
-"""Says in one sentence why the devices of a cluster do not suffice for a request."""
+"""Says in one sentence why the devices of a cluster do not suffice for a request.
+
+``fitting`` and ``groups`` are the results of :func:`grouped`: the devices that the request could
+get, and the other devices of its class, grouped by the reasons against them.
+"""
 
 from __future__ import annotations
 
@@ -149,7 +153,7 @@ def most_ever(
     if option.needs_all or context.pinned or any(group.codes & _UNSURE for group in groups):
         return 0
     by_node = Counter(device.node_selection[0] for device in _matching(fitting, groups))
-    shared = by_node.pop(None, 0)
+    shared = by_node.pop(None, 0)  # devices without a nodeName count for every node
     most = max(by_node.values(), default=0) + shared
     return most if most < option.request.device_count else 0
 
@@ -172,6 +176,7 @@ def one_per_node(claims: Sequence[Claim], context: SchedulingContext) -> Finding
         nodes &= {name for option in alternatives for name in _nodes_with_enough(option, context)}
     if not nodes or any(context.refused.get(name) != REPELLED for name in nodes):
         return None
+    # Any other topology, such as a zone, is at least as wide as a host, and so the tighter limit.
     key = next((key for key in keys if key != _HOSTNAME), _HOSTNAME)
     count = len({labels_of(context.fleet.nodes[name]).get(key) for name in nodes})
     if key == _HOSTNAME:
@@ -196,6 +201,6 @@ def _selected_nodes(context: SchedulingContext) -> Iterator[str]:
 def _nodes_with_enough(option: Option, context: SchedulingContext) -> Iterator[str]:
     """Returns the nodes that have enough matching devices, whether or not these are free."""
     by_node = Counter(device.node_selection[0] for device in _matching(*grouped(option, context)))
-    shared = by_node.pop(None, 0)
+    shared = by_node.pop(None, 0)  # devices without a nodeName count for every node
     needed_count = 1 if option.needs_all else option.request.device_count
     return (name for name in context.fleet.nodes if by_node[name] + shared >= needed_count)

@@ -35,6 +35,7 @@ class Edit:
     where: str = ""
     claim: Claim | None = None
     devices: Callable[[DeviceClaim], DeviceClaim] | None = None
+    #: Takes the pod's ``spec``, and returns the fields to replace.
     spec: Callable[[JSON], JSON] | None = None
     #: Whether it changes how many devices the request asks for.
     sets_count: bool = False
@@ -89,10 +90,13 @@ class Trials:
         self.claims = claims
         self.context = context
         self._trials_left = 0 if blocked else _TRIALS_MAX
+        #: By node, how many fitting devices :meth:`note` has seen there.
         self._promising: Counter[str] = Counter()
+        #: Whether a change has been found with which the pod fits.
         self.succeeded = False
         self.knows_slices = knows_slices
         #: For each request that does not fit: edits with which it would, ignoring other requests.
+        #: The key is the name of the claim and that of the request.
         self.partial: dict[tuple[str, str], Sequence[Edit]] = {}
 
     def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
@@ -148,7 +152,11 @@ class Trials:
         return (self.finding(edits),) if self.fits(edits, near) else ()
 
     def largest(self, edit: Callable[[int], Edit], most: int, base: Sequence[Edit] = ()) -> int:
-        """Returns the largest number up to ``most`` with whose ``edit`` the pod fits, or 0."""
+        """Returns the largest number up to ``most`` with whose ``edit`` the pod fits, or 0.
+
+        ``base`` are further edits for each trial. To save trials, it tries ``most`` first, then 1,
+        and only then bisects.
+        """
         low = 0
         high = most
         number = most

@@ -75,7 +75,7 @@ def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> 
 def _counts(
     pod: JSON, resource: str, *, reuse: bool
 ) -> tuple[dict[str, int], list[tuple[str, str]]]:
-    """Returns the number of devices by request, and the requests of each container.
+    """Returns the number of devices by request, and pairs of a container and a request it uses.
 
     With ``reuse``, an init container borrows the devices of the sidecars and regular containers
     that start after it. If init containers need more than that, they share one additional request.
@@ -126,6 +126,7 @@ def dropped_name(
     ``drops`` says whether the API server still drops that field. If so, ``facts`` has a
     ResourceClaimTemplate to use instead. Otherwise the result is None unless a likely class exists.
     """
+    # Prefer a class that was applied with this extendedResourceName to one with a similar name.
     applied = [name for name, item in classes.items() if _applied_name(item) == resource]
     short_name = resource.rpartition("/")[2]
     names = (short_name, f"host-{short_name}", f"{short_name}.{resource.partition('/')[0]}")

@@ -151,6 +151,7 @@ class SchedulingContext:
     volumes: Sequence[tuple[str, NodeSelector]] = ()
     #: Returns whether the API server would create the pod and its claims after a suggested change.
     admits: Callable[[JSON, Sequence[Claim]], bool] | None = None
+    #: Caches :meth:`extended_on`, by the names of the resources.
     _extended: dict[tuple[str, ...], ExtendedClaim] = field(default_factory=dict)
     _options: KnownOptions = field(default_factory=dict)
 
@@ -262,7 +263,11 @@ class SchedulingContext:
         enough: int = 1,
         limit: int = CHECKS_MAX,
     ) -> Result:
-        """Tries nodes until the claims fit on ``enough`` of them, and returns the best one."""
+        """Tries nodes until the claims fit on ``enough`` of them, and returns the best one.
+
+        The best node has the lowest :attr:`Attempt.rank`. With ``whole``, the pod's extended
+        resources must fit too. ``limit`` bounds the device search on each node.
+        """
         stopped_searches = 0
         error = ""
         short = ""
@@ -284,6 +289,7 @@ class SchedulingContext:
                     fitting.append(attempt)
                 if attempt.answer.hard and len(hard) < _STOPPED_MAX:
                     hard.append(attempt)
+            # Once a search has taken long, settle for fewer nodes.
             needed = min(enough, 3) if hard else enough
             if stopped_searches == _STOPPED_MAX or len(fitting) >= needed:
                 break
@@ -335,7 +341,7 @@ def scheduling_context(
             refused[name] = why
         else:
             nodes[name] = node
-    if extended_status:
+    if extended_status:  # the scheduler has already created the claim for extended resources
         backed = {}
     return SchedulingContext(
         devices, classes, nodes, refused, pod, fleet, allocated, backed, pinned, volumes

@@ -129,10 +129,13 @@ class InterPodRules:
         self._ports = list(_ports(pod))
         self._affinity_terms = required_terms(pod, "podAffinity")
         self._anti_affinity_terms = required_terms(pod, "podAntiAffinity")
+        #: By node, a host port that our pod needs and another pod has.
         self._ports_used: dict[str, int] = {}
+        #: The domains that our pod's own anti-affinity rules out.
         self._avoided_domains: set[tuple[str, str | None]] = set()
         #: The domains that other pods' anti-affinity rules out, each with one such pod.
         self._barred_domains: dict[tuple[str, str | None], JSON] = {}
+        #: The domains that have a pod which matches all terms of our pod's affinity.
         self._affinity_domains: set[tuple[str, str | None]] = set()
         self._matches_own_affinity = all(applies(term, pod, pod) for term in self._affinity_terms)
         self._spread = [
@@ -141,6 +144,7 @@ class InterPodRules:
             if item.get("whenUnsatisfiable") == "DoNotSchedule"
         ]
         has_rules = self._ports or self._affinity_terms or self._anti_affinity_terms or self._spread
+        # A pod without rules of its own is restricted only by the anti-affinity of others.
         relevant_pods = pods if has_rules else repelling
         for other in relevant_pods:
             self.add(other)
@@ -206,6 +210,7 @@ class _Spread:
         selector = (pod["spec"].get("nodeSelector") or {}).items()
         any_labels = constraint.get("nodeAffinityPolicy") == "Ignore"
         any_taints = constraint.get("nodeTaintsPolicy") != "Honor"
+        #: By node, its value of the topology key. Nodes that the policies exclude are left out.
         self._domains = {
             name: labels_of(node)[self.key]
             for name, node in nodes.items()
@@ -215,6 +220,7 @@ class _Spread:
         }
         self._counts = Counter(dict.fromkeys(self._domains.values(), 0))
         self._selects_itself = applies(constraint, pod, pod)
+        #: The lowest count and the names of the domains that have it, cached until :meth:`add`.
         self._lowest_count: int | None = None
         self._emptiest = ""
 

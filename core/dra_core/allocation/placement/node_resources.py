@@ -31,6 +31,7 @@ from dra_core.wire.pods import claim_names, containers_of, extended_claim_status
 
 _ZERO: Final = Quantity.parse("0")
 _ONE: Final = Quantity.parse("1")
+#: The fields of a pod's status that record these resources, before 1.38 and from 1.38 on.
 _FIELD: Final = "nodeAllocatableResourceClaimStatuses"
 _FIELD_138: Final = "extraNodeAllocatableResources"
 #: What a kubelet of 1.38 declares if it has the feature gate DRANodeAllocatableResources.
@@ -94,6 +95,8 @@ def extra_resources(
             long_running += by_container[container["name"]]
     for container in pod["spec"]["containers"]:
         long_running += by_container[container["name"]]
+    # The overhead adds as much as it raises the peak, but at least what it adds to the containers
+    # that keep running. `|` takes the maximum for each resource.
     more_requests = (_peak(pod, by_container) - _peak(pod, {})) | long_running
     limited = only_limits(pod)
     more_limits = (_peak(limited, by_container) - _peak(limited, {})) | more_requests
@@ -184,6 +187,7 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, entries: Sequence[JSON
     """
     pod = {"spec": pod["spec"] if pod else {"containers": []}}
     with_devices = with_statuses(pod, entries)
+    # `parts` adds up containers and devices. In `total`, pod-level requests replace that sum.
     parts = parts_requests(with_devices)
     total = requests(with_devices)
     for resource in (pod["spec"].get("resources") or {}).get("requests") or {}:

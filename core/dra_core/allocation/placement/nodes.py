@@ -71,7 +71,10 @@ def pinned_nodes(pod: JSON) -> frozenset[str]:
 def shortages(
     needs: Amounts, node: JSON, used: Amounts, backed: Collection[str] = ()
 ) -> Iterator[tuple[str, int]]:
-    """Yields each resource of which the node has too little, with the amount that is left."""
+    """Yields each resource of which the node has too little, with the amount that is left.
+
+    A resource in ``backed`` is skipped if the node does not offer it, since DRA then provides it.
+    """
     for name, amount in needs.items():
         total = offered(node, name)
         if amount > max(total - used[name], 0) and (total or name not in backed):
@@ -130,7 +133,7 @@ def requests(pod: JSON) -> Amounts:
         total.setdefault(name, stored_quantity(amount).nanos)
     for name, amount in (spec.get("overhead") or {}).items():
         total[name] += stored_quantity(amount).nanos
-    total["pods"] = 10**9
+    total["pods"] = 10**9  # one of the node's allocatable pods
     return total
 
 
@@ -140,6 +143,7 @@ def parts_requests(pod: JSON) -> Amounts:
     init_peak = Counter[str]()
     for container in pod["spec"].get("initContainers") or []:
         amounts = Counter({name: a.nanos for name, a in container_requests(container).items()})
+        # An init container runs beside the sidecars that started before it. `|` is the maximum.
         init_peak |= total + amounts
         if container.get("restartPolicy") == "Always":
             total += amounts
@@ -164,6 +168,7 @@ def limits(pod: JSON) -> Amounts:
     """Adds up the limits of a pod as :func:`requests` does its requests, but without devices."""
     total = requests(only_limits(pod))
     for name, amount in (pod["spec"].get("overhead") or {}).items():
+        # A resource without a limit stays unlimited, whatever its overhead.
         total[name] += stored_quantity(amount).nanos if total[name] else 0
     return total
 

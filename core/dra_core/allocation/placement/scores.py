@@ -46,6 +46,7 @@ class Scores:
         self._pods_on: dict[str, list[JSON]] = defaultdict(list)
         #: Caches `_resources` by node: the node resources that the devices need, and the score.
         self._resource_scores: dict[str, tuple[Sequence[JSON], int]] = {}
+        #: Each rule comes with the number of pods that it selects, by value of its topology key.
         self._spread = [(rule, Counter[str]()) for rule in _spread_rules(pod)]
         self._affinity = [(rule, Counter[str]()) for rule in _affinity_rules(pod)]
         for other in fleet.pods:
@@ -103,6 +104,7 @@ class Scores:
             after = before + needs
             assumed = _assumed_requests([self._pod, *self._pods_on[name]])
             gain = _balance(node, after) - _balance(node, before)
+            # A pod that leaves the balance unchanged scores 75. The range is 50 to 100.
             balanced = (3 * MAX_SCORE // 2 + gain) // 2
             cached = statuses, _least_allocated(node, after + assumed) + balanced
             self._resource_scores[name] = cached
@@ -110,9 +112,12 @@ class Scores:
 
     def _topology_spread(self, nodes: Sequence[JSON]) -> list[int]:
         """Returns the PodTopologySpread score of each node."""
+        # A node that lacks a topology key of the pod's own constraints scores 0. The default
+        # constraints require no key.
         required_keys: set[str] = set()
         if self._pod["spec"].get("topologySpreadConstraints"):
             required_keys = {rule["topologyKey"] for rule, _ in self._spread}
+        # The raw scores, by index of the node. Here, lower is better.
         crowding = {
             index: 0.0
             for index, node in enumerate(nodes)
@@ -180,6 +185,7 @@ def _spread_rules(pod: JSON) -> list[JSON]:
 
 
 def _normalized(values: Sequence[int]) -> list[int]:
+    """Scales the values so that the highest becomes ``MAX_SCORE``, unless all are 0."""
     most = max(values) or 1
     return [MAX_SCORE * value // most for value in values]
 
@@ -203,16 +209,19 @@ def _assumed_requests(pods: Sequence[JSON]) -> Amounts:
 
 
 def _used_shares(node: JSON, used: Amounts) -> list[float]:
+    """Returns the used fractions of cpu and memory, from 0 to 1, as far as the node has them."""
     totals = {resource: offered(node, resource) for resource in ("cpu", "memory")}
     return [min(used[resource] / total, 1) for resource, total in totals.items() if total]
 
 
 def _least_allocated(node: JSON, used: Amounts) -> int:
+    """Returns the NodeResourcesFit score: the mean percentage of free cpu and memory."""
     free = [int((1 - share) * MAX_SCORE) for share in _used_shares(node, used)]
     return sum(free) // (len(free) or 1)
 
 
 def _balance(node: JSON, used: Amounts) -> int:
+    """Rates how evenly cpu and memory are used, from 50 (worst) to 100 (equal fractions)."""
     shares = _used_shares(node, used) or [0]
     deviation = (max(shares) - min(shares)) / 2
     return int((1 - deviation) * MAX_SCORE)
