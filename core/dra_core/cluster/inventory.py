@@ -125,6 +125,7 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
 def list_unpublished(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     """Yields a row for each card that a repair holds, and that its driver does not publish."""
     for repair in repair_phases.unpublished(cluster):
+        # A row needs a PublishedDevice, so make up a slice with just this card.
         attributes = {"uuid": {"string": repair.uuid}} if repair.uuid else {}
         spec = {
             "driver": repair.device.driver,
@@ -197,6 +198,7 @@ def _merge_copies(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     name = cards.shared_name(first.id.driver, first.device)
     if len(group) == 1 and name == first.id.device:
         return group
+    # The group can also have the device under its own name, which is not a copy.
     copies = [row for row in group if row.published.id.device != name]
     hardware = [_without_removed_attribute(row.published.device.attributes) for row in group]
     if not copies or any(attributes != hardware[0] for attributes in hardware):
@@ -214,6 +216,7 @@ def _merge_copies(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     unknown = any(row.state is State.UNKNOWN for row in copies)
     notes = (f"{len(copies)} copies" if unknown else f"{free} of {len(copies)} copies free", *notes)
     unhealthy = any(row.unhealthy for row in group)
+    # While a copy is free, the taints of the others do not keep new claims off the device.
     marks = () if free else tuple(dict.fromkeys(mark for row in group for mark in row.marks))
     return [ListedDevice(published, state, claims, pods, notes, unhealthy, marks)]
 
@@ -230,9 +233,9 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
     if not (claims or all_taints or removed or pool.problems or published.device.consumes_counters):
         return ListedDevice(published, State.FREE, (), (), ())
     effective_taints = [taint for taint in all_taints if taint.known_effect is not Effect.NONE]
-    taints = tuple(map(str, effective_taints))
+    taint_notes = tuple(map(str, effective_taints))
     if removed:
-        taints = ("removed from its node, but the cluster has no device taints", *taints)
+        taint_notes = ("removed from its node, but the cluster has no device taints", *taint_notes)
     from_maintenance = [
         taint.key == maintenance.TAINT_KEY and bool(taint.value) for taint in effective_taints
     ]
@@ -241,6 +244,7 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
         marks += (State.TAINTED,)
     if claims:
         remaining = _capacity_left(published, devices)
+        # A shared device counts as used once any of its capacities is exhausted.
         shared = devices.has_shares(published) and all(amount for _, amount in remaining)
         notes = tuple(f"{text} left" for text, _ in remaining)
         state = State.SHARED if shared else State.USED
@@ -250,8 +254,8 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
     elif notes := (*pool.problems, *_exclusions(published, devices)):
         state = State.BLOCKED
     else:
-        state = State.TAINTED if taints else State.FREE
-    notes = (*notes, *taints)
+        state = State.TAINTED if taint_notes else State.FREE
+    notes = (*notes, *taint_notes)
     return ListedDevice(published, state, claims, (), notes, marks=marks, taints=tuple(all_taints))
 
 
@@ -261,6 +265,7 @@ def _pods(claim: str, cluster: ClusterSnapshot) -> list[str]:
 
 
 def _holder_notes(claims: tuple[str, ...], cluster: ClusterSnapshot) -> Iterator[str]:
+    """Yields notes on the PodGroups and the ended pods for which the claims are reserved."""
     for claim in claims:
         namespace = claim.partition("/")[0]
         for group in cluster.groups_of_claim(claim):

@@ -81,6 +81,7 @@ def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
         # Look at all pools of the driver, since a node can publish a pool for other nodes.
         if event["reason"] != "PoolNameConflict":
             pools = published.get((driver, ""), {})
+        # The cause still holds if the driver offers nothing, or lacks what the Event names.
         if not offers_others or _names_missing(event, pools):
             current.append(
                 Report(driver, node, f"Event {event['reason']}: {message}", offers_others)
@@ -134,7 +135,9 @@ def _published(cluster: ClusterSnapshot) -> dict[tuple[str, str], dict[str, set[
         offered = [
             published for published in pool.devices if not is_removed(published.device, driver)
         ]
+        # A copy such as fuse-share-3 also counts under its original name.
         names = {form for d in offered for form in (d.id.device, original_name(d.id.device))}
+        # A device without a nodeName counts for the node that has the name of its pool.
         for node in {"", *(published.node_selection[0] or name for published in offered)}:
             by_node.setdefault((driver, node), {})[name] = set(names)
     return by_node

@@ -1,4 +1,8 @@
-"""The objects of a cluster that decide whether a pod gets its devices."""
+"""The objects of a cluster that decide whether a pod gets its devices.
+
+Cluster-scoped objects, such as Nodes, are stored and found under the namespace "default". A
+parameter ``claim`` is the text ``namespace/name``.
+"""
 
 from __future__ import annotations
 
@@ -61,6 +65,7 @@ class ClusterSnapshot:
         self.devices.left_over = self._left_over
         self.devices.terminating = self._terminating
         self.classes: dict[str, DeviceClass] = {}
+        #: By kind and key. Slices and rules are in ``devices`` instead, and classes in ``classes``.
         self.objects: dict[str, dict[Key, JSON]] = {}
         #: Kinds that the user may not list: an object that is missing here may exist.
         self.unlisted: set[str] = set()
@@ -81,6 +86,7 @@ class ClusterSnapshot:
         self.unseen_use: dict[str, Amounts] = {}
         self._uid_numbers = itertools.count(1)
         self._generated: Counter[tuple[str, str, str]] = Counter()
+        #: The kinds of which an object was added, or that the header names.
         self._kinds: set[str] = set()
         #: By namespace and name of a pod, its Events. Built on demand.
         self._events: dict[Key, list[JSON]] | None = None
@@ -228,8 +234,10 @@ class ClusterSnapshot:
             self._kinds = kinds
 
     def _restore(self, kind: str, before: dict[Key, JSON]) -> None:
+        """Resets the objects of a kind, and the indexes that depend on them, to ``before``."""
         current = self.objects.get(kind, {})
         changed = [item for key, item in current.items() if item is not before.get(key)]
+        # The last pod goes first, because `Fleet.remove` searches from the end.
         for item in reversed(changed):
             self._store(kind, item, deleted=True)
         if len(current) < len(before):
@@ -298,6 +306,7 @@ class ClusterSnapshot:
                     )
         uid = pod["metadata"].get("uid")
         named = self._events.get((namespace_of(pod), pod["metadata"]["name"]), ())
+        # Leave out the Events of an earlier pod with the same name.
         pod_events = [
             event for event in named if (event["involvedObject"].get("uid") or uid) == uid
         ]
