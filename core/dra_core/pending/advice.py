@@ -2,6 +2,10 @@
 
 Changing a template also replaces the running replicas. Their replacements may not fit, or may lose
 the freed devices to other pending pods.
+
+A *change* is a finding that suggests an edit, which its ``facts`` describe. *Winners* are pending
+pods of other workloads that get a node once this workload's pods are removed.
+:mod:`dra_core.workloads.custom_workloads` defines *role*.
 """
 
 from __future__ import annotations
@@ -74,6 +78,7 @@ class Replicated:
         if self.wanted <= 1 and not running and not others:
             return [change]
         with self.cluster.trial():
+            # Waiting pods that fit already, and have no lower priority, get their nodes first.
             ahead = competing_pods.schedule(self.cluster, ahead_of=self.pod, without=self.pods)
             fitting, winners = self._try_change(change, running)
         facts = {"replicas": self.wanted, "fitting": fitting}
@@ -100,6 +105,7 @@ class Replicated:
         if self.roles:
             return self._try_on_roles(change, running)
         pod = self._changed_replica(self.pod, change)
+        # A Deployment's strategy can stop the update before all replicas that fit are running.
         rollout_limit = self.wanted
         if self.deployment:
             rollout = Rollout(self.deployment, pod, self.wanted, self.pods, (), self.cluster)
@@ -154,6 +160,7 @@ class Replicated:
             elif spec.get(name) == before:
                 spec[name] = value
         if pinned_nodes(pod) and not self.roles:
+            # Unpin the pod of a DaemonSet, so that it can stand for the replica on any of `nodes`.
             spec["affinity"] = spec["affinity"] | {"nodeAffinity": {}}
         names = self._claim_names(pod)
         entries = [entry for entry in spec.get("resourceClaims") or [] if entry["name"] in names]
@@ -182,7 +189,11 @@ class Replicated:
         }
 
     def _entry(self, entry: JSON, claim_name: str, devices: JSON) -> JSON:
-        """Stores the changed claim or a new template, and returns the pod's entry for it."""
+        """Stores the changed claim or a new template, and returns the pod's entry for it.
+
+        ``entry`` is from the pod's ``resourceClaims``, and ``claim_name`` is its claim. ``devices``
+        has the new ``spec.devices`` of each changed claim, by name.
+        """
         namespace = namespace_of(self.pod)
         claim = self.cluster.find("ResourceClaim", namespace, claim_name)
         if claim_name in devices:

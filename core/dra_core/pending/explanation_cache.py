@@ -68,11 +68,15 @@ class Explanations:
         self._cluster = cluster
         self._explain = explain
         in_update = workloads.in_update(pods, cluster)
+        #: The workloads whose update may hang.
         self._in_update = {owner for owner in in_update if _may_hang(owner, cluster)}
         self._stateful_sets = {owner for owner in in_update if owner[0] == "StatefulSet"}
         self._unstarted = UnstartedWorkloads(cluster, self._shape_of)
+        #: By workload, the number of its pods on each node. Pods without a node count under "".
         self._nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
+        #: The required anti-affinity terms of the pods that have a node, each with its pod.
         self._anti_affinities: list[tuple[JSON, JSON]] = []
+        #: By claim, how many pods refer to it.
         self._claim_users: Counter[Key] = Counter()
         for pod in cluster.objects.get("Pod", {}).values():
             self._claim_users.update(
@@ -87,6 +91,7 @@ class Explanations:
         self._cache: defaultdict[str, dict[str, _Explained]] = defaultdict(dict)
         #: By shape and size: the first explanation, from whose codes `_details_key` is built.
         self._first: dict[tuple[str, str], Finding] = {}
+        #: By shape: the result of :meth:`_for_any_size`.
         self._of_any_size: dict[str, _Explained | None] = {}
         #: By shape and exact size: a pod, and its explanation before changes are tried on replicas.
         self._unchecked: dict[tuple[str, str], tuple[JSON, Finding]] = {}
@@ -151,6 +156,8 @@ class Explanations:
         """Tries an equal pod's changes on this pod's workload, and looks for a known result.
 
         This saves the search for changes where workloads differ, as in their running replicas.
+        ``like`` is the first explanation for the pod's shape and size. Returns the cached
+        explanation that has the same reasons, or None if the pod needs its own.
         """
         codes = set(other_factors.codes([like]))
         if not codes & _TRIED or codes & _QUOTING or workloads.owner_of(pod) in self._in_update:
@@ -163,6 +170,7 @@ class Explanations:
         other, unchecked = self._unchecked[key]
         if _changes_pod(unchecked):
             return None
+        # Pods of one shape have corresponding claims. Map those of `other` to this pod's.
         names = dict(zip(claim_names(other).values(), claim_names(pod).values(), strict=True))
         checked = advice.checked_for(pod, _for_claims(unchecked, names), self._cluster)
         _, reasons = self._with_reasons(checked, pod)
@@ -196,6 +204,7 @@ class Explanations:
         """
         if shape not in self._of_any_size:
             explanation = self._explain(without_size(pod))
+            # Drop the findings that a node has room for the pod, which depend on its size.
             details = tuple(
                 d for d in explanation.details if d.code is not Code.NODE_WITHOUT_DEVICES
             )

@@ -101,7 +101,7 @@ def of_unschedulable(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Fi
     yield from _preemption(claims, cluster)
     pod = claims.pod
     resources = {name for name in requests(pod) if "/" in name}
-    if not resources or pod["metadata"].get("uid"):
+    if not resources or pod["metadata"].get("uid"):  # a pod with a UID has passed admission
         return
     taints = (taint for node in cluster.nodes() for taint in untolerated(pod, node))
     if keys := sorted(resources & {t["key"] for t in taints if t["effect"] == "NoSchedule"}):
@@ -194,6 +194,7 @@ def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding
     preemptible = []
     for other in fleet.pods:
         other_priority = admission.priority_of(other, cluster)
+        # If the pod's own priority is unknown, it may be higher than any other.
         if other_priority is not None and (priority is None or other_priority < priority):
             preemptible.append(other)
     if not preemptible:

@@ -75,6 +75,7 @@ def stopped_drivers(
         if not drivers and with_devices:
             continue  # the node's devices may be those of another driver
         if not drivers and known_drivers:
+            # The pod does not tell its driver, so suspect all that no other DaemonSet runs.
             drivers = frozenset(known_drivers) - _drivers_of_others(
                 pod, pod_by_installation, known_drivers
             )
@@ -82,6 +83,7 @@ def stopped_drivers(
                 continue
         present = {driver for driver in drivers if (driver, node_of(pod)) in offering}
         concerned = present if with_devices else drivers - present
+        # If the cluster knows no driver at all, any failing driver pod may be the cause.
         if not drivers or any(may_select(findings, driver, cluster) for driver in concerned):
             relevant_pods.append(pod)
     if relevant_pods:
@@ -114,7 +116,11 @@ def pauses(context: SchedulingContext) -> Iterator[Finding]:
 
 
 def may_select(findings: Sequence[Finding], driver: str, cluster: ClusterSnapshot) -> bool:
-    """Returns whether a DeviceClass in ``findings`` may select devices of the driver."""
+    """Returns whether a DeviceClass in ``findings`` may select devices of the driver.
+
+    This is a guess from the text of the selectors: they contain the driver's name, or do not
+    mention ``device.driver`` at all.
+    """
     classes = filter(None, map(cluster.classes.get, set(_class_names(findings))))
     selectors = [" ".join(s.expression or "" for s in item.spec.selectors) for item in classes]
     return any(

@@ -48,7 +48,10 @@ def explain_hang(rollout: Rollout, stuck: Progress, *, is_planned: bool) -> Find
 
 
 def _awaited(rollout: Rollout) -> str:
-    """Returns what the new pods need from the old ones: "quota", "devices" or "places"."""
+    """Returns what the new pods need from the old ones: "quota", "devices" or "places".
+
+    "places" stands for anything else that keeps a pod off a node, such as cpu or anti-affinity.
+    """
     with rollout.cluster.trial():
         stuck = rollout.play(rollout.strategy)
         nodes = sorted(filter(None, set(map(node_of, stuck.old)))) if rollout.is_per_node else []
@@ -64,6 +67,7 @@ def _other_strategies(rollout: Rollout, at_best: int) -> Iterator[Strategy]:
     ``at_best`` is the number of new pods for which there is room. Recreate is not suggested:
     server-side apply cannot change a running Deployment to it.
     """
+    # maxUnavailable must exceed its current value, and the number of replicas that find no room.
     too_few = max(rollout.strategy.unavailable, rollout.wanted - at_best)
     numbers = {min(too_few + more, rollout.wanted) for more in (1, 2, 4, 8, rollout.wanted)}
     surge = 0 if rollout.is_per_node else rollout.strategy.surge
@@ -122,6 +126,7 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
     if workload["kind"] not in revisions.UPDATED or revisions.why_held(workload):
         return None
     pods = workloads.pods_of(workload, cluster)
+    # The update may still move on while a pod is terminating.
     if any(map(is_deleting, pods)):
         return None
     if workload["kind"] == "StatefulSet":
@@ -131,15 +136,17 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
     new = [pod for pod in pods if key_of(pod) not in old_names]
     scheduled_new = list(filter(node_of, new))
     if not old or not all(map(is_available, scheduled_new)):
-        return None
+        return None  # nothing is left to replace, or the update waits for a new pod to get ready
     pod = admission.admit(workloads.new_pod(workload), cluster).pod
     with cluster.trial():
+        # Replay the update from here. The simulation creates the pending new pods again.
         evict((other for other in new if not node_of(other)), cluster, for_good=True)
         competing_pods.schedule(cluster, ahead_of=pod, without=old)
         rollout = Rollout(
             workload, pod, workloads.wanted(workload, cluster), old, scheduled_new, cluster
         )
         stuck = rollout.tried(rollout.strategy)
+        # An update that can still place or remove a pod does not hang yet.
         if stuck.placed or len(stuck.old) < len(old) or not rollout.hangs(stuck):
             return None
         return explain_hang(rollout, stuck, is_planned=False)

@@ -75,6 +75,7 @@ def _unused(claims: PodClaims) -> Iterator[Finding]:
         for result in results.get(name) or ():
             request = result.request.partition("/")[0]
             is_given = claim_references.is_given(claims.pod["spec"], entry, request)
+            # A network device moves into the pod's namespace, so no container has to name it.
             if not is_given and not claim_references.NETWORK.search(result.driver):
                 unused.append(str(result.device_id))
         if unused:
@@ -168,6 +169,7 @@ def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Find
             "support DRA or has it turned off; enable it there, or use another schedulerName"
         )
     for obstacle in claims.obstacles:
+        # Files may just omit a claim. One that is being deleted stays while a pod uses it.
         if cluster.whole and obstacle.code is not Code.CLAIM_DELETED:
             yield obstacle
     for claim in (*claims.waiting, *claims.allocated):
@@ -202,6 +204,7 @@ def _prepare_advice(
     yield Finding(Code.DRIVER_MISSING, text, {"driver": missing[0]})
     requests = [request for claim in claims for request in claim.spec.devices.requests]
     used = {o.device_class_name for r in requests for o in (r.exactly, *r.first_available) if o}
+    # Suggest up to three other classes, however little their names resemble that of the driver.
     if others := difflib.get_close_matches(missing[0], cluster.classes.keys() - used, cutoff=0):
         text = (
             "or recreate the claim or its template, and the pod, with another deviceClassName "

@@ -83,6 +83,7 @@ def _job_outcome(workload: JSON) -> str:
 
 
 def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
+    """Does the work of :func:`explain_workload`, without regard to whether a Job has ended."""
     pods = workloads.pods_of(workload, cluster)
     name = workloads.title(workload)
     failures = list(_creation_failures(workload, len(pods), cluster))
@@ -124,6 +125,7 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     elif len(groups) == 1 and groups[0].code is Code.POD_PENDING and groups[0].summary:
         cause = groups[0].summary
         text += f": {cause}"
+        # The first line now has the cause, so the only group need not repeat it.
         groups = (replace(groups[0], text=_pending_text(groups[0].facts["pods"], "")),)
     return Finding(Code.PODS, text, facts, (*details, *groups), cause)
 
@@ -148,7 +150,7 @@ def _explain_new_pods(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]
     wanted = max(workloads.wanted(workload, cluster), 1)
     placed = []
     lacks_quota = False
-    if nodes:
+    if nodes:  # find out which nodes of the DaemonSet would get their pod
         with cluster.trial():
             replicas = Replicas(admitted, cluster, nodes)
             placed = list(replicas.placed())
@@ -165,7 +167,8 @@ def _explain_new_pods(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]
 def _creation_failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Yields why the workload's controller cannot create pods.
 
-    An Event outlives its cause, so it counts only while pods are missing.
+    An Event outlives its cause, so it counts only while pods are missing. ``pods`` is the number
+    that the workload has.
     """
     conditions = (workload.get("status") or {}).get("conditions") or []
     messages = [
@@ -188,16 +191,20 @@ def _pod_count(count: int) -> str:
 def _groups(
     pods: Sequence[JSON], cluster: ClusterSnapshot, *, devices_only: bool
 ) -> tuple[Finding, ...]:
-    """Groups pods by their reason. Each group has one pod's explanation and the names of all."""
+    """Groups pods by their reason. Each group has one pod's explanation and the names of all.
+
+    The largest group comes first. ``devices_only`` leaves out the pods that use no devices, and
+    those that are just starting.
+    """
     explanations = Explanations(pods, cluster, lambda pod: _explain_or_report(pod, cluster))
     groups: dict[str, tuple[Finding, list[str]]] = {}
     for pod in pods:
         if devices_only and not workloads.uses_devices(pod):
             continue
         name = f"{namespace_of(pod)}/{pod['metadata']['name']}"
-        explanation, reasons = explanations.of(pod)
+        explanation, reason_key = explanations.of(pod)
         if not (devices_only and explanation.code is Code.POD_STARTING):
-            _, members = groups.setdefault(reasons, (explanation, []))
+            _, members = groups.setdefault(reason_key, (explanation, []))
             members.append(name)
     return tuple(
         replace(
