@@ -1,4 +1,9 @@
-"""Simulates what the controllers and the scheduler do when one workload is applied."""
+"""Simulates what the controllers and the scheduler do when one workload is applied.
+
+:mod:`dra_core.workloads.custom_workloads` defines *role*, and :mod:`dra_core.workloads.tie_breaks`
+the choices that differ between the runs of a simulation. A pod is *old* if the applied template
+replaces it.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +76,7 @@ class Application:
             pods = workloads.pods_of(item.workload, cluster)
             self._previous_pods = [pod for pod in pods if not is_deleting(pod)]
         self.admitted = admission.admit(self._new_pod, cluster)
+        #: The replicas that found no node, and were added to the snapshot as pending pods.
         self.pending: list[Key] = []
         #: The old pods that remain when the update of a Deployment or DaemonSet stops.
         self._stuck_pods: list[JSON] = []
@@ -154,6 +160,7 @@ class Application:
         if self._kind == "StatefulSet" and not self.admitted.refusals:
             self._start_stateful_set([*old, *current])
             return
+        # Pods of the current template that have no node are removed here, and created again below.
         self._remove([pod for pod in current if not node_of(pod)])
         kept = list(filter(node_of, current))
         if self._daemon_nodes is not None:  # a pod on a tainted node stays, but does not count
@@ -270,6 +277,8 @@ class Application:
         rollout = Rollout(
             self._workload, pod, outcome.wanted, old, kept, self._cluster, self._tie_breaks
         )
+        # Try the update first, because its explanation needs the snapshot from before it. `play`
+        # then carries it out.
         end = rollout.tried(rollout.strategy)
         self._lacks_room = not end.finishes and rollout.at_best() < outcome.wanted
         outcome.rollout = self._rollout_finding(rollout, end)
@@ -313,6 +322,7 @@ class Application:
             return []
         pod = evictions.recreated(old[0], self._cluster)
         pod["metadata"]["name"] = f"{self._workload['metadata']['name']}-old"
+        # In the reversed order, the new template's pods come first, so these get no node yet.
         count = 0 if self._tie_breaks.is_reversed else added
         placed = place(pod, count, self._cluster, first=len(old), tie_breaks=self._tie_breaks)
         return [item.pod for item in placed] + [dict(pod) for _ in range(added - len(placed))]
@@ -350,6 +360,7 @@ class Application:
         if any(item.code is Code.SLOW_SEARCH for item in findings):
             outcome.reasons = [r for r in outcome.reasons if r.code is not Code.SLOW_SEARCH]
         outcome.reasons[:0] = (item for item in findings if item.code not in (Code.FITS, *_CAVEATS))
+        # Competing pods go first, then a hanging update, then the rest.
         outcome.reasons.sort(key=lambda item: item.code is not Code.ROLLOUT_HANGS)
         outcome.reasons.sort(key=lambda item: item.code is not Code.RIVAL)
         outcome.caveats += (item for item in findings if item.code in _CAVEATS)
@@ -362,6 +373,7 @@ class Application:
         outcome.caveats += not_modelled.on_nodes(used, self._cluster)
         concurrent = [placed.pod for placed in outcome.placed]
         outcome.caveats += not_modelled.refused_binding(concurrent, self._cluster)
+        # With surge, old and new pods run at the same time, and so may need a volume together.
         if outcome.rollout and outcome.rollout.facts["maxSurge"]:
             concurrent += self._previous_pods
         outcome.caveats += not_modelled.shared_volumes(concurrent, self._cluster)

@@ -60,7 +60,7 @@ class Simulation:
         others = []
         for pod in workloads.pods_of(item.workload, self.cluster):
             if terminating.is_overdue(pod, self.cluster):
-                continue
+                continue  # it has outlasted its grace period, so it is not assumed to go
             runs = node_of(pod) and not admission.is_manifest(pod)
             if is_deleting(pod) or (kind == "Pod" and not runs):
                 others.append(pod)
@@ -76,6 +76,7 @@ class Simulation:
         """
         valid = [item for item in wanted if not item.obstacles]
         owners = [part.workload for item in valid for part in item.pod_sets]
+        # A displaced pod of an applied workload is left to that workload, which replaces it.
         evicted = [
             Wanted(pod, is_displaced=True)
             for pod in displaced
@@ -122,6 +123,7 @@ class Simulation:
         has_competitors = len(fleet.nodes) <= COMPARED and competing_pods.waiting(self.cluster)
         if not active or not (active[1:] or active[0].depends_on_nodes or has_competitors):
             return ()
+        # Estimate the cost of one run, to see how many are affordable. Three are always made.
         steps = sum(item.outcome.wanted if item.is_update else 1 for item in active)
         work = steps * (len(fleet.nodes) + len(fleet.pods))
         return OTHERS[: max(3, _WORK_MAX // (work or 1))]
@@ -242,6 +244,7 @@ def _skipped(item: Wanted) -> Outcome:
 
 
 def _verdict(outcome: Outcome) -> str:
+    """Sums up an outcome. Runs with different tie-breaks are compared by this text."""
     if outcome.hangs:
         return f"its update would hang at {counted(len(outcome.placed), 'new pod')}"
     return f"{len(outcome.placed)} of {counted(outcome.wanted, 'pod')} would run"
