@@ -124,6 +124,7 @@ def _priority(spec: JSON, cluster: ClusterSnapshot) -> JSON:
         fitting = [item for item in classes if item["metadata"]["name"] == name]
     else:
         fitting = [item for item in classes if item.get("globalDefault")]
+    # Of several global defaults, the one with the lowest value applies.
     priority_class = min(fitting, key=lambda item: item.get("value") or 0, default=None)
     if priority_class is None:
         return {}
@@ -182,10 +183,12 @@ def _limit_rules(pod: JSON, cluster: ClusterSnapshot) -> Iterator[tuple[str, JSO
 
 
 def _default_limits(rule: JSON) -> JSON:
+    """Returns the default limits of a LimitRange entry: ``default``, or else ``max``."""
     return {**(rule.get("max") or {}), **(rule.get("default") or {})}
 
 
 def _default_requests(rule: JSON) -> JSON:
+    """Returns the default requests: ``defaultRequest``, or else the default limit, or ``min``."""
     return {
         **(rule.get("min") or {}),
         **_default_limits(rule),
@@ -227,6 +230,7 @@ def violations(pod: JSON, cluster: ClusterSnapshot, given: JSON | None = None) -
     for container, written in zip(containers_of(pod), containers_of(given or pod), strict=True):
         yield from _above_limits(container, written)
     for name, rule in _limit_rules(pod, cluster):
+        # What the entry applies to, by its name in messages. A container is wrapped in a pod.
         parts = {"the pod": pod} if rule.get("type") == "Pod" else {}
         if rule.get("type") == "Container":
             parts = {
@@ -258,7 +262,11 @@ def _above_limits(container: JSON, written: JSON) -> Iterator[str]:
 
 
 def _out_of_range(rule: JSON, asked: Amounts, limited: Amounts) -> Iterator[str]:
-    """Yields how requests and limits violate a LimitRange entry."""
+    """Yields how requests and limits violate a LimitRange entry.
+
+    ``asked`` are the requests, and ``limited`` the limits. Each text fits between "LimitRange NAME"
+    and "for the pod".
+    """
     for resource, value in (rule.get("min") or {}).items():
         least = stored_quantity(value)
         if asked[resource] < least.nanos:
@@ -271,6 +279,7 @@ def _out_of_range(rule: JSON, asked: Amounts, limited: Amounts) -> Iterator[str]
         elif not limited[resource]:
             yield f"needs a limit of {resource}"
     for resource, value in (rule.get("maxLimitRequestRatio") or {}).items():
+        # Both factors are in units of 10^-9, so the limit is scaled to match.
         allowed = asked[resource] * stored_quantity(value).nanos
         if not limited[resource] or limited[resource] * 10**9 > allowed:
             yield f"needs a limit of {resource} that is at most {value} times the request"

@@ -2,6 +2,9 @@
 
 Their controllers are not modelled: each template becomes a *part*, a plain set of equal pods. Where
 affinity tells the Jobs of a JobSet or the groups of a LeaderWorkerSet apart, each is a part.
+
+A *role* is one sort of a workload's pods, such as its workers. A *group* is one numbered copy of a
+role's pods, such as one Job of a JobSet.
 """
 
 from __future__ import annotations
@@ -114,16 +117,19 @@ class Kind:
     suffix_pattern: str = ""
     #: An example of that suffix, for simulated pods.
     suffix: str = ""
+    #: The path of the field that suspends the workload.
     suspend: str = "spec.suspend"
 
 
 def _job_pods(job: Field) -> int:
+    """Returns how many pods one Job of a JobSet's ``replicatedJobs`` entry runs at a time."""
     spec = job.at("template.spec")
     parallelism = spec.number("parallelism", 1)
     return min(parallelism, spec.number("completions", parallelism))
 
 
 def _group_workers(spec: Field) -> int:
+    """Returns the workers in one group of a LeaderWorkerSet. ``size`` includes the leader."""
     return max(spec.at("leaderWorkerTemplate").number("size", 1) - 1, 0)
 
 
@@ -290,6 +296,7 @@ def _template(entry: Field, role: Role) -> Field:
 def parts(workload: JSON, kind: Kind) -> Iterator[JSON]:
     """Yields a workload for each set of equal pods. The templates must be valid."""
     specs = list(role_specs(workload, kind))
+    # Groups become separate parts only if a rule between pods looks at one of their labels.
     selected = {key for spec in specs for key in selected_keys(spec.template.value)}
     may_split = sum(spec.groups for spec in specs) <= _GROUPS_MAX
     for spec in specs:

@@ -88,6 +88,7 @@ class PodClaims:
                 return False
         after = quotas.claims_usage(claims, cluster)
         before = quotas.claims_usage(self.waiting, cluster)
+        # Only the quota that the change needs in addition is checked.
         room = quotas.room(namespace_of(pod), after - before, cluster)
         if room is None:
             return True
@@ -138,6 +139,7 @@ def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) ->
     made: list[Claim] = []
     status = status_of(pod)
     statuses = list(status.get("resourceClaimStatuses") or [])
+    # A claim that several entries name, or a problem that they share, counts once.
     by_name: dict[str, Claim | Finding] = {}
     for entry, claim in _claims(pod, cluster, planned=planned):
         name = claim.metadata.name if isinstance(claim, Claim) else claim.text
@@ -150,6 +152,7 @@ def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) ->
     obstacles = [item for item in by_name.values() if isinstance(item, Finding)]
     obstacles += filter(None, (_not_shared(claim, pod, cluster) for claim in allocated))
     with_claim_names = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
+    # The volumes of a pod that is already on its node no longer decide where it runs.
     mounted = PodVolumes() if node_of(pod) and status else volumes.of_pod(pod, cluster)
     waiting = [claim for claim in claims if claim.results is None]
     return PodClaims(
@@ -178,6 +181,7 @@ def _claims(
             if data is None or not planned:
                 yield "", _not_created(pod, entry["name"], template, cluster)
                 continue
+            # The claim has no name yet. This one reads well in messages: "claim from template gpu".
             name = f"from template {template}"
             if template in templates:
                 name += f" for {entry['name']}"

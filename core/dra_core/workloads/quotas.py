@@ -62,6 +62,7 @@ def claims_usage(claims: Iterable[Claim], cluster: ClusterSnapshot) -> Amounts:
     for claim in claims:
         total[_CLAIMS] += _ONE
         for request in claim.spec.devices.requests:
+            # Only one alternative is allocated, so `|=` keeps the highest count for each resource.
             largest: Amounts = Counter()
             for exact in filter(None, (request.exactly, *request.first_available)):
                 count = DEVICES_MAX if exact.allocation_mode == "All" else exact.device_count
@@ -86,6 +87,7 @@ def _pod_usage(pod: JSON, extended: Iterable[Claim], cluster: ClusterSnapshot) -
 
     What both of them ask for counts once.
     """
+    # Without the status, this leaves out what the devices need of the node.
     requested = requests({"spec": pod["spec"]})
     total = Counter({"count/pods": _ONE, **{n: a for n, a in requested.items() if "/" not in n}})
     total.update({f"requests.{name}": amount for name, amount in requested.items()})
@@ -149,6 +151,7 @@ class DevicesQuota:
         if exists:
             need -= _devices_usage(pod)
         else:
+            # A new pod needs quota for its containers too, in the resources that its devices use.
             whole = _pod_usage(placed, (), self._cluster)
             need = Counter({name: whole[name] for name in need})
         tightest = room(self._namespace, need, self._cluster, self._used)
@@ -163,6 +166,7 @@ class DevicesQuota:
 
 def new_pod_usage(pod: JSON, made: Sequence[Claim], cluster: ClusterSnapshot) -> Amounts:
     """Returns the quota that a new pod would use, with the claims ``made`` from its templates."""
+    # An extended resource is assumed to get a claim only if no node's device plugin offers it.
     backed = {
         name: device_class
         for name, device_class in backed_resources(pod, cluster.classes).items()
@@ -182,6 +186,7 @@ def _known_usage(namespace: str, cluster: ClusterSnapshot) -> Amounts:
     total: Amounts = Counter()
     for (space, _), pod in cluster.objects.get("Pod", {}).items():
         if space == namespace and not has_ended(pod):
+            # A claim for extended resources counts together with its pod, and not again below.
             extended = claims.pop(extended_claim_status(pod).get("resourceClaimName") or "", None)
             total.update(_pod_usage(pod, [extended] if extended else [], cluster))
     return total + claims_usage(claims.values(), cluster)

@@ -129,6 +129,7 @@ class Replicas:
         self._scores: Scores | None = None
         self._replicas_on: Counter[str] = Counter()
         self._needs = requests(pod)
+        #: The nodes that get no further replica.
         self._excluded_nodes = (
             set() if nodes is None else set(cluster.fleet().nodes).difference(nodes)
         )
@@ -142,7 +143,8 @@ class Replicas:
         fleet = cluster.fleet()
         self._pod_rules = InterPodRules(pod, fleet.nodes, fleet.pods, fleet.repelling)
         self._find_nodes()
-        #: Whether the first pod has a choice of nodes, and all others must follow it.
+        #: Whether the first pod has a choice of nodes, and all others must follow it. They must
+        #: if they have an affinity to each other, or share a claim that is not allocated yet.
         self.follow_first = len(self._order) > 1 and bool(
             own_topologies(pod, "podAffinity") or len(self._claims.waiting) > len(self._claims.made)
         )
@@ -150,8 +152,10 @@ class Replicas:
     def _find_nodes(self) -> None:
         """Finds the nodes on which the pod can run, and drops all cached results."""
         self._context = self._claims.context(self._cluster, alone=True, only=self._nodes)
+        #: By node, the allocation that the next replica would get there.
         self._attempts: dict[str, Attempt] = {}
         self._loads = {name: self._load(name) for name in self._context.nodes}
+        #: The :meth:`_load` of each remaining node, kept sorted. Nodes are tried in this order.
         self._order = sorted(self._loads.values())
 
     def _load(self, name: str) -> tuple[int, int, float, int, str]:
@@ -188,6 +192,7 @@ class Replicas:
     def _best_attempt(self, pod_name: str) -> Attempt | None:
         """Returns the allocation on the node that the next replica gets, or None if none fits."""
         node_name = self._pod["spec"].get("nodeName")
+        # A pod with a nodeName bypasses the scheduler, so nothing allocates its claims.
         if self._claims.obstacles or (node_name and self._claims.waiting):
             return None
         names = (load[-1] for load in self._order if node_name in (None, "", load[-1]))
@@ -208,6 +213,7 @@ class Replicas:
             self._context.fleet.known and self._pod_rules.refusal(node, is_brief=True)
         ):
             return None
+        # After three searches have hit their limit, no further node is searched.
         if name not in self._attempts and self._stopped_searches < 3:
             try:
                 attempt = self._context.attempt(self._claims.waiting, node)
@@ -299,6 +305,7 @@ class Replicas:
         self._replicas_on[name] += 1
         if self._one_per_node:
             self._excluded_nodes.add(name)
+        # Claims that are not made from templates are shared, and this replica has changed them.
         if len(self._claims.made) < len(self._claims.waiting) + len(self._claims.allocated):
             waiting = len(self._claims.waiting)
             self._claims = pod_claims(self._pod, self._cluster, planned=True)
@@ -306,10 +313,12 @@ class Replicas:
                 self._find_nodes()
                 return
         del self._attempts[name]
+        # A device that several nodes can reach may also be in their cached allocations.
         if any(not device.slice.node_name for _, device in attempt.answer.choices):
             self._attempts.clear()
         node = context.nodes[name]
         lacking = shortages(self._needs, node, context.fleet.used_on(node), context.backed)
+        # Reinsert the node by its new load, unless it can take no further replica.
         del self._order[bisect.bisect_left(self._order, self._loads[name])]
         if name not in self._excluded_nodes and not (context.fleet.known and next(lacking, None)):
             self._loads[name] = self._load(name)

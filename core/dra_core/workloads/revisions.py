@@ -1,4 +1,8 @@
-"""Tells which pods an update of a workload replaces, and how many of them at a time."""
+"""Tells which pods an update of a workload replaces, and how many of them at a time.
+
+A *revision* identifies one version of a workload's pod template. It is usually the value of the
+pods' label ``pod-template-hash`` or ``controller-revision-hash``.
+"""
 
 from __future__ import annotations
 
@@ -68,6 +72,7 @@ def strategy_of(workload: JSON, replicas: int) -> Strategy:
     unavailable = _pod_count(
         limits, "maxUnavailable", 1 if is_daemon_set else "25%", replicas, up=is_daemon_set
     )
+    # With both limits at 0, as after rounding down, the update could never take a step.
     if not surge and not unavailable:
         unavailable = 1
     return Strategy("RollingUpdate", surge, unavailable)
@@ -138,6 +143,7 @@ def stated_revision(workload: JSON, cluster: ClusterSnapshot) -> str:
             numbered[int(number)] = name
     if numbered:
         return numbered[max(numbered)]
+    # A Deployment's condition quotes its new ReplicaSet, as in: ReplicaSet "web-5d4f8c" is …
     match = re.search(r'"\S+-(\w+)"', condition_of(workload, "Progressing").get("message") or "")
     return match[1] if match else ""
 
@@ -157,6 +163,7 @@ def current_revision(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnaps
         candidates.setdefault(revision(pod), []).append(pod)
 
     def newness(name: str) -> tuple[bool, str]:
+        """Prefers a revision whose pods all lack a node, and then the one that began last."""
         return not any(map(node_of, candidates[name])), min(map(created_at, candidates[name]))
 
     return max(candidates, key=newness, default=None)

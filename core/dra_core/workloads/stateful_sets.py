@@ -106,6 +106,7 @@ class StatefulSet:
         def pod_for(ordinal: int) -> JSON:
             return with_volumes(self._pod, self._workload, ordinal, self._cluster)
 
+        # Consecutive ordinals without existing volumes have equal pods, which are placed together.
         for pod, group in itertools.groupby(missing, pod_for):
             group_ordinals = list(group)
             first = group_ordinals[0] - self._ordinals.start
@@ -115,7 +116,7 @@ class StatefulSet:
             self.placed += placed
             self.pending += group_ordinals[len(placed) :]
             if self.pending and self.is_ordered:
-                del self.pending[1:]
+                del self.pending[1:]  # the controller does not create the later pods
                 return
 
     def _update(self) -> None:
@@ -169,6 +170,7 @@ def stall(
     """Explains an update that waits for a new pod which finds no node.
 
     Returns None unless there are ``old`` pods, and a replacement would fit once they are gone.
+    ``updated`` and ``is_planned`` are as for :func:`hang`.
     """
     if not old:
         return None

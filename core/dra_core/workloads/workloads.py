@@ -175,7 +175,10 @@ def scaled(workload: JSON, count: int) -> JSON:
 
 
 def new_pod(workload: JSON, revision: str = "new") -> JSON:
-    """Returns a pod as the workload would create it, with the workload's name."""
+    """Returns a pod as the workload would create it, with the workload's name.
+
+    ``revision`` becomes the ``pod-template-hash`` of a Deployment's pod.
+    """
     template = template_of(workload)
     name = workload["metadata"]["name"]
     spec = template["spec"]
@@ -189,6 +192,7 @@ def new_pod(workload: JSON, revision: str = "new") -> JSON:
     elif custom_workloads.POD_LABELS in workload:
         labels |= workload["spec"]["selector"]["matchLabels"]
     if claims := workload["spec"].get("volumeClaimTemplates"):
+        # An ephemeral volume stands in for each volumeClaimTemplate: both give a claim per pod.
         volumes = [{"name": item["metadata"]["name"], "ephemeral": {}} for item in claims]
         spec = spec | {"volumes": [*(spec.get("volumes") or []), *volumes]}
     if workload["kind"] in ("Job", "CronJob"):
@@ -223,6 +227,7 @@ def belongs(pod: JSON, workload: JSON) -> bool:
     if custom_workloads.POD_LABELS in workload:
         return custom_workloads.has_pod(workload, labels_of(pod))
     for owner in pod["metadata"].get("ownerReferences") or []:
+        # A Deployment's ReplicaSet and a CronJob's Job have its name, plus one suffix.
         if (owner["kind"], kind) in (("ReplicaSet", "Deployment"), ("Job", "CronJob")):
             return bool(owner["name"].rpartition("-")[0] == name)
         return bool((owner["kind"], owner["name"]) == (kind, name))
@@ -267,7 +272,8 @@ def siblings(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
 def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str, str, str], JSON]:
     """Finds those of the pods that lack a node while their workload may be in an update.
 
-    Returns the newest for each kind, namespace and name of such a workload.
+    Returns the newest for each kind, namespace and name of such a workload. A Deployment or
+    DaemonSet counts if it also has a pod of another revision, and a StatefulSet if it was read.
     """
     unscheduled = [pod for pod in pods if is_pending(pod) and not node_of(pod)]
     waiting = {owner_of(pod): pod for pod in sorted(unscheduled, key=created_at)}
@@ -409,6 +415,7 @@ def _container_status(status: JSON) -> JSON:
     if exited := only((status.get("state") or {}).get("terminated"), ["exitCode"]):
         reduced["state"] = {"terminated": exited}
     if failure := container_failure({"status": {"containerStatuses": [status]}})[1]:
+        # A container that waits keeps that state, so its failure to start goes into lastState.
         key = "lastState" if waiting else "state"
         reduced[key] = {"terminated": only(failure, ("reason", "message", "exitCode"))}
     if not reduced:
