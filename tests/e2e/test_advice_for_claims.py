@@ -9,7 +9,7 @@ import pytest
 
 from dra_testing import advice
 from dra_testing.advice import TIMEOUT, Deployment, Doctor, shell, user_of
-from dra_testing.command_line import resource
+from dra_testing.command_line import resource, resource_slice
 from dra_testing.driver_harness import GPU
 from dra_testing.pods import Namespace, claim, device_class, request, template
 from dra_testing.slices import slices_of
@@ -282,6 +282,23 @@ def test_waiting_pods_leave_a_driver_that_is_gone_for_good(cluster, start_driver
     reallocate(web)
 
     Doctor(cluster).wait_until_cured("device-gone")
+
+
+def test_pods_with_a_named_claim_leave_a_node_that_is_powered_off(cluster, team):
+    with occupied(team, 1):
+        # No kubelet reports for this node, so Kubernetes finds it dead within a minute.
+        status = {"allocatable": {"pods": "9"}, "conditions": [{"type": "Ready", "status": "True"}]}
+        cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": "dead"}, "status": status})
+        team.apply(resource_slice("dead", {"name": "gpu-9", "attributes": {"index": {"int": 9}}}))
+        web = Deployment(team, claim("web", gpu(1, 9)), replicas=2)
+        wait_for_event(team, "to dead")
+
+    assert "#a-node-is-powered-off" in Doctor(cluster).advice("node-not-ready")
+    taint = re.search(r"kubectl taint .*", advice.section(PAGE, "A node is powered off"))[0]
+    shell(cluster, taint, NODE="dead")
+
+    web.running()
+    assert team.allocated("web") == ["gpu-1"]
 
 
 @pytest.mark.parametrize("can_restart_scheduler", [True, False])
