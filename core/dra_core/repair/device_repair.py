@@ -190,7 +190,11 @@ class DeviceRepair:
 
     @property
     def is_fault(self) -> bool:
-        """Whether it counts for ``repeatedFaults``. A fault that cleared by itself does not."""
+        """Whether the repair counts for the card's ``repeatedFaults``.
+
+        Only a repair that a fault started can count. It does not if the fault was the node's,
+        cleared by itself (CalledOff), or was left to another DeviceMaintenance (LeftAlone).
+        """
         if self.is_of_node:
             return False
         return self.trigger is Trigger.FAULT and self.reason not in ("CalledOff", "LeftAlone")

@@ -50,8 +50,9 @@ class Latch:
     fault: str
     #: When the operator first saw the fault.
     since: datetime
-    #: When the card's newest fault began, according to its source.
+    #: When the card's newest fault began, according to its source. ``times.FIRST`` if unknown.
     latest: datetime
+    #: Whether the fault was reported in a pod's status.
     from_pods: bool
     #: The name of the latch, and of its cordon.
     name: str = ""

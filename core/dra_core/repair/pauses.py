@@ -63,7 +63,7 @@ def gate(template: JSON, policy: str, repair: Repair, seconds: int, priority_cla
 def holder(
     template: JSON, policy: str, repair: Repair, seconds: int, clients: Iterable[str]
 ) -> JSON:
-    """Returns the manifest of the holder pod."""
+    """Returns the manifest of the holder pod. ``clients`` are DaemonSets as ``namespace/name``."""
     pod = _placeholder_pod(template, policy, repair, Role.HOLDER, seconds)
     pod["spec"]["priorityClassName"] = "system-node-critical"
     _add_anti_affinity(pod, _clients_term(clients))

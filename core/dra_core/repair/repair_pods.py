@@ -54,7 +54,8 @@ def pod(
 ) -> JSON:
     """Returns the reset, test or health-check pod of a repair, made from the ``template``.
 
-    The pod also gets its node, the REPAIR_ variables, a time limit and its claim.
+    The pod also gets its node, the REPAIR_ variables, a time limit and its claim. ``attributes``
+    are those of the failed device, and are empty if it is not published.
     """
     protection = karpenter_annotation(template)
     if repair.pod.is_probe:
@@ -63,6 +64,7 @@ def pod(
     template_metadata = template.get("metadata") or {}
     traits = cards.traits(repair.device.driver, Device(repair.device.device, attributes), "")
     address = traits.address or repair.selectors[0].address
+    # The failed device may be a virtual function, whose PCI address is not the card's.
     if traits.is_virtual:
         address = repair.selectors[0].address or address
     variables = {
@@ -236,6 +238,7 @@ def tested_devices(
         devices = [device for device in devices if not device.traits.is_virtual] or devices
         devices.sort(key=lambda device: (-device.size, device.id != repair.device, device.id))
         if devices:
+            # Devices that consume counters may exclude each other, so only the largest is claimed.
             is_fixed = not any(device.counters for device in devices)
             candidates.append(
                 Tested(item.metadata.name, devices[: _DEVICES_MAX if is_fixed else 1])
@@ -306,6 +309,7 @@ def _selector_terms(
         others = sum(scalars.get(name) == common[name] for scalars in not_excluded.values())
         return common[name] in ("true", "false"), others, not common[name].startswith('"')
 
+    # Add one attribute at a time, until no neighbour matches or no attribute is left.
     while common and (not_excluded or identifier):
         name = identifier or min(common, key=rank)
         value = common.pop(name)

@@ -50,6 +50,7 @@ class RepeatedFaults:
 class Job:
     """The settings of a repair or test pod. With a ``device_class``, the pod claims the device."""
 
+    #: The name of a PodTemplate.
     template: str
     timeout: int
     device_class: str = ""
@@ -61,6 +62,7 @@ class Spec:
 
     taints: tuple[TaintPattern, ...]
     alerts: tuple[AlertPattern, ...]
+    #: Whether a device has a fault if a pod's status reports it as Unhealthy.
     unhealthy: bool
     #: Whether faults from taints and pod status are remembered after their source stops reporting
     #: them. Faults from alerts always are.
@@ -89,6 +91,7 @@ class Spec:
     retest_after_reboot: bool
     #: The limit for one wait of a repair, in seconds. Waits for pods or people are exempt.
     wait_timeout: int
+    #: Each is a number, or a percentage such as "10%".
     max_unavailable: str
     max_failed: str
     mass_fault_percent: int

@@ -89,14 +89,17 @@ class Attempt:
     """One reset with its test."""
 
     number: int = field(default=1, metadata=_stored("attempt", int))
+    #: How often the pods were repeated within this attempt. It gives each repeat new pod names.
     run: int = _count("run")
     #: How often the test was repeated. After a reboot, ``RETESTS_AFTER_BOOT`` (4) means that no
     #: repeat is left.
     retests: int = _count("retests")
+    #: When the reset ended, or was skipped. A fault that begins later counts as a new one.
     repaired_at: datetime | None = _time("repairedAt")
     new_fault_at: datetime | None = _time("newFaultAt")
     is_restarted: bool = _flag("restarted")
     is_tested: bool = _flag("tested")
+    #: Whether the status of a test or health-check pod has reported the card as Healthy.
     is_healthy: bool = _flag("healthy")
 
 
@@ -106,10 +109,14 @@ class PodProgress:
 
     uid: str = _text("podUID")
     started_at: datetime | None = _time("podStartedAt")
+    #: Whether the pod was seen running beyond its time limit.
     has_overrun: bool = _flag("overrun")
+    #: Whether it is a health-check pod, which only waits for the kubelet to report the health.
     is_probe: bool = _flag("probing")
     pending_reason: str = _text("pendingReason")
+    #: Why the pod's result does not count, so that the pod must be repeated.
     rerun_reason: str = _text("void")
+    #: The message with which the pod's status reports the card as Unhealthy, or "".
     unhealthy: str = _text("unhealthy")
 
 
@@ -117,6 +124,7 @@ class PodProgress:
 class Restart:
     """The replacement of the driver's pod, alone or in a pause."""
 
+    #: The old pod. While this is set, no other repair starts a pod or a restart on the node.
     driver_pod_uid: str = _text("driverPodUID")
     clients_ready_at: datetime | None = _time("clientsReadyAt")
 
@@ -157,7 +165,9 @@ class Retry:
     #: The retry has to stop the driver, and may not until the node has rebooted for another card.
     awaits_reboot: bool = _flag("retryAfterReboot")
     count: int = _count("retries")
+    #: When an infrastructure error first postponed the repair.
     trouble_since: datetime | None = _time("troubleSince")
+    #: When the retries have stopped the node's clients, which they may do only a few times a day.
     stops: tuple[datetime, ...] = field(default=(), metadata=_stored("retryStops", _times))
 
 
@@ -173,6 +183,7 @@ class Repair:
     devices: tuple[str, ...] = field(default=(), metadata=_stored("devices", tuple))
     uuid: str = _text("uuid")
     node: str = _text("node")
+    #: Whether the Node has existed during the repair.
     node_seen: bool = _flag("nodeSeen")
     node_deleted: datetime | None = _time("nodeDeletedAt")
 
@@ -183,18 +194,26 @@ class Repair:
     started_at: datetime | None = _time("startedAt")
     mode: Mode = field(default=Mode.RESET, metadata=_stored("mode", Mode))
     reason: Reason | None = field(default=None, metadata=_stored("reason", Reason))
+    #: Why no reset can help. If it is set, the repair fails once its drain and its pod have ended.
     give_up_message: str = _text("hopeless")
+    #: Whether the repair is Failed because it was given up, rather than postponed.
     has_verdict: bool = _flag("verdict")
+    #: Whether the repair is cancelled if its fault clears. ``called_off`` is set when that happens.
     revocable: bool = _flag("revocable")
     called_off: bool = _flag("calledOff")
+    #: The name of the repair that takes over the card or its slot.
     successor: str = _text("successor")
+    #: The UUID of another card that is now in the slot.
     replaced_by: str = _text("replacedBy")
 
     # -- the phase
     phase: Phase = field(metadata=_stored("phase", Phase))
+    #: When the phase began, or its pod was created.
     since: datetime = field(metadata=_stored("since", times.parse))
     message: str = _text("message")
+    #: The time from which ``waitTimeout`` is measured. None while it does not run.
     waiting_since: datetime | None = _time("waitingSince")
+    #: Why a Failed repair needs manual intervention, instead of only waiting.
     needs_person: str = _text("needsPerson")
 
     # -- the rest, by subject
@@ -278,6 +297,7 @@ class Repair:
         return frozenset().union(*(item.among(pool) for item in self.selectors))
 
     def owns(self, maintenance_name: str) -> bool:
+        """Returns whether a maintenance is the repair's first, or one of its additional ones."""
         if not maintenance_name.startswith(self.name):
             return False
         return self.name in (maintenance_name, repair_name(maintenance_name))

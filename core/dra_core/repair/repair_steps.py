@@ -3,6 +3,9 @@
 Only a failure of the card itself uses up an attempt (:func:`fail_attempt`) or ends the repair
 (:func:`give_up`). Any other failure is an infrastructure error, which is retried
 (:func:`postpone`). A *verdict* is a reason to give a repair up, such as NeedsReplacement.
+
+An *attempt* is one reset with its test, and a *run* is a repeat of a pod within an attempt. A
+*postponed* repair is Failed only until its retry. A *probe* is a health-check pod.
 """
 
 from __future__ import annotations
@@ -73,6 +76,7 @@ class PodEnd(NamedTuple):
 
 def after_wait(repair: Repair, spec: Spec, wait: Wait, now: datetime) -> Repair:
     """Records why a repair waits. After ``waitTimeout``, it is postponed or fails."""
+    # The phases Failed and Returned have no time limit.
     if not STATES[repair.phase].limits:
         return repair
     if wait.pauses_timeout or repair.node_deleted:
@@ -83,6 +87,7 @@ def after_wait(repair: Repair, spec: Spec, wait: Wait, now: datetime) -> Repair:
     why = f"after {spec.wait_timeout} s: {wait.text}"
     if not wait.blames_card:
         return postpone(repair, why, now, wait.reason)
+    # A card that was only tested so far still gets its reset.
     lacks_reset = repair.mode is Mode.TEST_FIRST and repair.phase is Phase.RECOVERING
     if wait.reset_may_help or lacks_reset:
         return fail_attempt(repair, spec, why, now, wait.reason)
@@ -93,8 +98,10 @@ def after_drain(repair: Repair, spec: Spec, now: datetime, *, has_fault_taint: b
     """Moves a repair whose card is drained to the first phase that it still needs."""
     if repair.give_up_message:
         return give_up(repair, repair.give_up_message, now)
+    # Testing first is pointless if the card still has a fault taint, or the policy has no test.
     if repair.mode is Mode.TEST_FIRST and (has_fault_taint or not spec.test):
         repair = replace(repair, mode=Mode.RESET, attempt=_without_results(repair.attempt))
+    # Skip the reset by recording it as done.
     if repair.mode is not Mode.RESET:
         repair = repair.with_attempt(repaired_at=now)
     if repair.attempt.repaired_at:  # a reset that has succeeded is not repeated
@@ -122,6 +129,7 @@ def stops_driver_next(repair: Repair, spec: Spec, *, has_fault_taint: bool) -> b
         return False
     if has_fault_taint or repair.mode is not Mode.RESET:
         return has_fault_taint
+    # After the reset, only a restart can still be due, because a pause happens around the reset.
     return not attempt.repaired_at or not (spec.pause_clients or attempt.is_restarted)
 
 
@@ -195,6 +203,7 @@ def after_new_fault(repair: Repair, spec: Spec, since: datetime, now: datetime) 
 
 
 def _after_probe(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair | Wait:
+    """Returns the next state after a probe. Only an Unhealthy report fails the attempt."""
     if repair.attempt.is_healthy:
         return repair.enter(Phase.RECOVERING, now)
     why = f"no pod's status has called the device Healthy: {repair.pod.unhealthy or end.failure}"
@@ -286,7 +295,11 @@ def without_advice(message: str) -> str:
 
 
 def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Repair:
-    """Note that no reset can help. The repair fails once its card is drained and no pod runs."""
+    """Note that no reset can help. The repair fails once its card is drained and no pod runs.
+
+    ``evidence`` goes into the message. The repair is unchanged if the remedy is a reset. A reboot
+    is not requested twice, nor for a card that must be replaced.
+    """
     if remedy is Remedy.REPLACEMENT:
         reason = Reason.NEEDS_REPLACEMENT
         message = f"the card needs replacement: {evidence}"
@@ -377,6 +390,7 @@ def _failed_after_boot(repair: Repair, spec: Spec, now: datetime) -> Repair:
 
 
 def _has_failed_its_test(repair: Repair) -> bool:
+    """Returns whether the repair was given up for a failed test, or with no retest left."""
     if repair.phase is not Phase.FAILED or repair.is_postponed:
         return False
     return repair.reason is Reason.TEST_FAILED or repair.attempt.retests >= RETESTS_AFTER_BOOT
