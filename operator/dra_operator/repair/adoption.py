@@ -50,6 +50,7 @@ def _completed(repair: Repair, observed: Observed) -> Repair:
     record = observed.records.get(repair.name)
     if record and record.is_of_node:  # an operator rollback drops this flag from the status
         repair = repair.with_fault(is_of_node=True)
+    # Only the entries of earlier releases lack a start time.
     if repair.started_at:
         return repair
     repair = replace(repair, started_at=created_at(maintenance) if maintenance else repair.since)
@@ -136,6 +137,7 @@ def _without_repair(policy: Policy, maintenances: Mapping[str, JSON]) -> Iterato
     for name in maintenances.keys() - {repair.name for repair in policy.repairs}:
         data = maintenances[name]
         is_own = label_of(data, POLICY_LABEL) == policy.name
+        # The last condition skips the additional maintenances of a repair.
         if is_own and not cordon_kind(data) and name == repair_name(name):
             yield name
 

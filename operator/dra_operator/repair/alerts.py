@@ -86,6 +86,7 @@ def read(answer: Answer, fleet: Fleet) -> Alerts:
 
 def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
     """Adds what the ``when.blind`` alert reports about missing metrics."""
+    # The alert must name its cards with the same labels as the first item of when.alerts.
     pattern = replace(fleet.spec.alerts[0], name=fleet.spec.blind_alert, labels={})
     problems = list(alerts.problems)
     warnings = list(alerts.warnings)
@@ -95,6 +96,7 @@ def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
             warnings.append(f"the policy cannot see {printable(unseen)}: {_describe(alert)}")
             continue
         unmonitored |= cards
+        # An alert without a label for a card makes the alerts of all cards unknown.
         if alert.labels.keys().isdisjoint((pattern.uuid_label, pattern.address_label)):
             problems.append(f"the policy is blind: {_describe(alert)}")
     if unmonitored:

@@ -44,7 +44,7 @@ def holders(
     end.
     """
     taints = (item.taint for device in devices for item in state.taints_of(device))
-    pools = {"", *(device.pool for device in devices)}
+    pools = {"", *(device.pool for device in devices)}  # "" is for selectors without a pool
     names = {taint.value for taint in taints if taint.key == TAINT_KEY}
     for name, data in maintenances.items():
         if data["spec"].get("dryRun"):
@@ -159,6 +159,7 @@ class CardState:
         """
         repair = self.repair
         cards = dict(self.cards)
+        # If none of the card's device names is left, a nameless placeholder stands for it.
         devices = self.devices or frozenset({repair.device._replace(device="")})
         if not self.card_devices:
             # Compare the selectors of other maintenances with the card as it was last published.
@@ -191,6 +192,7 @@ class CardState:
                 return Wait("the drain begins")
             if not (_is_drained(status) or self.is_hidden_by_pause()):
                 text = "; ".join([status["message"], *status.get("details", ())[:1]])
+                # A Cordoned maintenance evicts nothing, and lets its pods finish.
                 may_finish = status["phase"] == _CORDONED
                 return Wait(text, pauses_timeout=may_finish or self._may_leave())
         # Check the devices too: the maintenance's status may predate a renamed device, or a new
@@ -239,6 +241,7 @@ class CardState:
         if not group.running:
             return not set(group.pods) <= self.state.overdue_pods
         drain = Maintenance.read(self.maintenances[self.repair.name])
+        # The deadline will delete the pods, even those that cannot be evicted.
         if drain.deadline and not drain.is_overdue(self.now) and not group.is_refilled:
             return True
         rules = {
@@ -277,7 +280,11 @@ class CardState:
         return [item for item in self._faults(spec) if item.source.kind == "ResourceSlice"]
 
     def _faults(self, spec: Spec) -> Iterator[EffectiveTaint]:
-        """Yields the taints that keep the card from returning to service."""
+        """Yields the taints that keep the card from returning to service.
+
+        These are the policy's faults, other taints with their keys and an effect, the fault taints
+        of dragoman's drivers, and the NoExecute taints that the driver publishes for a fault.
+        """
         for item in (t for device in sorted(self.published) for t in self.state.taints_of(device)):
             taint = item.taint
             effect = taint.known_effect
@@ -291,6 +298,7 @@ class CardState:
                 yield item
 
     def _is_own(self, taint: DeviceTaint) -> bool:
+        """Returns whether a taint is from the repair's maintenances, whose name is its value."""
         return taint.key == TAINT_KEY and self.repair.owns(taint.value)
 
 

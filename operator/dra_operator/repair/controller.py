@@ -1,6 +1,7 @@
 """Queues the DeviceRepairPolicies that a change affects, and reconciles them.
 
-The same queue runs the *chores*: periodic tasks that belong to no single policy.
+The same queue runs the *chores*: periodic tasks that belong to no single policy. A *standby* is an
+instance that is not the leader, and a *sighting* is a new taint (see :mod:`.new_taints`).
 """
 
 from __future__ import annotations
@@ -59,6 +60,7 @@ class RepairController:
         #: The lock of the store guards the following. There are runners only on the leader.
         self._is_leading = False
         self._runners: dict[str, PolicyRunner] = {}
+        #: By the name of a deleted policy that still has its runner: since when, in monotonic time.
         self._deleted_at: dict[str, float] = {}
         self._seen_as_standby: deque[Sighting] = deque(maxlen=SIGHTINGS_MAX)
         for result in ("returned", "failed", "cancelled"):
@@ -80,6 +82,7 @@ class RepairController:
         if isinstance(change.item, CustomObject):
             self._add_runner(change.item.name)
         else:
+            # The policy was deleted, which the sweep reports in its DeviceRepairs.
             self._queue.add(NAME, [_SWEEP])
         self.queue_all()  # policies share nodes and taints
 

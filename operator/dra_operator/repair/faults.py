@@ -32,7 +32,7 @@ class Symptom(NamedTuple):
     latest_fault_at: datetime | None = None
     #: For a latch: the boot ID of the node at the fault, if it is known.
     boot_id: str = ""
-    #: For a latch whose card has been replaced by this one: the UUID of that card.
+    #: For a latch whose card has been replaced by this one: the UUID of the old card.
     replaced_uuid: str = ""
     #: Whether the symptom only shows that the node needs a reboot, and does not blame this card.
     is_of_node: bool = False
@@ -56,7 +56,8 @@ class Target:
     selectors: tuple[Selector, ...]
     uuid: str
     node: str
-    #: False if the card is drained even when its reset or test pod could not run.
+    #: Whether to check before the drain that the repair could restart the driver and test the card.
+    #: False, for example, if the fault needs a reboot: the card is drained even if it could not.
     runs_pods: bool = True
 
     @classmethod
@@ -155,15 +156,18 @@ def faults_of(symptoms: Iterable[Symptom], fleet: Fleet, now: datetime) -> list[
 
 def _fault(symptoms: Sequence[Symptom], fleet: Fleet, before: datetime) -> Fault:
     """Builds a group's fault. Symptoms that began by ``before`` have lasted for ``when.for``."""
+    # The latches of a replaced card count only if the new card has no symptom of its own.
     relevant = [item for item in symptoms if not item.replaced_uuid] or symptoms
     # Prefer a taint or an alert, which is still visible once the pods are evicted.
     lasting = [item for item in relevant if item.since <= before and not item.from_pods]
+    # Among those, take the oldest that blames the card, or else the oldest.
     first = min(lasting or relevant, key=lambda item: item.is_of_node)
     runs_pods = bool(first.replaced_uuid) or all(item.needs is Remedy.RESET for item in relevant)
     return Fault(
         target=Target.of(fleet, first.device, runs_pods=runs_pods),
         first=first,
         symptoms=tuple(relevant),
+        # The symptoms are sorted by time, so in reverse each card ends up with its oldest.
         failed={fleet.card_key(item.device): item.since for item in reversed(relevant)},
         due_in=(first.since - before).total_seconds(),
     )

@@ -1,4 +1,8 @@
-"""Applies a policy to the cached pools: which devices it selects, and which it drains together."""
+"""Applies a policy to the cached pools: which devices it selects, and which it drains together.
+
+A *group* is the devices that are drained together: those of one card, unless the policy has
+``spec.together``. A *layout* is the selected devices and the groups of one version of a pool.
+"""
 
 from __future__ import annotations
 
@@ -166,14 +170,15 @@ class Fleet:
         """
         layout = self._layout(repair.device.pool_id)
         held = self.among(repair.selectors)
+        # If the failed card is known only by name, follow the groups of all held devices.
         members = own if repair.selectors[0].is_card else held
         group = frozenset().union(*map(layout.group, members))
         if not repair.holds:  # an earlier release started it, and stored only device names
             return tuple(dict.fromkeys([*layout.covering(group, own), *repair.selectors]))
         if group <= held:
             return repair.holds
-        further = (item for item in layout.covering(group, own) if layout.matches(item) - held)
-        return *repair.holds, *further
+        additional = (item for item in layout.covering(group, own) if layout.matches(item) - held)
+        return *repair.holds, *additional
 
     def group_count(self) -> int:
         """Counts the selected groups that are drained together."""

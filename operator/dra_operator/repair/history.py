@@ -90,16 +90,17 @@ class History:
         """
         policy = observed.policy
         self.errors.pop(policy.name, None)
-        others = dict(observed.records)
+        unmatched = dict(observed.records)
         for repair in repairs:
-            record = others.pop(repair.name, None)
+            record = unmatched.pop(repair.name, None)
+            # Skip a Returned repair that is already stored and has no open record left.
             if record or repair.is_open or repair not in policy.repairs:
                 paused = "the policy is a dry run" if observed.is_paused(repair) else ""
                 with self._catching_errors(policy.name, repair.name):
                     record = record or self._create(policy.name, repair)
                     report = record_status.of_repair(repair, paused)
                     self._write(record, report, observed.maintenances, observed.pods)
-        for name, record in others.items():
+        for name, record in unmatched.items():
             with self._catching_errors(policy.name, name):
                 if name in answers:
                     self._write(record, answers[name], {}, None)
@@ -161,7 +162,10 @@ class History:
         maintenances: Mapping[str, JSON],
         pods: Mapping[str, JSON] | None,
     ) -> None:
-        """Write a record's status and labels, if they have changed."""
+        """Write a record's status and labels, if they have changed.
+
+        ``pods`` is None if they were not read, which leaves ``status.attempts`` as it is.
+        """
         name = record.name
         repair_maintenances = [
             data
@@ -189,7 +193,7 @@ class History:
         if changes:
             self._client.label_device_repair(record, changes)
         if changes.get(STATE_LABEL) in (State.CLOSED, State.CARD_GONE):
-            self._prune_at = float("-inf")
+            self._prune_at = float("-inf")  # delete old records at the next call of prune()
 
     def prune(self) -> float:
         """Delete old records if that is due. Returns the seconds until the next call.
@@ -211,6 +215,7 @@ class History:
         settings = self._dependencies.settings
         cards_in_repair = set()
         closed = []
+        # A label's bare key selects the records that have it, with any value.
         for record in self._client.device_repairs(STATE_LABEL):
             card = label_of(record.data, CARD_LABEL)
             if record.is_closed:

@@ -57,11 +57,11 @@ class Latches:
 
     def symptoms(self, fleet: Fleet) -> Iterator[Symptom]:
         """Yields the faults on record, for their cards as they are published now."""
-        records: list[tuple[Sequence[Selector], Symptom]] = []
-        records += [([latch.card], _symptom(latch)) for latch in self.items]
+        remembered: list[tuple[Sequence[Selector], Symptom]] = []
+        remembered += [([latch.card], _symptom(latch)) for latch in self.items]
         for cordon in self.wiped:
-            records += [(cordon.card, symptom) for symptom in cordon.symptoms(fleet.spec)]
-        for card, symptom in records:
+            remembered += [(cordon.card, symptom) for symptom in cordon.symptoms(fleet.spec)]
+        for card, symptom in remembered:
             if device := fleet.selected(fleet.among(card), symptom.device):
                 uuid = card[0].uuid
                 is_replaced = _uuids_differ(uuid, fleet.cards(device.pool_id)[device].uuid)
@@ -79,12 +79,15 @@ class Latches:
                 continue
             if not any(item.has_names_of(latch.device) for item in fleet.spec.selectors):
                 continue
+            # After a reboot, the card counts as missing only once the driver has published its
+            # pool.
             is_same_boot = bool(latch.boot_id) and latch.boot_id == node_of(latch.node).boot_id
             is_missing = bool(latch.boot_id) and fleet.pool(latch.device.pool_id).is_complete
             if not (is_same_boot or is_missing):
                 continue
             device = latch.device
             uuid = latch.card.uuid
+            # The fault has no device name if another card is published under that name now.
             names = frozenset({device} - fleet.cards(device.pool_id).keys())
             yield Fault(
                 target=Target(device, names, latch.holds, uuid, latch.node, runs_pods=False),
@@ -111,7 +114,10 @@ def new_latch(target: Target, symptom: Symptom, now: datetime) -> Latch:
 
 
 def renewed(latch: Latch, sighting: Latch) -> Latch:
-    """Updates a latch for a newer fault. Its boot ID is cleared, as the node may have rebooted."""
+    """Updates a latch if ``sighting``, the latch of a fault that was just seen, is newer.
+
+    The boot ID is cleared then, because the node may have rebooted.
+    """
     if sighting.latest <= latch.latest:
         return latch
     return replace(latch, latest=sighting.latest, boot_id="")
@@ -141,6 +147,7 @@ class LatchReader:
         dismissed = []
         expired = []
         for latch in map(self._with_node, self._stored_latches(inherited)):
+            # Deleting a latch's cordon dismisses the latch.
             is_uncordoned = latch.maintenance_uid and latch.name not in self.maintenances
             if self.now >= times.add_seconds(latch.node_deleted or self.now, NODE_GRACE):
                 expired.append(latch)
@@ -261,6 +268,7 @@ def _symptom(latch: Latch) -> Symptom:
 
 
 def _is_same(latch: Latch, sighting: Latch, fleet: Fleet) -> bool:
+    """Returns whether two latches are for the same card and remedy."""
     if latch.needs is not sighting.needs or _uuids_differ(latch.card.uuid, sighting.card.uuid):
         return False
     if latch.card == sighting.card:

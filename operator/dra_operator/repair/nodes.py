@@ -51,8 +51,9 @@ class NodeState:
     exists: bool | None = None
     boot_id: str = ""
     has_topology_label: bool = False
+    #: The number of pods that the node can run: its allocatable ``pods``.
     pod_slots: int = 0
-    #: None if the node is not ready.
+    #: None if the node is not ready. ``times.FIRST`` if it was not read, or has no Ready condition.
     ready_since: datetime | None = times.FIRST
     is_cordoned: bool = False
     reboot_condition: JSON = field(default_factory=dict)

@@ -107,6 +107,7 @@ class Observed:
     pools: Mapping[PoolId, PoolState]
     #: All DeviceMaintenances of the cluster, by name.
     maintenances: Mapping[str, JSON]
+    #: All taints of each device that has one besides those of DeviceMaintenances.
     taints: Sequence[tuple[DeviceId, EffectiveTaint]]
     other_policies: Sequence[Policy]
     #: The repairs of other policies, even deleted ones, and those that this step has advanced.
@@ -131,6 +132,7 @@ class Observed:
     returned: Sequence[DeviceRepair]  # its Returned ones, read only if the policy has no status
     #: By name: the pods and the claims of the repairs of all policies.
     pods: Mapping[str, JSON]
+    #: These two are None if they were not read. Use ``claims`` and ``device_classes``.
     read_claims: Mapping[str, ClaimInUse] | None
     read_classes: Sequence[DeviceClass] | None
     templates: Answers[JSON]

@@ -150,9 +150,11 @@ class Observer:
 
         fleet, taints, unhealthy = self._read_store(layouts, _drivers(policy, spec, records))
         now = self._dependencies.clock.now().replace(microsecond=0)
+        # Collect the symptoms, update the latches with them, and combine both into faults.
         self.sources.note_sightings(layouts)
         symptoms = self.sources.in_cluster(fleet, taints, unhealthy)
         alerts = self.sources.in_prometheus(fleet, policy.repairs, other_repairs)
+        # A policy that was recreated has a new UID, and inherits the latches of the old one.
         inherited_latches = () if self._stored_uid == policy.uid else self._stored_latches
         reader = LatchReader(
             policy, fleet, watched.maintenances, now, self.nodes.recent, reads.node
@@ -173,6 +175,7 @@ class Observer:
         if error := self._history.errors.get(policy.name):
             warnings.append(error)
 
+        # Work out which pools, nodes, pods and templates the decisions will need.
         stopping_driver = [repair for repair in repairs if _may_stop_driver(repair, spec)]
         pool_ids = {repair.device.pool_id for repair in repairs}
         pool_ids |= {record.device.pool_id for record in records.values()}
@@ -181,6 +184,8 @@ class Observer:
         with self._store.locked() as cluster:
             pools = {pool: cluster.state_of(fleet.pool(pool)) for pool in pool_ids}
 
+        # A node is read afresh if one of its repairs may advance. So are its pods, and also if its
+        # driver may be stopped. For other nodes, a recent answer is enough.
         moving = {item.node for item in repairs if item.name in (watched.confirmations or ())}
         busy = moving | {repair.node for repair in stopping_driver}
         awaiting_driver = [repair for repair in repairs if _awaits_driver(repair, spec, now)]
@@ -279,6 +284,7 @@ def _without_policy(
 
 
 def _places(repair: Repair, fleet: Fleet) -> list[_Place]:
+    """Returns where to list the driver's slices: on the repair's node and on those of its pool."""
     names = {repair.node, *fleet.pool(repair.device.pool_id).nodes}
     return [(repair.device.driver, name) for name in sorted(names)]
 
@@ -321,6 +327,7 @@ def _is_current(
 
 def _may_stop_driver(repair: Repair, spec: Spec) -> bool:
     """Returns whether the repair's next step may stop the driver, or wait for it to restart."""
+    # While the reset pod exists, the clients matter only if their pause has ended.
     if repair.phase is Phase.REPAIRING and repair.pod.uid:
         return bool(repair.pause and repair.pause.ended_at)
     if repair.pause or repair.restart.driver_pod_uid:
@@ -341,6 +348,7 @@ def _may_have_claim(repair: Repair) -> bool:
 
 
 def _needs_classes(repair: Repair) -> bool:
+    """Returns whether the repair may create a test pod, or decide whether it needs a probe."""
     if repair.phase is Phase.RECOVERING:
         return repair.fault.from_pods
     return repair.phase is Phase.TESTING and not repair.pod.uid

@@ -80,6 +80,7 @@ class Pauses:
             return wait
         driver_pod = self._observed.driver_pod(repair)
         clients = tuple(filter(self._on_node.of, self._clients))
+        # The gate and the holder need a pod slot each.
         why = why_stranded(repair.device.driver, clients, self._on_node) or self._why_no_room(2)
         if why:
             return Wait(f"the pause cannot begin: {why}", reason=Reason.PAUSE_FAILED)
@@ -142,6 +143,7 @@ class Pauses:
         return f"node {name} runs {used} of {node.pod_slots} pods; it needs {needed}"
 
     def has_stopped_driver(self) -> bool:
+        """Returns whether the repair has a pause, and the driver's pod is terminating or gone."""
         pause = self._repair.pause
         return pause is not None and all(map(is_deleting, self._on_node.of(pause.clients[-1])))
 
@@ -167,6 +169,7 @@ class Pauses:
     def wind_down(self) -> Step:
         """Ends the pause of a repair that a dry run suspends, unless its reset is running."""
         repair = self._repair
+        # waitTimeout does not run while the repair is suspended.
         if repair.waiting_since:
             return Step(replace(repair, waiting_since=None))
         if step := self.resume():
@@ -183,6 +186,7 @@ class Pauses:
             return None
         pods = {name: self._on_node.of(name) for name in pause.clients}
         waited = (self._now - pause.ended_at).total_seconds()
+        # The gate stays until each client has a new pod on the node, or the time for that is up.
         clients_are_scheduled = all(
             not all(map(is_deleting, client_pods)) for client_pods in pods.values()
         )
@@ -195,7 +199,11 @@ class Pauses:
         return Step(self._after_pause(unready, waited), deletions)
 
     def _after_pause(self, unready: list[str], waited: float) -> Repair:
-        """Removes the pause from the repair once its clients are ready, or have timed out."""
+        """Removes the pause from the repair once its clients are ready, or have timed out.
+
+        ``unready`` are the clients without a ready pod, and ``waited`` is the seconds since the
+        pause ended.
+        """
         repair = self._repair
         unpaused = replace(repair, pause=None)
         unpaused = unpaused.with_restart(driver_pod_uid="", clients_ready_at=self._now)

@@ -1,4 +1,8 @@
-"""Decides one step of a policy: advances its open repairs, then plans new ones and cordons."""
+"""Decides one step of a policy: advances its open repairs, then plans new ones and cordons.
+
+The caller gets the step of each repair from :func:`moves`, and sends its requests. It then passes
+the results to :func:`plan`, which returns the policy's next state.
+"""
 
 from __future__ import annotations
 

@@ -85,6 +85,7 @@ class PodRun:
 
     @property
     def has_pod(self) -> bool:
+        """Whether the current phase's pod has been created, even if it is gone by now."""
         if self._repair.phase not in (Phase.REPAIRING, Phase.TESTING):
             return False
         return self._pod is not None or bool(self._repair.pod.uid)
@@ -121,6 +122,7 @@ class PodRun:
 
     @property
     def _has_rebooted(self) -> bool:
+        """Whether the node has rebooted since the pod was created."""
         boot_id = self._node.boot_id
         return bool(boot_id) and self._repair.reboot.pod_boot_id not in ("", boot_id)
 
@@ -159,6 +161,7 @@ class PodRun:
         return repair_steps.after_pod(repair, self._spec, end, self._now)
 
     def _delete_claim(self) -> Step | None:
+        """Returns the step that deletes the claim of a test or probe, or None if there is none."""
         if not self._is_test or self._name not in self._observed.claims:
             return None
         wait = Wait(f"claim {self._name} is being deleted{self._pending_note}")
@@ -267,14 +270,14 @@ class PodRun:
         # Deleting a pod whose status is out of date would lose its result.
         if not (self._is_status_current or repair.pod.rerun_reason):
             return Step(Wait(f"node {repair.node} does not report on pod {self._name}"))
-        is_over = self._is_late or repair.pod.rerun_reason or self._has_probed
-        is_waiting = not (is_over or pod_results.has_started(pod))
+        must_delete = self._is_late or repair.pod.rerun_reason or self._has_probed
+        is_waiting = not (must_delete or pod_results.has_started(pod))
         repair = replace(
             repair.with_pod(pending_reason=self._pending_reason(pod)),
             message=f"pod {self._name} {pod_results.describe(pod)}",
             waiting_since=repair.waiting_since if is_waiting else None,
         )
-        return Step(repair, [DeletePod(self._name)] if is_over else ())
+        return Step(repair, [DeletePod(self._name)] if must_delete else ())
 
     def _pending_reason(self, pod: JSON) -> str:
         """Returns why the pod is pending.
@@ -306,6 +309,7 @@ class PodRun:
 
     @property
     def _is_late(self) -> bool:
+        """Whether the time limit and _GRACE have passed since the pod started, or was created."""
         since = self._repair.pod.started_at or self._repair.since
         return self._now >= times.add_seconds(since, self._time_limit + _GRACE)
 
@@ -359,6 +363,7 @@ class PodRun:
         return ""
 
     def _why_not_start(self) -> str:
+        """Returns why a pending pod must not start, because the card has changed or is in use."""
         card = self._card
         own_claim = f"{self._observed.settings.namespace}/{self._name}"
         is_visible = not card.is_hidden_by_pause()

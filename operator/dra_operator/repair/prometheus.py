@@ -37,6 +37,7 @@ _TEXT_MAX: Final = 200
 #: Seconds for which an alert is remembered after its end, since another replica may still have it.
 _REMEMBER: Final = 3600
 
+#: Identifies an alert: its name and its labels.
 _Key = tuple[str, frozenset[tuple[str, str]]]
 
 
@@ -93,7 +94,7 @@ class Prometheus:
         self._wanted: dict[str, float] = {}
         self._answer = Answer()
         self._episodes: dict[_Key, _Episode] = {}
-        self._credentials()
+        self._credentials()  # report a wrong file at the start, not at the first poll
 
     def answer(self, names: Collection[str]) -> Answer:
         """Returns the last answer without waiting, and adds these alerts to the next poll."""
@@ -125,6 +126,8 @@ class Prometheus:
         """
         active = {alert.key: alert for alert in answer.alerts}
         episodes = {}
+        # Mark all episodes as ended, unless their state is unknown. The next loop reopens those
+        # that are still active.
         for key, episode in self._episodes.items():
             name, _ = key
             if answer.problems.get(name):

@@ -113,7 +113,9 @@ def decide(
     waiting = [name for name in queue if name not in asked]
     overdue = [n for n in asked if now >= times.add_seconds(_since(nodes[n]), wanted[n].timeout)]
     unsettled = (name for name in nodes if state_of(nodes[name]) is not RequestState.SETTLED)
+    # The nodes that were asked earlier or now, and are down or cordoned.
     unavailable = {name for name in unsettled if nodes[name].is_out}
+    # Ask the waiting nodes in turn. At the limit, each takes the place of an overdue request.
     for name in waiting:
         if len(unavailable) >= limit + _SPARE or len(asked) - len(overdue) >= limit:
             break
@@ -142,6 +144,7 @@ def _by_node(all_wishes: Iterable[Wish], nodes: Mapping[str, NodeState]) -> dict
     for wish in sorted(all_wishes, key=rank):
         node = nodes[wish.repair.node]
         may_stand = wish.may_ask or state_of(node) is RequestState.ASKED
+        # If the boot ID differs, the node has rebooted since the repair last saw it.
         if may_stand and wish.repair.reboot.boot_id == node.boot_id:
             wanted.setdefault(wish.repair.node, wish)
     return wanted
@@ -205,6 +208,10 @@ def _shows_reboot(repair: Repair, node: NodeState) -> bool:
 def _messages(
     line: Iterable[str], asked: Sequence[str], out: Sequence[str], is_halted: bool
 ) -> dict[str, str]:
+    """Returns a message for each node in ``line``, the queue of nodes that need a reboot.
+
+    ``out`` are the nodes that are down or cordoned after a request.
+    """
     why = f"the request for {listed(sorted(asked))} is open"
     if is_halted:
         why = f"{counted(len(out), 'node')} that were asked are down or cordoned: {listed(out)}"

@@ -57,6 +57,7 @@ class RepairReconciler:
         self._spec = observed.spec
         self._now = observed.now
         self._repair = repair
+        #: Whether a dry run suspends the repair. This is unrelated to the pause of the clients.
         self._is_paused = observed.is_paused(repair)
         self._card = observed.card_of(repair)
         self._pauses = Pauses(observed, repair)
@@ -71,7 +72,10 @@ class RepairReconciler:
         return Step(self.outcome(step.result), step.actions)
 
     def outcome(self, result: Repair | Wait | None, created: Iterable[JSON] = ()) -> Repair | None:
-        """Returns the repair as it is to be stored, or None if it is over."""
+        """Returns the repair as it is to be stored, or None if it is over.
+
+        ``result`` is that of a step, and ``created`` are the objects that its actions have created.
+        """
         for new_object in created:
             if new_object["metadata"]["name"] == self._repair.name:
                 return replace(self._repair, maintenance_uid=new_object["metadata"]["uid"])
@@ -81,6 +85,8 @@ class RepairReconciler:
             result = self._wait(result)
         if result is None or result is self._repair:
             return result
+        # If only the node's faults keep the card from recovering, it needs a reboot and is not
+        # broken. The repair is given up again, so that its advice says so.
         is_new_verdict = result.has_verdict and not self._repair.has_verdict
         if (
             is_new_verdict
@@ -145,8 +151,8 @@ class RepairReconciler:
             since = ready_since(self._observed.driver_pod(self._repair))
         except (ApiError, InvalidValue):
             return False
-        latest = max(self._repair.since, times.add_seconds(self._now, -CATCH_UP))
-        return since is not None and since <= latest
+        ready_by = max(self._repair.since, times.add_seconds(self._now, -CATCH_UP))
+        return since is not None and since <= ready_by
 
     @property
     def _is_successor(self) -> bool:
@@ -281,6 +287,7 @@ class RepairReconciler:
             if is_over and exists is False:
                 deletions += self._delete_maintenances()
             return Step(repair, deletions)
+        # A Node that was never seen does not count as deleted while its pool has published cards.
         has_never_registered = self._card.cards and not repair.node_seen
         if exists is None or has_never_registered:
             return None
@@ -298,6 +305,7 @@ class RepairReconciler:
         card = self._card
         if card.is_hidden_by_pause():
             return Step(repair) if repair.replaced_by else None
+        # While another card is in the slot, this step is returned each time, so no phase continues.
         if card.replacement or repair.replaced_by:
             return Step(replace(repair, replaced_by=card.replacement, revocable=False))
         holds = self._observed.fleet.widened(repair, card.card_devices)
@@ -322,6 +330,7 @@ class RepairReconciler:
         boot_id = self._node.boot_id
         has_booted = bool(repair.reboot.boot_id) and boot_id not in ("", repair.reboot.boot_id)
         if has_booted and not self._card.cards:
+            # A repair that has requested the reboot waits at most waitTimeout. Others keep waiting.
             if repair.phase is not Phase.FAILED or repair.reason is not Reason.NEEDS_REBOOT:
                 return repair
             since = repair.waiting_since or self._now
@@ -421,6 +430,7 @@ class RepairReconciler:
         for symptom in self._observed.symptoms:
             if symptom.device in devices and not symptom.replaced_uuid:
                 yield symptom
+        # The latches of an unpublished card appear only in the faults.
         if not self._card.published:
             for fault in self._observed.faults:
                 if fault.target.selectors[0] in self._repair.selectors:
@@ -509,6 +519,8 @@ class RepairReconciler:
         repair = self._repair
         if wait := self._card.why_not_healthy(self._spec):
             return wait
+        # Find the earliest evaluation of the alerts that can show the card as healthy. After a
+        # pause, the alert for missing metrics also needs time to become active.
         since = repair.since if repair.phase is Phase.RECOVERING else times.FIRST
         if repair.restart.clients_ready_at:
             since = max(

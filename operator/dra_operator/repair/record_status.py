@@ -1,4 +1,4 @@
-"""Computes the status and the labels of a DeviceRepair."""
+"""Computes the status and the labels of a DeviceRepair, the *record* of a repair."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ class Report:
     reason: str = ""
     #: The repair's state, as long as it keeps its card out of service.
     progress: Repair | None = None
+    #: Whether the card is out of service, for the condition OutOfService.
     holds_card: bool = False
+    #: Why the policy does not advance the repair, for the condition Paused.
     paused_message: str = ""
     ending: Ending | None = None
     ending_message: str = ""
@@ -93,6 +95,7 @@ def of_ended(record: DeviceRepair) -> Report:
     text = f"DeviceMaintenance {record.name} does not exist"
     if repair:
         ending, text = ending_of(repair)
+    # In the phase Returning, the repair deletes its maintenance itself.
     if repair and repair.phase is Phase.RETURNING and ending is Ending.MAINTENANCE_DELETED:
         return Report(Outcome.RETURNED, "back in service")
     report = Report(Outcome.CANCELLED, text, ending, ending=ending, ending_message=text)
@@ -172,6 +175,7 @@ def _attempts(before: Iterable[JSON], pods: Mapping[str, JSON]) -> list[JSON]:
     runs: dict[int, dict[str, JSON]] = {}
     for attempt in before:
         for run in attempt["pods"]:
+            # The next loop overwrites this entry if the pod still exists.
             has_vanished = run["result"] in ("Pending", "Running")
             kept = run | {"result": "Deleted"} if has_vanished else run
             runs.setdefault(attempt["number"], {})[run["name"]] = kept

@@ -154,6 +154,7 @@ def restart(observed: Observed, card: CardState) -> Step | None:
     pod = observed.driver_pod(repair)
     name = pod["metadata"]["name"]
     uid = pod["metadata"]["uid"]
+    # A pod with another UID than the stored one is the new pod.
     if repair.restart.driver_pod_uid not in ("", uid):
         return None if is_ready(pod) else Step(Wait(f"the driver's new pod {name} is not ready"))
     if wait := other_restart(observed, repair) or running_pod(observed, repair, [Role.REPAIR]):
@@ -162,6 +163,7 @@ def restart(observed: Observed, card: CardState) -> Step | None:
         return Step(repair_steps.postpone(repair, why, observed.now))
     # The old pod can add a taint until it has stopped.
     cordoning = cordon_neighbours(observed, card)
+    # Store the old pod's UID first. A later step evicts it.
     if not repair.restart.driver_pod_uid:
         return Step(repair.with_restart(driver_pod_uid=uid), cordoning.actions if cordoning else ())
     evictions = [] if is_deleting(pod) else [EvictClient(pod)]
@@ -170,7 +172,7 @@ def restart(observed: Observed, card: CardState) -> Step | None:
 
 
 def cordon_neighbours(observed: Observed, own: CardState) -> Step | None:
-    """Returns the step that cordons the node's other tainted cards.
+    """Returns the step that cordons the node's tainted cards, except the repair's ``own``.
 
     Returns None once the scheduler has had time to see a cordon on each of them.
     """
@@ -198,6 +200,7 @@ def cordon_neighbours(observed: Observed, own: CardState) -> Step | None:
 
 
 def _is_cordoned(observed: Observed, device: DeviceId, cordons: Collection[str]) -> bool:
+    """Returns whether the scheduler has had time to see a taint of one of the named cordons."""
     seen_by_scheduler = times.add_seconds(observed.now, -SCHEDULER_DELAY)
     return any(
         item.taint.key == TAINT_KEY

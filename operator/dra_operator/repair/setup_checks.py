@@ -102,6 +102,7 @@ class SetupChecks:
     def _why_refused(self, observed: Observed, reads: Reads) -> str:
         """Returns why one of the policy's pods cannot be created, or ""."""
         spec = observed.spec
+        # `field` names the part of the spec that is being checked, for the message.
         field = "repair.template"
         try:
             if spec.repair:
@@ -163,7 +164,7 @@ def _warnings(observed: Observed, reads: Reads) -> Iterator[str]:
         clients = observed.settings.clients_of(driver)
         if why := pausing.why_stranded(driver, clients, on_node):
             yield f"no pause could begin on node {node}: {why}"
-        for name in clients[:-1]:
+        for name in clients[:-1]:  # the last is the driver, which was checked above
             if not on_node.of(name):
                 yield f"the client {name} has no pod on node {node}; check --client-daemonset"
 

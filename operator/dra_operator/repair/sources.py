@@ -45,6 +45,7 @@ class Sources:
         self._history = history
         #: The queue of new taints, to which the watch thread appends.
         self.sightings: deque[Sighting] = deque(maxlen=SIGHTINGS_MAX)
+        #: The sticky faults seen since the status was last stored, by card and remedy.
         self.noted: dict[tuple[Selector, Remedy], Latch] = {}
         #: When each device was first seen Unhealthy, since a pod's status has no such timestamp.
         self._unhealthy_since: dict[DeviceId, datetime] = {}
@@ -73,7 +74,7 @@ class Sources:
                 for device in sorted(filter(fleet.is_selected, sighting.devices)):
                     if not (sighting.as_standby and self._is_dealt_with(sighting, device)):
                         self._note(fleet, Symptom.of_taint(device, sighting.taint, since, spec))
-            self.sightings.popleft()
+            self.sightings.popleft()  # only now, so that an ApiError loses no sighting
 
     def _is_dealt_with(self, sighting: Sighting, device: DeviceId) -> bool:
         """Returns whether a repair of the card was closed after the taint appeared."""
@@ -88,6 +89,7 @@ class Sources:
     ) -> list[Symptom]:
         """Returns what taints and the status of pods say now."""
         spec = fleet.spec
+        # A rule with HELD_RULE_PREFIX is for a healthy device that is attached elsewhere.
         symptoms = [
             Symptom.of_taint(device, item.taint, item.since, spec)
             for device, item in taints

@@ -33,6 +33,7 @@ class Plan:
     repairs: tuple[Repair, ...] = ()
     latched: tuple[Latch, ...] = ()
     mass_fault: MassFault = field(default_factory=MassFault)
+    #: Why no new repair can start, or "".
     refusal: str = ""
     dry_run: bool = False
     brake: Brake = field(default_factory=Brake)
@@ -56,6 +57,7 @@ class Plan:
     hanging: tuple[str, ...] = ()
     #: A message about each node whose reboot the repairs request.
     reboots: Mapping[str, str] = field(default_factory=dict)
+    #: Why the state of the policy's alerts is unknown, or "".
     alerts_error: str = ""
     #: The driver and the name of each DaemonSet whose pods a repair evicts.
     daemon_sets: tuple[tuple[str, str], ...] = ()
@@ -91,7 +93,10 @@ class Plan:
         return self.brake.count(self.counted).unavailable + self.inherited
 
     def why_held_back(self, *, needs_room: bool = True) -> str:
-        """Returns why no further repair may start, or ""."""
+        """Returns why no further repair may start, or "".
+
+        Without ``needs_room``, ``maxUnavailable`` is not checked.
+        """
         if self.mass_fault.holds:
             return "held back by the mass fault"
         if needs_room and self.unavailable + self.reserved >= self.brake.limit:
@@ -128,6 +133,7 @@ def status(policy: Policy, plan: Plan, now: datetime) -> JSON:
         "details": [truncate(text) for text in (*details, *plan.hints)[:MAX_DETAILS]],
         "conditions": _conditions(policy, plan, phase, now),
     }
+    # The status is sent as a merge patch, so a list that has become empty must be included.
     if plan.latched or "latched" in policy.status:
         data["latched"] = [item.to_json() for item in plan.latched]
     if plan.daemon_sets or "daemonSets" in policy.status:
@@ -172,6 +178,7 @@ def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
         return _braking_message(plan)
     if plan.paused:
         return f"{counted(plan.paused, 'repair')} suspended"
+    # Describe one repair, preferably one that is still running.
     for first in sorted(plan.out, key=lambda repair: repair.phase is Phase.FAILED):
         return f"{first.device}: {first.phase.value}: {first.message or first.fault.text}"
     return ""
