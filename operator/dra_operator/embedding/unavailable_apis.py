@@ -58,12 +58,14 @@ class _Discovery:
         #: The resources that the metric reports because their API is down.
         self._reported: set[str] = set()
         self._settings = settings
+        #: The API groups that kopf has tried to read, and those for which that has failed.
         self._groups: set[str] = set()
         self._failed_groups: set[str] = set()
         #: The last known resources of each APIService, so that an outage does not end its watches.
         self._resources: dict[str, Resources] = {}
         #: By name of an APIService that is down: a function that repeats its discovery request.
         self._unavailable: dict[str, Read] = {}
+        #: Runs :meth:`_poll`. It is None until kopf has applied its first scan.
         self._task: asyncio.Task[None] | None = None
 
     async def read_api(self, read: Read, **arguments: Any) -> Resources:
@@ -73,6 +75,7 @@ class _Discovery:
         if not group:  # kopf cannot start without the core API
             return await read(**arguments)
         name = f"{arguments['version']}.{group}"
+        # Turn off kopf's own retries, so that an API that is down fails at once.
         networking = replace(self._settings.networking, error_backoffs=())
         arguments.update(settings=replace(self._settings, networking=networking), logger=_SILENT)
         try:

@@ -6,7 +6,7 @@ share claims and are evicted together).
 
 A *step* is one reconciliation. It waits only briefly for the answer to an eviction, and leaves a
 late answer to a later step. So an eviction that hangs delays neither the status nor the pods of
-other namespaces.
+other namespaces. A namespace is *slow* if its running or last request has taken long.
 """
 
 from __future__ import annotations
@@ -108,6 +108,7 @@ class Drain:
         self._answers: dict[str, Answer] = {}
         #: By key of a group: a dry run's answer that allows the current step to evict the group.
         self._passed: dict[str, Answer] = {}
+        #: Monotonic time of the last successful eviction, or of the last change of the spec.
         self._evicted_at = dependencies.clock.monotonic()
         #: By key of a group: the answer for the preview, if the maintenance is a dry run.
         self._previewed: dict[str, Answer] = {}
@@ -239,6 +240,7 @@ class Drain:
         now = self._dependencies.clock.monotonic()
         if self._tainted_since is None:
             self._tainted_since = now
+        # Wait until the scheduler has seen the taints, or new pods could get the same devices.
         if now < self._tainted_since + SCHEDULER_DELAY:
             self._step_again(self._tainted_since + SCHEDULER_DELAY - now)
             return None
@@ -331,6 +333,7 @@ class Drain:
         keys = set(map(_key, seen.groups))
         self._answers = {key: answer for key, answer in self._answers.items() if key in keys}
         self._passed.clear()
+        # `evicting` has the UIDs of the pods whose eviction has begun. The calls below update it.
         begun = self._maintenance.status.get("evicting", ())
         evicting: set[str] = {pod.uid for pod in seen.pods if pod.uid in begun}
         self._read_answers(evicting)
@@ -343,6 +346,7 @@ class Drain:
             self._check_and_evict(group, evicting, seen)
         if any(self._evictable(seen, evicting)):
             self._step_again(_BUSY)
+        # Schedule a step for the groups that must be tried again.
         now = self._dependencies.clock.monotonic()
         for group in seen.groups:
             if _key(group) in self._unread:
@@ -397,6 +401,7 @@ class Drain:
         """
         for group, future, is_dry_run in self._answered():
             answer = future.result()
+            # A dry run also passes if only a webhook has postponed it: see `Answer.postponed`.
             if is_dry_run and (answer.postponed or not answer.reason):
                 self._passed[_key(group)] = answer
                 if not answer.reason:
@@ -464,6 +469,7 @@ class Drain:
         return self._answers.get(_key(group), Answer())
 
     def _obstacle(self, group: Group, seen: Observed) -> str:
+        """Returns why the group must not be evicted, whatever its budgets allow, or ""."""
         return obstacle(group, self._maintenance, seen.devices, seen.rules)
 
     def _describe(self, answer: Answer) -> str:

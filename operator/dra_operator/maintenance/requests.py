@@ -104,6 +104,7 @@ class GroupRequests:
         return answer
 
     def _check_budgets(self, pods: Sequence[Pod]) -> Answer:
+        """Checks that the budgets allow evicting all pods. The API server does so for one pod."""
         try:
             reason = exceeded_budget(self._dependencies.client, pods) if len(pods) > 1 else ""
         except ApiError as error:
@@ -120,6 +121,7 @@ class GroupRequests:
         pods = tuple(group.running)
         why = _eviction_reason(group, maintenance)
         with self._dependencies.budget_locks.attempt(pods) as is_locked:
+            # If another group is using the namespace's budgets, leave this one to a later step.
             if not is_locked:
                 return Answer(self._dependencies.clock.monotonic(), spared=pods)
             answer = self._check_budgets(pods)  # another group may have used up a budget

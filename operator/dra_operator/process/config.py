@@ -303,12 +303,12 @@ def _parameters() -> list[click.Parameter]:
 
 def _namespaces(context: click.Context, _: click.Parameter, names: Sequence[str]) -> Sequence[str]:
     """Refuse a setting that is present but empty: it would mean all namespaces."""
-    empty = [name for name in _NAMESPACE_VARIABLES if name in os.environ]
+    given = [name for name in _NAMESPACE_VARIABLES if name in os.environ]
     if "namespaces" in (context.default_map or {}):
-        empty.append("namespace")
-    if empty and not names:
+        given.append("namespace")
+    if given and not names:
         raise InvalidValue(
-            f"the setting {empty[0]} is empty; name a namespace, or remove the setting to watch all"
+            f"the setting {given[0]} is empty; name a namespace, or remove the setting to watch all"
         )
     return names
 

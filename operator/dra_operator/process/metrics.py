@@ -238,6 +238,7 @@ class Metrics(MetricSet):
         )
 
     def collect(self) -> Iterator[Metric]:
+        """Yields the metrics, but the writes to rules only once this instance may evict pods."""
         for family in super().collect():
             if self.is_evictor or family.name != "dra_operator_rule_condition_writes":
                 yield family
