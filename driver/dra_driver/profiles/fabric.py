@@ -194,6 +194,8 @@ class Agent:
         except (Unreachable, RequestError) as error:
             _log.debug("failed to list the devices attached to this node", error=str(error))
             return
+        # Claims can share an attachment: `tag` names its owner, and `guests` name the others. Each
+        # claim gets a copy of the attachment with its own tag.
         items = {
             (item.id, tag.get("uid")): replace(item, tag=tag)
             for item in attached

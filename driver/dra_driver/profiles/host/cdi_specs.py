@@ -47,6 +47,7 @@ class _Spec:
 
     state: tuple[int, int, int]
     kind: str = ""
+    #: The paths of each device's nodes, by the device's name.
     devices: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     problem: str = ""
 
@@ -72,6 +73,7 @@ class CdiSpecs:
         for spec in specs.values():
             if spec.kind == kind:
                 paths_by_name |= spec.devices
+        # Container runtimes refuse a device that two files in one folder define.
         for duplicate_kind, name in _duplicates(specs):
             if duplicate_kind == kind:
                 paths_by_name.pop(name, None)
@@ -163,6 +165,7 @@ def _devices(kind: str, paths_by_name: Mapping[str, tuple[str, ...]]) -> Iterato
     """Yields the CDI devices, merging names that refer to the same device nodes."""
     names_of: defaultdict[frozenset[str], list[str]] = defaultdict(list)
     for name, paths in paths_by_name.items():
+        # A device without nodes is keyed by its name, so that such devices are not merged.
         names_of[frozenset(paths or (name,))].append(name)
     for nodes, names in names_of.items():
         if sum(other < nodes for other in names_of) > 1:

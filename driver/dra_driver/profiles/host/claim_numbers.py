@@ -140,6 +140,7 @@ class ClaimNumbers:
     ) -> Iterator[Reuse]:
         """Yields the claim's device numbers that lead to other hardware now."""
         for node in reversed(record.given):
+            # Find the hardware that the CDI name or the device number leads to now.
             if node.number == _CDI:
                 cards = (d.hardware for d in scan.devices.values() if d.cdi == node.path)
                 now = next((hardware_identity.whole(card) for card in cards if card.pci), None)
@@ -193,6 +194,7 @@ def _given_nodes(name: str, device: HostDevice, scan: Scan) -> Iterator[GivenNod
         if owner := scan.owners[node.number]:
             own = node.number in device.own_numbers and not device.cdi
             yield GivenNode(name, node.path, node.number, owner, own)
+    # A CDI name without a UUID may be an index, which can pass to another card.
     if device.cdi and device.hardware.pci and not device.hardware.serial:
         yield GivenNode(name, device.cdi, _CDI, hardware_identity.whole(device.hardware), own=False)
 
@@ -201,6 +203,9 @@ def _is_same_hardware(given_node: GivenNode, now: Owner, device: HostDevice | No
     """Returns whether a node still leads to the same hardware, although its identity differs.
 
     A stick with a serial number may be in another port, and new firmware may have other IDs.
+
+    ``now`` is the hardware that has the node's number now. ``device`` is the present device that
+    the name in the claim stands for, if any.
     """
     before = given_node.owner
     if before.platform or now.platform:  # releases up to f5fa9a2 stored no platform

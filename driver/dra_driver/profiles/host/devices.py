@@ -2,6 +2,9 @@
 
 Each key of a set (``nodes``, ``usb``, ``pci``, ``together``, ``cdi``) has a search method that
 yields unnamed devices. :func:`find` adds companion nodes, drops duplicates, and assigns names.
+
+A *companion* is a node that other devices get as well, such as /dev/kfd. A *mark* is a stable ID
+for a node whose path can pass to other hardware (see ``hardware_identity.mark``).
 """
 
 from __future__ import annotations
@@ -107,6 +110,7 @@ class _Search:
         """Returns the suffix of a device's name, which is the last component of ``path``.
 
         It is empty if the set can only ever find one device, which then has the set's name.
+        ``literal`` says that a pattern without wildcards has matched the path.
         """
         if literal and self._path_entries[device_set.name] == 1:
             return ""
@@ -244,6 +248,7 @@ class _Search:
             if pattern is None or not selected:
                 continue
             naming = self._naming(device_set, hardware, "", selected[0].path)
+            # If the pattern names a port, the device is named after that, not its serial number.
             if pattern.port != "*":
                 naming = replace(naming, label=hardware.port, follows_serial=False)
             yield HostDevice(
@@ -275,6 +280,7 @@ class _Search:
         for first_node, functions in by_node.items():
             hardware, _ = functions[0]
             nodes = tuple(dict.fromkeys(node for _, its_nodes in functions for node in its_nodes))
+            # VFIO needs its control node in addition to that of the group.
             control = self._nodes([_VFIO] if "vfio" in hardware.driver else [])
             naming = self._naming(device_set, hardware, "", first_node.path)
             addresses = tuple(function.pci for function, _ in functions)
@@ -369,11 +375,11 @@ def _without_duplicates(devices: Sequence[HostDevice]) -> list[HostDevice]:
     for index in reversed(range(len(devices))):
         if devices[index].cdi:
             continue
-        whole = next((i for i in kept if i != index and numbers[index] <= numbers[i]), None)
-        if whole is not None:
+        superset = next((i for i in kept if i != index and numbers[index] <= numbers[i]), None)
+        if superset is not None:
             dropped = kept.pop(index)
-            paths = {**dropped.extra_paths, **kept[whole].extra_paths}
-            kept[whole] = replace(kept[whole], extra_paths=paths)
+            paths = {**dropped.extra_paths, **kept[superset].extra_paths}
+            kept[superset] = replace(kept[superset], extra_paths=paths)
     return list(kept.values())
 
 

@@ -1,4 +1,9 @@
-"""Publishes the host devices that the device sets select, and gives them to containers."""
+"""Publishes the host devices that the device sets select, and gives them to containers.
+
+A *hazard* is a claim's device number that now leads to other hardware, or to another device (see
+``number_hazards``). A *settling* device was just plugged in, and may get more nodes. *Copies*
+replace a shared device in a cluster without device sharing.
+"""
 
 from __future__ import annotations
 
@@ -98,6 +103,7 @@ class HostProfile:
             cdi_folders.append(context.cdi_folder)
         self._specs = CdiSpecs(cdi_folders)
         self._sets = sets.Sets(())
+        #: Whether the file of device sets has been read successfully at least once.
         self._has_sets = False
         #: The container edits, unplugged devices and hazards at the last discovery. When they
         #: change, the claims are prepared again.
@@ -117,6 +123,7 @@ class HostProfile:
         self._hazards = number_hazards.Hazards()
         #: For each device that overlaps another one, the device that is offered instead.
         self._replaced_by: Mapping[str, str] = {}
+        #: The last logged message for each set that finds no device.
         self._empty_sets: Mapping[str, str] = {}
         #: By claim UID: the subject and text of a problem, if several devices of that claim need
         #: the same path in a container.
@@ -225,6 +232,7 @@ class HostProfile:
         published = former_names.published(self._context.plugin_dir)
         known_names = self._history.known()
         drivers = former_names.drivers(self._context.plugin_dir)
+        # Either published names are missing from the history, or some are known only by their path.
         if not all(map(known_names.get, published)):
             paths = former_names.prepared_paths(self._context.cdi_folder, self._context.driver_name)
             present = devices.find(self._machine, new_sets.sets, self._specs, known_names)
@@ -258,6 +266,7 @@ class HostProfile:
             self._claim_numbers.review(scan, current), scan, current, self._eviction_delay
         )
 
+        # Scan again when an eviction is due, and soon while a device is settling.
         deadlines = self._hazards.deadlines.values()
         waits = [deadline - self._clock() for deadline in deadlines if deadline > scan.began]
         if scan.settling:
@@ -278,6 +287,8 @@ class HostProfile:
         """Returns the device that a name in a claim stands for."""
         name = name if name in scan.devices else self._original_name(name)
         if name not in scan.devices:
+            # The history knows the devices of the last discovery. Those of another scan must be
+            # passed.
             present = None if scan is self._scan else list(scan.devices.values())
             name = self._history.current_name(name, present) or ""
         return scan.devices.get(name)
@@ -379,7 +390,11 @@ class HostProfile:
     def _allocated_devices(
         self, results: Sequence[api.AllocationResult], *, is_new: bool
     ) -> tuple[Scan, list[HostDevice]]:
-        """Returns a current scan and the allocated devices in it. Raises if one is unusable."""
+        """Returns a current scan and the allocated devices in it. Raises if one is unusable.
+
+        ``is_new`` says that the claim's record lacks one of the devices, as at its first
+        preparation.
+        """
         scan = self._scans.last()
         allocated = [self._device_of(scan, result.device) for result in results]
         # A missing device causes a scan only for a new claim. Others wait for the next discovery.

@@ -87,6 +87,8 @@ def match(
 
     ``paths`` gives the path of a device node for some of the names. That is the best evidence,
     because a device may have been unplugged since the names were computed.
+
+    ``names`` has the identity with which each name was published.
     """
     matched = {}
     sources = {device.name: _name_source(machine, device) for device in devices}
@@ -145,6 +147,7 @@ def _name_source(machine: Machine, device: HostDevice) -> _NameSource:
 
 
 def _is_folder(device: HostDevice) -> bool:
+    """Returns whether the device stands for all nodes in a folder, such as /dev/snd."""
     return bool(device.needs) and device.needs[0] == device.path
 
 

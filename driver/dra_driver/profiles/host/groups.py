@@ -63,6 +63,7 @@ class PartnerChooser:
         self, matches: Mapping[GroupPath, Sequence[HostDevice]], known: KnownNames
     ) -> None:
         self._matches = matches
+        #: How many leads have each match as a partner, by the group's path and the matched path.
         self._uses: Counter[tuple[GroupPath, str]] = Counter()
         #: The partners of each device, the most recent last.
         self._previous_partners: dict[tuple[str, str], tuple[str, ...]] = {}
@@ -78,6 +79,7 @@ class PartnerChooser:
     ) -> Iterator[tuple[HostDevice, dict[GroupPath, HostDevice]]]:
         """Returns each lead for which all required partners exist, together with its partners."""
         chosen: dict[int, dict[GroupPath, HostDevice]] = {}
+        # The lead that was seen last chooses first, because two may have had the same partner.
         recency = {key: rank for rank, key in enumerate(self._previous_partners, 1)}
         keys = [(lead.device_set.name, lead.naming.identity.part) for lead in leads]
         indexes = range(len(leads))
@@ -128,6 +130,7 @@ def joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostDe
     """Merges a group's lead and its partners into one device."""
     parts = [lead, *partners.values()]
     needed = [device for path, device in partners.items() if not path.optional]
+    # Required partners on other hardware become part of the device's identity.
     on_other_hardware = [part for part in needed if not _same_hardware(part, lead)]
     identity = lead.naming.identity
     mark = identity.mark

@@ -93,7 +93,10 @@ class History:
     def adopt(
         self, devices: Sequence[HostDevice], names: Mapping[str, Identity], paths: Mapping[str, str]
     ) -> None:
-        """Keep the ``names`` that an earlier release has published. See ``former_names``."""
+        """Keep the ``names`` that an earlier release has published. See ``former_names``.
+
+        ``devices`` are present now. ``paths`` has a device node's path for some of the names.
+        """
         records = dict(self._records)
         to_adopt = {
             n: old for n, old in names.items() if n not in records or not records[n].identity
@@ -199,6 +202,7 @@ class History:
         record = self._records.get(name)
         if record is None:
             return False
+        # A CDI device that no spec lists is gone, unless a spec is unusable and may be hiding it.
         if record.cdi and not self._specs.find(escape(record.cdi)):
             return not self._specs.problems()
         if self._is_other_hardware(record):

@@ -157,6 +157,7 @@ class Machine:
                 return real if real.exists() else None
             if not real.is_relative_to("/dev"):
                 return None
+            # An absolute link points into /dev, but the host's /dev is mounted at another path.
             path = self._dev / real.relative_to("/dev")
         return None
 
@@ -172,6 +173,7 @@ class Machine:
                 nodes = tuple(sorted(nodes_below(folder), key=_serial_ports_first))
                 bound = [d for d in interface_drivers(folder) if d]
                 node_drivers = (_driver(node.sysfs) for node in nodes)
+                # Skip the generic driver "usb", which the raw node in /dev/bus/usb has.
                 nearest = next((driver for driver in node_drivers if driver != "usb"), "")
                 drivers = (*bound, nearest)
                 devices.append((replace(_usb(folder), driver=drivers[0], drivers=drivers), nodes))
@@ -250,6 +252,7 @@ def role(node: Node) -> str:
     It consists of the USB interface, the node's name without its number, and its position.
     """
     folder = node.sysfs or Path()
+    # The last USB interface in the sysfs path, such as ":1.0" of ".../1-1.2:1.0/...".
     interface = re.findall(r"/\d+-[\d.]+(:\d+\.\d+)/", str(folder))[-1:]
     stem = _ENUMERATED.sub("", node.path.rpartition("/")[2], count=1)
     return "/".join((*interface, stem, *(text(folder / name) for name in _POSITIONS)))

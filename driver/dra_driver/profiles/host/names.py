@@ -110,6 +110,7 @@ def assign(namings: Sequence[Naming], history: Mapping[str, Identity | None]) ->
 
     ``history`` maps each name in the history to its hardware, or to None if it is retired.
     """
+    # Bring the history up to date first, so that its identities compare equal to today's.
     history = _with_swaps(namings, history)
     history = _with_normal_forms(history)
     namings = [replace(naming, identity=_normal_form(naming.identity)) for naming in namings]
@@ -118,6 +119,8 @@ def assign(namings: Sequence[Naming], history: Mapping[str, Identity | None]) ->
 
     names = _recognize(namings, history)
     taken = set(names.values())
+    # Each new device takes its first candidate that is neither in use nor reserved for other
+    # hardware.
     for index, naming in enumerate(namings):
         if index in names:
             continue

@@ -117,6 +117,8 @@ def _clash(key: object, first: HostDevice, second: HostDevice) -> bool:
         nested = first.own_numbers < second.own_numbers or second.own_numbers < first.own_numbers
         if not nested or first.device_set.name == second.device_set.name:
             return False
+    # If both own the node, either one being exclusive is a conflict. If it is a companion of one of
+    # them, only an exclusive owner conflicts.
     if (key in first.own_numbers and key in second.own_numbers) or key == first.cdi:
         return first.device_set.exclusive or second.device_set.exclusive
     return any(

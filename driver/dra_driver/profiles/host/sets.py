@@ -44,6 +44,7 @@ class DeviceSet:
     is used only for entries that were converted from a generic-device-plugin configuration.
     ``companions`` are the nodes of the key ``with``. A set with ``yields`` offers no hardware that
     another DRA driver publishes. With ``udev``, containers can read the database of udev.
+    ``give`` limits the nodes of a USB device to these subsystems; empty means all.
     """
 
     name: str
@@ -132,6 +133,7 @@ def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
     problems = {}
     for name, value in configured:
         try:
+            # Raise an error that was found earlier, so that it is reported like the others.
             if isinstance(value, ValueError):
                 raise value
             if value is not None:
