@@ -58,7 +58,8 @@ def _parse_fault(entry: Mapping[str, Any]) -> tuple[Key, _Fault]:
 class Faults:
     """Tracks which devices are tainted as unhealthy, across restarts.
 
-    It is not thread-safe. Errors in reading or writing the file are logged, not raised.
+    ``recovery`` is the recovery time after a first fault, in seconds. The class is not thread-safe.
+    Errors in reading or writing the file are logged, not raised.
     """
 
     def __init__(self, path: Path, recovery: float) -> None:
@@ -106,10 +107,12 @@ class Faults:
 
         The taint's value follows the current fault, but its effect never gets weaker.
         """
+        # A new entry starts at -1, because a device's first fault is no relapse.
         fault = self._faults.setdefault(key, _Fault(None, relapses=-1))
         if fault.cause is None:
             fault.relapses += 1
         elif EFFECTS.index(str(health.effect)) <= EFFECTS.index(str(fault.cause.effect)):
+            # The new effect is no stronger than the present one, so at most the value changes.
             is_informational = health.effect == "None" and fault.cause.effect != "None"
             is_early = now < fault.value_changed_at + _VALUE_PAUSE
             if is_informational or is_early or health.value == fault.cause.value:

@@ -40,6 +40,7 @@ class HealthMonitor:
     """Stands between the driver and the publisher, and adds taints to the driver's pools.
 
     ``prepared`` returns the devices of prepared claims, which the pools may no longer have.
+    ``report`` records an Event, from its reason and its message.
     """
 
     def __init__(
@@ -73,8 +74,10 @@ class HealthMonitor:
         self._has_health = threading.Event()
         self._wake = threading.Event()
         self._stopping = threading.Event()
+        #: A function for each running :meth:`watch`, which wakes it from any thread.
         self._watchers: set[Callable[[], object]] = set()
         self._states: Mapping[Key, Health] = {}
+        #: When the running check began, in monotonic time. None between checks.
         self._check_began: float | None = None
         #: Why the last call failed, or None if it did not.
         self._error: str | None = None
@@ -216,13 +219,18 @@ class HealthMonitor:
         return states
 
     def _resolve(self, answer: object) -> dict[Key, Health]:
-        """Returns the health of each device, also under the names that its fallbacks give it."""
+        """Returns the health of each device, also under the names that its fallbacks give it.
+
+        ``answer`` is what ``health()`` has returned. Its keys are device names, or pairs of a pool
+        and a device name.
+        """
         if not isinstance(answer, Mapping):
             raise InvalidValue(
                 f"health() must return a dict of device names and Health, not {answer!r:.40}"
             )
         reports = {key: corrected(item) for key, item in dict(answer).items() if item is not None}
         discovered = self._discovered
+        # `find` removes each name that it looks up, which leaves those that no known device has.
         strays = {key for key, (health, _) in reports.items() if health.state == UNHEALTHY}
         mistakes: dict[Key, str] = {}
 

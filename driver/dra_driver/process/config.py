@@ -194,7 +194,7 @@ class Profiles:
         if name in self._vendor_profiles:
             return self._vendor_profiles[name]
         entry_points = list(importlib.metadata.entry_points(group=ENTRY_POINTS, name=name))
-        if re.fullmatch(r"[\w.]+:[\w.]+", name):
+        if re.fullmatch(r"[\w.]+:[\w.]+", name):  # MODULE:CLASS
             entry_points.append(importlib.metadata.EntryPoint(name, name, ENTRY_POINTS))
         for entry in entry_points:
             try:
