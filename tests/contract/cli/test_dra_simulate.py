@@ -32,6 +32,8 @@ TAINTED = {"taints": [{"key": "bad", "effect": "NoSchedule"}]}
 GROUP = "example.com/group"
 RESOURCE = "example.com/simulated"
 HOST = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {}}
+PORT = {"containerPort": 80, "hostPort": 80}
+INIT_WITH_PORT = {"name": "init", "image": "example.com/none", "ports": [PORT]}
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
@@ -97,7 +99,14 @@ WORKLOADS: dict[str, tuple[list[list[Any]], list[Any], dict[str, Any], int]] = {
         },
         3,
     ),
-    "port": (TWO, [{}], limited({}, ports=[{"containerPort": 80, "hostPort": 80}]), 2),
+    "port": (TWO, [{}], limited({}, ports=[PORT]), 2),
+    "init-port": (TWO, [{}], {"initContainers": [INIT_WITH_PORT]}, 4),
+    "sidecar-port": (
+        TWO,
+        [{}],
+        {"initContainers": [INIT_WITH_PORT | {"restartPolicy": "Always"}]},
+        2,
+    ),
     "extended": (
         [[{}] * 2],
         [],

@@ -16,7 +16,7 @@ from dra_core.allocation.placement.nodes import has_affinity, untolerated
 from dra_core.errors import listed
 from dra_core.model.nodes import NodeSelectorRequirement
 from dra_core.wire import JSON
-from dra_core.wire.pods import containers_of, is_deleting
+from dra_core.wire.pods import is_deleting
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 #: The reason given for a node that the pod's own anti-affinity rules out.
@@ -107,9 +107,15 @@ def applies(term: JSON, owner: JSON, other: JSON) -> bool:
 
 
 def _ports(pod: JSON) -> Iterator[tuple[int, str, str]]:
-    """Yields number, protocol and address of each host port. "" stands for all addresses."""
+    """Yields number, protocol and address of each host port. "" stands for all addresses.
+
+    The scheduler ignores the ports of init containers, except for sidecars.
+    """
+    init_containers = pod["spec"].get("initContainers") or ()
+    containers = [item for item in init_containers if item.get("restartPolicy") == "Always"]
+    containers += pod["spec"].get("containers") or ()
     field = "containerPort" if pod["spec"].get("hostNetwork") else "hostPort"
-    for port in (port for item in containers_of(pod) for port in item.get("ports") or []):
+    for port in (port for item in containers for port in item.get("ports") or []):
         if number := port.get(field):
             address = (port.get("hostIP") or "").removeprefix("0.0.0.0")  # noqa: S104
             yield number, port.get("protocol") or "TCP", address
