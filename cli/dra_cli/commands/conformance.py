@@ -179,6 +179,7 @@ def conformance(
     suite.check_names(only)
     suite.check_waivers(waived)
     gates = target_server(kubernetes_version, feature_gates).gates
+    # ``more`` has the remaining flags, each of which is a field of Settings.
     more["request"] = more["request"] or {}
     results: list[Result] = []
     with (
@@ -225,6 +226,7 @@ def conformance(
 
 def _print(result: Result, *, durations: bool) -> None:
     cells = [terminal.Colored(result.outcome, _COLORS[result.outcome]), result.check]
+    # The widths are fixed, because each result is printed before the next check runs.
     widths = [7, 17]
     if durations:
         cells.append(f"{result.seconds:5.1f}s")
@@ -255,7 +257,11 @@ def _warnings_as_notices() -> Iterator[None]:
 
 
 def _shell_hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] | None:
-    """Returns a function that runs a flag's script in the driver's mount namespace."""
+    """Returns a function that runs a flag's script in the driver's mount namespace.
+
+    The function returns the script's output, and raises InvalidValue if the script fails. It
+    ignores its argument, the driver's plugin directory.
+    """
     from dra_sandbox import driver_commands  # noqa: PLC0415
 
     if script is None:

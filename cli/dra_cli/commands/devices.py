@@ -161,6 +161,7 @@ def devices(
         raise click.UsageError("--by cannot be combined with -L")
     if output == "name" and (by or attributes):
         raise click.UsageError("-o name cannot be combined with --by or -L")
+    # Notices go to standard error at once, and are also collected for JSON, YAML and HTML output.
     notices: list[str] = []
 
     def notice(text: str) -> None:
@@ -168,6 +169,7 @@ def devices(
         terminal.notice(text)
 
     def filters() -> Filters:
+        """Builds the filters. Call it once the snapshot is read, because --class needs it."""
         claim_namespace = None if all_namespaces else namespace
         selectors = selectors_of(class_name, snapshot)
         return Filters(driver, pool, node, claim_namespace, selectors, states, free, names)
@@ -301,7 +303,10 @@ def _watch(
     printer: DeviceChanges,
     filters: Filters,
 ) -> NoReturn:
-    """Prints the devices, and then each change, until the command is interrupted."""
+    """Prints the devices, and then each change, until the command is interrupted.
+
+    ``changed`` blocks until it has updated the snapshot, and then yields.
+    """
     all_devices = _all_devices(snapshot)
     _report_missing(list(filter(filters, all_devices)), all_devices, filters, ())
     while True:

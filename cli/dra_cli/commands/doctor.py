@@ -176,6 +176,7 @@ def _check_files(
         )
     if not snapshot.knows("ResourceClaim"):
         notices.append("the files do not contain ResourceClaims, so not checked: devices in use")
+    # Only a file from dra snapshot has a header, with the facts about the API server.
     if not snapshot.header:
         return None, _run_checks(snapshot, None, min_age, notices)
     with cluster.valid("the snapshot"):
@@ -225,5 +226,6 @@ def _check_live_cluster(
         # Some objects may have changed while the others were read.
         time.sleep(_PAUSE)
         first = {(finding.code, finding.subject) for finding in findings}
+        # The notices of the second reading are dropped, because they would repeat the first ones.
         findings = [item for item in read([]) if (item.code, item.subject) in first]
     return server, api_findings + findings

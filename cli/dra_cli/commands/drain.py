@@ -1,6 +1,9 @@
 """``dra drain`` and ``cordon`` create a DeviceMaintenance, and follow it.
 
 The *parts* of a drain are its DeviceMaintenances. There is usually one; see ``drain_names``.
+
+A *card* is a physical device, such as a GPU, with all its partitions. A maintenance with a
+``policy`` belongs to a repair.
 """
 
 from __future__ import annotations
@@ -156,6 +159,7 @@ def drain(
     client = _check_flags_and_connect(devices, node, driver, connection)
     with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
+        # ``wait`` is --no-evict, and ``reason`` is already a fragment of the spec.
         spec = reason | ({"evict": False} if wait else {})
         if max_terminating:
             spec["maxTerminating"] = max_terminating
@@ -236,6 +240,7 @@ def cordon(
 def _print_forecast(
     client: ApiClient, devices: set[DeviceId], *, waits: bool, has_deadline: bool
 ) -> None:
+    """Prints what the evictions would cause. ``waits`` is ``--no-evict``."""
     if not waits:
         terminal.lines(forecast(client, devices, _warn))
     elif has_deadline:
@@ -267,7 +272,8 @@ def _select(
     existing = read_maintenances(client)  # fails if the operator is not installed
     snapshot = read_devices(client)
     lookup = NamedDevices(snapshot, node, driver)
-    # A card that is drained already may be in another slot now, or not be published.
+    # A card that is drained already may be in another slot now, or not be published. So a UUID is
+    # first looked up in the existing drains, and only the other names among the cluster's devices.
     stored: list[Selector] = []
     for drain in existing:
         if not drain.policy:
@@ -327,7 +333,10 @@ def _warn(text: str) -> None:
 
 
 def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int | None) -> None:
-    """Creates or changes the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
+    """Creates or changes the DeviceMaintenance ``name``, which is one of the drain's ``parts``.
+
+    ``spec`` has the fields that the other flags set. ``seconds`` is the value of ``--deadline``.
+    """
     metadata: JSON = {"name": name}
     deadline = _deadline(seconds, None)
     annotated = {"annotations": question()}
@@ -347,6 +356,7 @@ def _apply(client: ApiClient, name: str, parts: Parts, spec: JSON, seconds: int 
     except ApiConflict:
         path = f"{PATH}/{name}"
         # The patch omits spec.devices, from which another command may just have removed an item.
+        # Unless ``spec`` sets evict, null restores its default, which turns a cordon into a drain.
         changes = {"evict": None, "dryRun": False} | spec
         changes |= _deadline(seconds, client.request("GET", path))
         body = {"metadata": annotated, "spec": changes}

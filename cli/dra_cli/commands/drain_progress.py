@@ -3,6 +3,8 @@
 A status goes stale when the operator dies, so even ``Done`` may no longer be true. The command
 therefore writes a random value to an annotation (the *question*), which a running operator copies
 to the status (the *answer*).
+
+The *parts* of a drain are its DeviceMaintenances. There is usually one; see ``drain_names``.
 """
 
 from __future__ import annotations
@@ -100,6 +102,7 @@ def _print_progress(
             phases = {Phase(status["phase"]) for status in statuses}
             if phases.isdisjoint(going_on):
                 return phases
+            # An operator of an earlier release writes no answer, so it is not asked again.
             if now >= asked_at + _ASK and "answered" in statuses[0]:
                 asked_at = now
                 for name in parts:
@@ -177,7 +180,8 @@ class Liveness:
     def is_lost(self, *, has_status: bool) -> bool:
         """Returns whether the operator has stopped responding.
 
-        If the maintenance cannot be read, any status of the repair counts as a response.
+        ``has_status`` says whether the DeviceRepair has a status yet. If the maintenance cannot be
+        read, any such status counts as a response.
         """
         silence = time.monotonic() - self._answered_at
         if silence >= _ASK and has_status and self._has_answered():
@@ -205,6 +209,7 @@ class Liveness:
 
 
 def _read(client: ApiClient, name: str) -> Maintenance | None:
+    """Returns the maintenance, or None while the API server is down. Raises ApiNotFound."""
     try:
         return Maintenance.read(client.request("GET", f"{PATH}/{name}"))
     except ApiNotFound as error:
@@ -214,7 +219,10 @@ def _read(client: ApiClient, name: str) -> Maintenance | None:
 
 
 def _current_status(maintenance: Maintenance) -> JSON:
-    """Returns the status if it is up to date. Operators of earlier releases write no answer."""
+    """Returns the status if it is for the current spec and answers the last question, or else {}.
+
+    Operators of earlier releases write no answer, so for them only observedGeneration counts.
+    """
     status = maintenance.status
     is_current = status.get("observedGeneration") == maintenance.generation
     if is_current and status.get("answered", maintenance.asked) == maintenance.asked:

@@ -62,6 +62,7 @@ def about_autoscaler(
 ) -> Iterator[str]:
     """Yields a warning if Cluster Autoscaler may count these devices as free capacity of a node."""
     published = _published_devices(snapshot, devices)
+    # node_selection[0] is the nodeName of the device or its slice.
     node_local = [device for device in published if device.node_selection[0]]
     if not node_local:
         return
@@ -137,7 +138,7 @@ def about_jobs(client: ApiClient, evicted_pods: Sequence[JSON]) -> Iterator[str]
         except DraError:
             continue
         if job["metadata"].get("uid") != uid:
-            continue
+            continue  # the pods belong to an earlier Job of the same name
         if failure := failure_after_eviction(job, pods):
             has_warned = True
             verb = "would" if failure.is_certain else "may"

@@ -143,6 +143,7 @@ def list_devices(
     terminal.lines(terminal.table(rows[1:] if no_headers else rows))
     for name, text in offers.without_devices(machine, config.sets, present).items():
         terminal.line(f"{name}: {text}", err=True)
+    # Notes are printed like problems, but do not affect the exit status.
     _print_problems(config.notes)
     _print_problems(offer.notes | containers.shared_paths(offer.devices, config.sets))
     problems = {**offer.problems, **config.problems}
@@ -178,6 +179,7 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
     config = sets.read(file)
     resource_names = {item.name: item.resource_name for item in config.sets if item.resource_name}
     all_domains = dict.fromkeys([sets.DOMAIN, config.domain, *domains])
+    # Each set gets a class in each domain, but a set with its own resourceName gets only one.
     device_classes = [
         _device_class(name, check_dns_subdomain("domain", domain), resource_names.get(name, ""))
         for domain in all_domains
@@ -229,6 +231,7 @@ def convert_file(*, file: IO[bytes], dev: Path | None) -> int:
 
 
 def _device_class(name: str, domain: str, resource: str) -> dict[str, Any]:
+    """Returns the DeviceClass of the set ``name``. ``resource`` is its resourceName, or ""."""
     class_name = f"host-{name}" if domain == sets.DOMAIN else f"host-{name}.{domain}"
     driver = HostProfile.DRIVER_NAME
     selector = f"device.driver == '{driver}' && device.attributes['{driver}'].set == '{name}'"

@@ -125,10 +125,12 @@ def lint(
         where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
         note(InvalidValue(f"{where}: no objects to check"))
     with terminal.progress(f"checking {counted(len(documents), 'object')}"):
+        # ``unresolved`` has the variables, such as ${APP}, whose findings were dropped.
         raw_findings, unresolved = variables.find_around(
             [document.data for document in documents],
             lambda data: find(data, loaded.sources, target, time.process_time),
         )
+        # Drop the findings about workloads without claims that were only found in a folder.
         unrelated = set(filter(loaded.is_unrelated, {finding.index for finding in raw_findings}))
         raw_findings = [finding for finding in raw_findings if finding.index not in unrelated]
         with_sets = [n for n, item in enumerate(documents) if device_sets.text_of(item)]
@@ -137,6 +139,7 @@ def lint(
         findings = [placed(finding, documents) for finding in raw_findings]
         for file, duplicates in loaded.duplicates.items():
             findings += [of_duplicate(file, duplicate) for duplicate in duplicates]
+        # An object with a finding or with device sets counts as checked, whatever its kind.
         examined = {finding.index for finding in raw_findings}.union(with_sets)
         checked = sum(n in examined or is_checked(item.data) for n, item in enumerate(documents))
     if unrelated:
@@ -165,6 +168,7 @@ def _enabled_versions(settings: Sequence[str]) -> set[str]:
         group, _, version = name.partition("/")
         if not version or value not in ("", "true", "false"):
             raise InvalidValue(f"--runtime-config {setting!r} is not like {GROUP}/v1beta2=true")
+        # As for kube-apiserver, api/all, api/beta and api/alpha name several versions.
         named = {
             v for v in all_versions if version in (v, "all") or (group == "api" and version in v)
         }

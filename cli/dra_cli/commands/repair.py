@@ -167,7 +167,10 @@ def _check_policy(target: Target, *, test_only: bool, ignore_dry_run: bool) -> N
 
 
 def _effects(client: ApiClient, target: Target, *, test_only: bool) -> Iterator[str]:
-    """Yields a sentence for each kind of pod that the repair stops."""
+    """Yields a sentence for each kind of pod that the repair stops.
+
+    Raises InvalidValue if the card is in use although the policy is a dry run.
+    """
     try:
         users = drained_pods.users(client, target.devices)
     except ApiForbidden as error:
@@ -188,7 +191,10 @@ def _effects(client: ApiClient, target: Target, *, test_only: bool) -> Iterator[
 
 
 def _create(client: ApiClient, target: Target, reason: str, flags: dict[str, bool]) -> str:
-    """Creates the DeviceRepair, and returns its name."""
+    """Creates the DeviceRepair, and returns its name.
+
+    ``flags`` has boolean fields of the spec. Only those that are true are written.
+    """
     card = target.card
     spec: JSON = {
         "policy": target.policy.name,
@@ -210,6 +216,7 @@ def _follow(client: ApiClient, name: str, timeout: int | None) -> int:
     phase = PENDING
     try:
         for phase in _print_progress(client, name, timeout):
+            # An Outcome is a phase in which the repair has ended.
             if phase in tuple(Outcome):
                 return int(phase != Outcome.RETURNED)
     except KeyboardInterrupt:

@@ -114,6 +114,7 @@ def simulate(
         return simulate_batch.run(batch, target_server(version, feature_gates))
     if not files and not without:
         raise click.UsageError("specify workloads with -f, or use --without or --batch")
+    # Validate the flags before anything is read. They are applied to the real snapshot below.
     set_scheduler(ClusterSnapshot(whole=False), kubernetes_version, feature_gates)
     notices: list[str] = []
 
@@ -204,7 +205,8 @@ def _read(
 ) -> tuple[ClusterSnapshot, list[Document], ApiClient | None]:
     """Returns the cluster's state, the manifests to apply, and the API client.
 
-    The client is None if the files describe the cluster.
+    The client is None if the files describe the cluster. ``moves_pods`` says that running pods may
+    be scheduled again, as with ``--without``.
     """
     by_file = [list(cluster.documents([name])) for name in files]
     kinds = [[item.data.get("kind") for item in file_documents] for file_documents in by_file]
@@ -232,6 +234,8 @@ def _read(
         namespaces = [
             namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)
         ]
+    # Volumes and quotas are read for the namespaces of the new pods, and of the other pods with
+    # volumes that may be scheduled. Without new pods, they are read for all namespaces ("").
     if namespaces:
         others = [*competing_pods.waiting(snapshot), *(snapshot.fleet().pods if moves_pods else ())]
         namespaces += (namespace_of(pod) for pod in others if volume_claims(pod))
@@ -243,8 +247,8 @@ def _read(
 def _missing_input_notices(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:
     """Yields a notice for each thing that the files leave unknown.
 
-    If a file from ``dra snapshot`` lacks LimitRanges or ResourceQuotas, each workload's result says
-    so instead.
+    ``is_new`` says whether there are pods or workloads to place. If a file from ``dra snapshot``
+    lacks LimitRanges or ResourceQuotas, each workload's result says so instead.
     """
     if snapshot.whole:
         return

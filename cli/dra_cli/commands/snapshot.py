@@ -140,7 +140,9 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
     state = ClusterSnapshot(whole=True, now=datetime.now(UTC))
     cluster.from_server(client, state, "", notice, fallback=namespace)
     all_workloads = list(_workloads(client, state))
-    owners = [item for item in all_workloads if workloads.uses_devices(workloads.new_pod(item))]
+    device_workloads = [
+        item for item in all_workloads if workloads.uses_devices(workloads.new_pod(item))
+    ]
     pods = state.objects.get("Pod", {})
     pending = {
         key: pod
@@ -149,12 +151,14 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
     }
     for scope in ("", namespace):  # the user may be limited to one namespace
         cluster.read_kueue_workloads(client, state, scope, notice)
-    cluster.read_about(client, state, [*pending.values(), *owners], notice)
+    cluster.read_about(client, state, [*pending.values(), *device_workloads], notice)
     snapshots.read_reports(client, state, notice)
     snapshots.read_operator_leases(client, state, all_workloads)
     snapshots.read_for_new_pods(client, state, [""])
-    failures = [event for item in owners for event in workloads.creation_failures(item, state)]
-    spec = {
+    failures = [
+        event for item in device_workloads for event in workloads.creation_failures(item, state)
+    ]
+    header_spec = {
         "time": times.text(state.now),
         "format": FORMAT,
         "dra": __version__,
@@ -168,7 +172,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         "server": asdict(api_facts.read(client, notice)),
         "notRead": notices,
     }
-    yield HEADER | {"metadata": {"name": "snapshot"}, "spec": spec}
+    yield HEADER | {"metadata": {"name": "snapshot"}, "spec": header_spec}
     drivers = state.drivers()
     devices = state.devices
     slices = (item for pool in devices.pools() for item in devices.slices(pool.id))
@@ -176,8 +180,10 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         yield from (_reduced(wire.write(value)) for value in values)
     for kind, items in state.objects.items():
         if kind in (*workloads.KINDS, "ControllerRevision"):
-            continue
+            continue  # workloads follow below, and revisions appear only in their summaries
         for item in items.values():
+            # Of the Events, keep only those about pending pods with devices, those with one of
+            # _KEPT_REASONS, and those about pods that a workload with devices failed to create.
             involved = namespace_of(item), (item.get("involvedObject") or {}).get("name")
             is_needed = involved in pending or item.get("reason") in _KEPT_REASONS
             if kind == "Pod":
@@ -198,7 +204,11 @@ def _driver_mark(pod: JSON, drivers: set[str]) -> JSON:
 
 
 def _workloads(client: ApiClient, state: ClusterSnapshot) -> Iterator[JSON]:
-    """Yields the workloads that the user may list, and adds the revisions of Deployments."""
+    """Yields the workloads that use devices, and all Deployments, DaemonSets and StatefulSets.
+
+    Kinds that the user may not list are skipped. ReplicaSets with an owner are the revisions of
+    Deployments, and are added to ``state`` instead.
+    """
     for kind in workloads.KINDS:
         with contextlib.suppress(ApiForbidden, ApiNotFound):
             for item in snapshots.list_objects(client, cluster.path(kind), kind):

@@ -1,6 +1,7 @@
 """``dra state``: inspects and repairs the checkpoints of prepared claims on a node.
 
-The driver's modules are imported late: they need Linux, and ``dra --help`` imports this one.
+The driver's modules are imported late: they need Linux, and ``dra`` imports this one before it
+refuses the command on Windows.
 """
 # ruff: noqa: PLC0415
 

@@ -1,7 +1,11 @@
 """``dra undrain`` and ``uncordon`` put the named devices back into service, and no others.
 
 A DeviceMaintenance *holds* the devices that it keeps out of service. Its *items* are the entries of
-``spec.devices``, and its *owner* is the tool that manages them, such as Helm.
+``spec.devices``, and its *owner* is the tool that manages them, such as Helm. A maintenance
+with a ``policy`` belongs to a repair.
+
+In the functions below, ``selectors`` are the items that the user has named, and ``wanted`` are the
+devices that should return to service.
 """
 
 from __future__ import annotations
@@ -160,6 +164,8 @@ def _return_to_service(
     for maintenance in holdings.maintenances.values():
         if maintenance.policy or selectors.isdisjoint(maintenance.selectors):
             continue
+        # Delete the maintenance if all its items are named. Otherwise remove only those items,
+        # unless it is a dry run, which holds nothing, or its owner would restore them.
         if selectors.issuperset(maintenance.selectors):
             _end(client, maintenance.name, holdings, dry_run=dry_run)
         elif maintenance.dry_run or holdings.owners[maintenance.name]:
@@ -225,6 +231,7 @@ def _holders(devices: set[DeviceId], selectors: set[Selector], holdings: Holding
     for maintenance in holdings.maintenances.values():
         if maintenance.dry_run or selectors.isdisjoint(maintenance.selectors):
             continue
+        # _return_to_service cannot remove the named items from these maintenances.
         if maintenance.policy or (
             holdings.owners[maintenance.name] and not selectors.issuperset(maintenance.selectors)
         ):
@@ -287,7 +294,10 @@ def _command_for(item: Selector) -> str:
 def _advice_to_end(
     holder: Maintenance, wanted: set[DeviceId], ending: set[str], holdings: Holdings
 ) -> str:
-    """Says how to end a maintenance, and which other devices return once ``ending`` are gone."""
+    """Says how to end a maintenance, and which other devices return once ``ending`` are gone.
+
+    ``ending`` has the names of all maintenances that still hold a wanted device.
+    """
     related = _maintenances_named(holder.name, holdings)
     held = holdings.held_by(related)
     also_released = held - wanted - holdings.held_by(holdings.held.keys() - ending - related)
