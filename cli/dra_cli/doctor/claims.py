@@ -70,7 +70,7 @@ def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
             if pod is None or has_ended(pod):
                 continue
             if pod["metadata"].get("uid", user.get("uid")) != user.get("uid"):
-                continue
+                continue  # the pod was replaced by another of the same name
         yield user
 
 
@@ -84,6 +84,7 @@ def gone(view: View) -> Iterator[Finding]:
         if result.device_id not in published and not (pool in pools and pools[pool].problems):
             unpublished[pool].append(f"{result.device} of claim {claim}")
     hidden = _hidden_pools(view) if unpublished.keys() - pools.keys() else set()
+    # While a repair keeps the driver off a node, that node's devices are expected to be missing.
     paused = repair_phases.paused_nodes(view.cluster)
     for repair in repair_phases.out_of_service(view.cluster):
         if repair.node in paused:
@@ -123,6 +124,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
         network_pools.update(
             (item["driver"], item["pool"]) for item in entries if item.get("networkData")
         )
+    # By driver and node. A pool's key is looked up here as if the pool were named after its node.
     driver_runs: dict[tuple[str, str], bool] = defaultdict(bool)
     for installation in components.installations(view):
         for pod, driver in itertools.product(installation.pods, installation.drivers):
@@ -133,6 +135,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
 def removed(view: View) -> Iterator[Finding]:
     """Reports devices in use that an attribute marks as removed, where no taint can do so."""
     marked = {d.id for d in view.devices() if d.device.attributes.get(REMOVED_ATTRIBUTE) is True}
+    # A NIC that has moved into its pod only looks removed.
     marked -= pod_interfaces(view.cluster)
     if not marked:
         return
@@ -179,7 +182,7 @@ def tainted(view: View) -> Iterator[Finding]:
     if not taints:
         return
     orphans = dict(orphaned_rules.by_rule(view))
-    # Both are keyed by driver, pool and taint.
+    # Both are keyed by driver, pool and taint. ``sources`` has the advice for each source of it.
     devices_by_taint: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     sources: dict[tuple[str, str, str], dict[str, str]] = defaultdict(dict)
     for result, claim in _allocated(view):
@@ -314,6 +317,7 @@ def former_plugins(view: View) -> Iterator[Finding]:
 
 
 def _is_about(event: JSON, pod: JSON) -> bool:
+    """Returns whether the Event is about this pod, and not an earlier one of the same name."""
     uid = pod["metadata"].get("uid")
     return event["involvedObject"].get("uid") in (None, "", uid)
 

@@ -74,6 +74,7 @@ def empty_drivers(view: View) -> Iterator[Finding]:
         if nodes := sorted(node for name, node in unwritable if name == driver):
             advice = f"free some space on {listed(nodes)}, or make the driver's folders writable"
         yield Finding(Code.DEVICES_REJECTED, f"driver {driver}", text, advice)
+    # A driver with devices in use is not empty: some drivers unpublish a device while a pod has it.
     drivers_in_use = {driver for driver, _ in _pools_in_use(view)}
     for driver, driver_pools in pools.items():
         if driver in drivers_in_use or driver in rejected:
@@ -89,6 +90,8 @@ def empty_drivers(view: View) -> Iterator[Finding]:
 
 def silent_drivers(view: View) -> Iterator[Finding]:
     """Reports drivers that run on a node, and have no slice for it."""
+    # The pairs (driver, node) that are not reported. The node None, from a slice without nodeName,
+    # stands for all nodes.
     # A pool is mostly named after its node, and may vanish while all its devices are in use.
     accounted_for: set[tuple[str, str | None]] = set(_pools_in_use(view))
     # Drivers that are not registered, or cannot write their files, have findings of their own.

@@ -34,8 +34,9 @@ class NodeFolders:
 
     ``sockets`` says for each socket whether a process listens on it. ``cdi_files`` holds each
     file's decoded content or decoding error. ``records`` holds the files in which dragoman drivers
-    record prepared claims. ``kubelet_state`` is the kubelet's checkpoint of prepared claims, or
-    None if it is missing.
+    record prepared claims, such as ``plugins/DRIVER/claims/UID.json``. ``kubelet_state`` is the
+    kubelet's checkpoint of prepared claims, or None if it is missing. ``registry`` is the folder of
+    the drivers' registration sockets.
     """
 
     registry: Folder
@@ -90,6 +91,8 @@ def _check_sockets(node: NodeFolders) -> Iterator[Finding]:
             yield Finding(code, str(path), "no process serves this socket")
     registered = [path.name for path in served if path.parent == node.registry.path]
     for path in served:
+        # A driver serves its API in plugins/DRIVER, and the name of its registration socket is
+        # expected to start with DRIVER.
         driver = path.parent.name
         if path.parent == node.registry.path or path.name == KUBELET_SOCKET:
             continue
@@ -147,6 +150,7 @@ def _check_checkpoints(node: NodeFolders) -> Iterator[Finding]:
             advice = f"check the disk, and run: {_repair_command(node, path)}"
             yield Finding(Code.RECORD_DAMAGED, str(path), text, advice)
             continue
+        # The kubelet's checkpoint is not parsed, only searched for the claim's UID.
         if node.kubelet_state is not None and path.stem.encode() not in node.kubelet_state:
             yield _forgotten_claim(node, path, claim)
 

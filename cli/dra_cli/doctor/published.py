@@ -31,6 +31,7 @@ def pools(view: View) -> Iterator[Finding]:
         subject = f"pool {name} of driver {driver}"
         slices = view.cluster.devices.slices(pool.id)
         nodes = sorted({item.spec.node_name for item in slices if item.spec.node_name})
+        # The model has no field for managedFields, so they are in metadata.unknown.
         write_times = [
             time
             for item in slices
@@ -57,6 +58,7 @@ def hardware(view: View) -> Iterator[Finding]:
     for published in view.devices():
         if node := published.node_selection[0]:
             on_node[node].append(published)
+    # By node and by PCI address or UUID: one device of each driver that publishes that hardware.
     devices_by_identity: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for node, node_devices in on_node.items():
         if len({device.id.driver for device in node_devices}) <= 1:
@@ -64,6 +66,7 @@ def hardware(view: View) -> Iterator[Finding]:
         for published in node_devices:
             for name in identities(published.device):
                 devices_by_identity[node, name].setdefault(published.id.driver, str(published.id))
+    # The same devices can share both an address and a UUID, and are reported only once.
     overlaps: dict[tuple[str, str], list[str]] = defaultdict(list)
     for (node, name), devices in devices_by_identity.items():
         if len(devices) > 1:
@@ -106,6 +109,8 @@ def device_plugins(view: View) -> Iterator[Finding]:
     }
     for node in view.cluster.nodes():
         allocatable = allocatable_of(node)
+        # A DeviceClass that names one of the node's extended resources shows the overlap for
+        # certain. For the other resources, it is guessed below from their names.
         reported = set()
         for resource in allocatable.keys() & class_by_resource.keys():
             if stored_quantity(allocatable[resource]).nanos <= 0:
@@ -230,6 +235,8 @@ def taint_rules(view: View) -> Iterator[Finding]:
             continue  # a probe rule is meant to select nothing, and the operator deletes it
         if not selected[name]:
             text = "selects no published device"
+            # Without consumable capacity, a shared device is published as copies such as
+            # fuse-share-3, which a rule for the name fuse does not select.
             for device in devices:
                 original = device._replace(device=original_name(device.device))
                 if name in rules.selecting(original):
