@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 _EXTENDED_GATE: Final = "DRAExtendedResource"
 _APPS: Final = {kind: f"/apis/{version}" for kind, version in workloads.KINDS.items()}
 _CORE_KINDS: Final = ("Pod", "Event", *snapshots.OF_NAMESPACE)
+#: The API path of each kind's group and version. Other kinds are taken to be in resource.k8s.io.
 _ROOTS: Final = {**dict.fromkeys(_CORE_KINDS, CORE), **_APPS}
 _IN_NAMESPACE: Final = ("ResourceClaim", "ResourceClaimTemplate", "Workload")
 _NEED_A_NAME: Final = ("Node", "Pod", "ResourceClaim", "ResourceClaimTemplate", *workloads.KINDS)
@@ -139,6 +140,8 @@ def read_about(
     Raises ApiError.
     """
     pods = [item for item in items if item["kind"] == "Pod"]
+    # For pods with extended resources, find out whether the API server drops extendedResourceName
+    # from DeviceClasses. If any class has the field, it does not.
     if any("/" in name for pod in pods for name in requests(pod)):
         any_stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
         cluster.drops_extended_resources = not any_stored and api_facts.is_off(
@@ -150,6 +153,7 @@ def read_about(
     missing = "errors reported by the kubelet are not shown"
     for namespace in sorted(set(map(namespace_of, pods))):
         by_name = {pod["metadata"]["name"]: pod for pod in pods if namespace_of(pod) == namespace}
+        # Read the Events of the one pod or, for several pods or a pod group, those of all pods.
         field = f"name={min(by_name)}"
         if len(by_name) > 1 or any(map(kueue_index.pod_group, by_name.values())):
             field = "kind=Pod"
@@ -159,6 +163,7 @@ def read_about(
             snapshots.read_if_allowed(
                 client, cluster, url, "Event", notice, missing=missing, query=query
             )
+    # Read the Events about pods that workloads have failed to create.
     for namespace in {namespace_of(item) for item in items if item["kind"] in workloads.KINDS}:
         with contextlib.suppress(ApiForbidden):
             for reason in workloads.CREATION_FAILURES:
@@ -194,7 +199,11 @@ def read_kueue_workloads(
 
 
 def kueue_owner(subject: Subject, namespace: str, cluster: ClusterSnapshot) -> JSON | None:
-    """Reads NAMESPACE/NAME as KIND/NAME, and returns a stand-in if that object owns a Workload."""
+    """Returns a stand-in for the owner of a Kueue Workload, if the subject can mean one.
+
+    The user may have meant NAMESPACE/NAME as KIND/NAME, so ``subject.namespace`` is read as a kind,
+    and the owner is looked for in ``namespace``. The stand-in has only a kind, namespace and name.
+    """
     for kind in cluster.kueue().owner_kinds(namespace, subject.name):
         if subject.namespace.lower() in (kind.lower(), f"{kind.lower()}s"):
             metadata = {"namespace": namespace, "name": subject.name}

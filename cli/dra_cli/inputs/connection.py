@@ -24,6 +24,7 @@ _RETRIES: Final = 10
 _NO_LIMIT: Final = 86400.0
 #: Each flag's target, metavar and help. The target "names" selects a kubeconfig entry, while
 #: "cluster" and "user" override a field of that entry. A flag without a metavar takes no value.
+#: A flag takes several values if its help ends with "repeated."
 _FLAGS: Final = {
     "context": ("names", "NAME", "Use this kubeconfig context instead of the current one."),
     "cluster": ("names", "NAME", "Use this cluster from the kubeconfig."),

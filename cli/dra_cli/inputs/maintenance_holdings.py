@@ -66,7 +66,11 @@ class Holdings:
             self._item_digests[name, device] |= item_digests
 
     def released(self, name: str, removed: Collection[Selector]) -> set[DeviceId]:
-        """Returns the devices that a maintenance lets go if the ``removed`` items are taken out."""
+        """Returns the devices that a maintenance lets go if the ``removed`` items are taken out.
+
+        These are the devices that it holds, but no remaining item selects or keeps out. A deleted
+        maintenance lets all its devices go.
+        """
         held = self.held_by([name])
         if name not in self.maintenances:
             return held
@@ -154,6 +158,7 @@ class Holdings:
             else:
                 raise self._mistaken_maintenance(name) or candidates.unknown_name(name)
         devices = candidates.selected(wanted)
+        # Add the items that name the same devices in another way, such as by their card's UUID.
         wanted.update(item for item in all_items if self._selects_only(item, devices))
         return wanted, in_service
 

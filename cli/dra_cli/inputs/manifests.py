@@ -3,7 +3,9 @@
 The result has the workloads to place, and the objects that the API server would refuse.
 
 A *new* object has no UID or status. An *export* was read from a cluster, and a *dump* is a file of
-exports. ``stored`` is the cluster's object with the name of a manifest.
+exports. ``stored`` is the cluster's object with the name of a manifest. To *place* a workload is to
+simulate the scheduling of its pods. ``refused`` has the API server's errors for each object that it
+would not accept.
 """
 
 from __future__ import annotations
@@ -47,6 +49,7 @@ from dra_core.workloads import admission, custom_workloads, revisions, templates
 OF_CLUSTER: Final = (HEADER["kind"], "ResourceSlice", "Node")
 #: The built-in kinds whose pods are simulated, with the apiVersion of each.
 _PLACED: Final = {"Pod": "v1", **workloads.KINDS}
+#: The fields of a pod's ``resourceClaims`` entry, and the kind that each refers to.
 _CLAIMS: Final = {
     "resourceClaimName": "ResourceClaim",
     "resourceClaimTemplateName": "ResourceClaimTemplate",
@@ -65,6 +68,9 @@ _Key = tuple[str, str, str]
 
 @dataclass(frozen=True, slots=True)
 class Manifests:
+    """The result of :func:`apply`."""
+
+    #: The pods and workloads to place.
     wanted: list[Wanted]
     #: What the API server would refuse among the other objects.
     refused: list[Finding]
@@ -86,16 +92,19 @@ def apply(
     If ``pending`` is set and the documents have no workload or new pod, the pending pods of a dump
     are placed instead.
     """
+    # Validate with all feature gates on: without_gated_fields deals with those that are off.
     server = Server(nearest(snapshot.minor), dict.fromkeys(GATES[nearest(snapshot.minor)], True))
     for document in documents:
         with cluster.valid(document.source):
-            namespace_of(dict(document.data))
+            namespace_of(dict(document.data))  # fails here, with the file's name, on bad metadata
     hooks = [_key(item.data) for item in documents if _is_hook_with_pods(item.data)]
     documents = [item for item in documents if not _is_hook_with_pods(item.data)]
     exports = [item for item in documents if not _is_new(item.data)]
+    # The ``stored`` object of each document, or None. It is looked up before the document is added.
     before = {_key(item.data): snapshot.find(*_key(item.data)) for item in exports}
     cluster.add((item for item in exports if not _exists(item.data, snapshot)), snapshot)
     new = [_merge_namespace(item, snapshot) for item in documents if _is_new(item.data)]
+    # Namespaces go first, because their labels decide whether claims may have admin access.
     cluster.add((item for item in new if item.data.get("kind") == "Namespace"), snapshot)
     errors = _lint(new, snapshot, server)
     refused: dict[_Key, list[Finding]] = {}
@@ -111,7 +120,7 @@ def apply(
         if problems:
             refused[key] = [_refusal(document, field, text) for field, text in problems.items()]
         else:
-            refused.pop(key, None)
+            refused.pop(key, None)  # this document replaces an earlier one that was refused
             is_placed_later = item.get("kind") in _PLACED and _has_generated_name(item)
             if not is_placed_later and not _exists(item, snapshot):
                 cluster.add([document], snapshot)
@@ -122,11 +131,11 @@ def apply(
         for item in _to_place([dict(item.data) for item in documents], snapshot, pending=pending)
     ]
     shown = [finding for item in wanted for finding in item.obstacles]
-    others = [f for refusals in refused.values() for f in refusals if f not in shown]
+    other_refusals = [f for refusals in refused.values() for f in refusals if f not in shown]
     applied = [_key(item.data) for item in new if _key(item.data) not in refused]
     rules = [name for kind, _, name in applied if kind == "DeviceTaintRule"]
     rules = [name for name in rules if name in snapshot.devices.rules.by_key]
-    return Manifests(wanted, others, rules, [f"{kind} {name}" for kind, _, name in hooks])
+    return Manifests(wanted, other_refusals, rules, [f"{kind} {name}" for kind, _, name in hooks])
 
 
 def without_gated_fields(
@@ -200,7 +209,8 @@ def _key(item: Mapping[str, Any]) -> _Key:
 def _lint(
     new: Sequence[Document], snapshot: ClusterSnapshot, server: Server
 ) -> dict[int, dict[str, str]]:
-    """Returns the errors of ``dra lint`` by document and field."""
+    """Returns the errors of ``dra lint``, by position in ``new`` and then by field."""
+    # Lint needs the Namespace of each object to check admin access, so missing ones get a stand-in.
     by_name = {name: item for (_, name), item in snapshot.objects.get("Namespace", {}).items()}
     is_unchecked = not snapshot.has_all("Namespace") and (snapshot.whole or snapshot.header)
     labels = {ADMIN_LABEL: "true"} if is_unchecked else {}  # see _unchecked_access
@@ -357,6 +367,7 @@ def _is_third_party_workload(item: JSON) -> bool:
 
 def _to_place(items: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bool) -> list[JSON]:
     """Returns what is yet to be created or, in a dump, what lacks a node."""
+    # If the files have workloads, skip objects with an owner, such as those workloads' own pods.
     has_owners = any(map(_is_workload, items))
     candidates = []
     for item in items:
@@ -365,6 +376,7 @@ def _to_place(items: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bool
         if has_owners and (item.get("metadata") or {}).get("ownerReferences"):
             continue
         candidates.append(_with_name(item))
+    # If the files mix manifests with exports, the exports only describe the cluster.
     if without_uid := [item for item in candidates if not item["metadata"].get("uid")]:
         candidates = without_uid
     if candidates or not pending or snapshot.whole:
@@ -443,6 +455,8 @@ def _wanted_by_role(
     count = sum(role.groups * role.size for role in roles)
     if count > REPLICAS_MAX:
         return _too_large(item, count)
+    # Find the pod specs that belong to no known role. Their pods cannot be counted, which prevents
+    # the simulation if they ask for devices, and is otherwise a caveat.
     reached = {f"{role.template.path}.spec" for role in roles}
     unreached = {path: spec for path, spec in pod_specs(item).items() if path not in reached}
     paths = [path.removesuffix(".spec") for path in unreached]

@@ -1,4 +1,8 @@
-"""Finds the devices that a user names for ``dra drain``: by name, UUID or PCI address."""
+"""Finds the devices that a user names for ``dra drain``: by name, UUID or PCI address.
+
+A device's *full name* is DRIVER/POOL/NAME, of which the user can leave out the first parts. A UUID
+or PCI address usually stands for a *card*: a physical device with all its partitions.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +57,8 @@ class NamedDevices:
         self._by_pool: defaultdict[str, list[DeviceId]] = defaultdict(list)
         for device in nodes:
             self._by_pool[device.pool].append(device)
+        #: The devices that count, including unpublished ones that are allocated or tainted for
+        #: maintenance.
         self.all = {d for d, on in nodes.items() if node in ("", on) and driver in ("", d.driver)}
 
     def among(self, devices: Collection[DeviceId]) -> Self:
@@ -126,15 +132,16 @@ class NamedDevices:
 
     def find(self, name: str) -> Collection[Selector]:
         """Returns the selectors for one name, or none. Raises InvalidValue if it is ambiguous."""
-        forms = {device: shown for device in self.all if (shown := _shown_as(device, name))}
-        matches = sorted(set(forms.values()))
+        # The copies of a shared device are shown under one name, and so are not ambiguous.
+        shown_as = {device: shown for device in self.all if (shown := _shown_as(device, name))}
+        matches = sorted(set(shown_as.values()))
         if len(matches) > 1:
             names = listed(map(str, matches), 8)
             raise InvalidValue(
                 f"{len(matches)} devices are named {name!r}; use a full name: {names}"
             )
-        if forms:
-            return [Selector(*device) for device in forms]
+        if shown_as:
+            return [Selector(*device) for device in shown_as]
         return self._find_hardware(name)
 
     def unknown_name(self, name: str) -> InvalidValue:
@@ -181,9 +188,11 @@ class NamedDevices:
     def _select_card(self, device: PublishedDevice, text: str) -> list[Selector]:
         """Selects the device's whole card, or only the device if ``text`` is a partition's UUID."""
         card = self.cards([device.id])[device.id]
+        # traits.uuid identifies the card. Any other UUID of the device is that of a partition.
         names_card = is_card_of(Selector(uuid=device.traits.uuid), text)
         if device.traits.uuid and not (names_card or _PCI.fullmatch(text.lower())):
             return [Selector(*device.id)]
+        # A card without a UUID or an address can be selected only by the names of its devices.
         whole = Selector.of_card(card)
         return [whole] if whole else [Selector(*part) for part in card.devices]
 

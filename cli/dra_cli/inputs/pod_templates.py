@@ -2,6 +2,10 @@
 
 Templates are compared as the API server stores them. The sandbox's API server has those rules:
 from the recorded types it knows which empty values are dropped, and it sets the defaults.
+
+A *revision* is one version of a workload's template, and a pod *stays* if applying the workload
+does not replace it. A file from ``dra snapshot`` omits most of each template, including the images,
+so templates are compared by their *digest*, a short hash.
 """
 
 from __future__ import annotations
@@ -71,6 +75,7 @@ def _digest(template: JSON, restarted_at: str | None = None) -> str:
     """Returns a hash that is the same for templates that the API server stores alike.
 
     The hash is short, so that it does not confirm a guess at a secret in the template.
+    ``restarted_at`` is added as the restart annotation, which applying the template would keep.
     """
     stored = as_stored(template)
     stored["metadata"].setdefault("labels", {}).pop("pod-template-hash", None)
@@ -109,7 +114,15 @@ def _with_quantities(template: JSON, convert: Callable[[object], object]) -> Any
 
 
 def summary(stored: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Returns what :func:`compare` needs to know of a workload of the cluster."""
+    """Returns what :func:`compare` needs to know of a workload of the cluster.
+
+    * ``digest``: the digest of its template.
+    * ``restartedAt``: the annotation of ``kubectl rollout restart``, or None.
+    * ``managers``: the programs that have set fields of the template.
+    * ``revisions``: the digest of each known revision, except those scaled to 0.
+    * ``appliedDigest``: the digest of the template that kubectl last applied, if that is recorded.
+    * ``hasAllApplied``: whether the stored template still has all that kubectl last applied.
+    """
     template = stored["spec"]["template"]
     annotations = (template.get("metadata") or {}).get("annotations") or {}
     facts: JSON = {
@@ -165,6 +178,7 @@ def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Compar
         return _compare_with_pods(template, pods)
     current = revisions.current_revision(stored, pods, cluster)
     old_pods = [pod for pod in pods if revisions.revision(pod) != current]
+    # ``changed`` is the result if the template changes, and None if it does not.
     if templates.DIGEST in item:  # it comes from the snapshot itself
         changed = None
     elif templates.DIGEST in stored and SUMMARY not in stored:  # an older snapshot

@@ -1,4 +1,7 @@
-"""Finds the card, the policy and the repairs that a user of ``dra repair`` means."""
+"""Finds the card, the policy and the repairs that a user of ``dra repair`` means.
+
+A *card* is a physical device, such as a GPU, with all its partitions. A *record* is a DeviceRepair.
+"""
 
 from __future__ import annotations
 
@@ -153,6 +156,7 @@ def _is_named(record: DeviceRepair, text: str) -> bool:
 
 
 def _records(client: ApiClient, selector: str) -> list[DeviceRepair]:
+    """Returns the DeviceRepairs that match a label selector. "" matches all."""
     return list(map(DeviceRepair, _list(client, device_repair.PATH, "DeviceRepair", selector)))
 
 

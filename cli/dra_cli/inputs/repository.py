@@ -1,4 +1,7 @@
-"""Reads the manifests for ``dra lint``: each file once, and without patches and templates."""
+"""Reads the manifests for ``dra lint``: each file once, and without patches and templates.
+
+A file is *named* if it is on the command line itself, and *in a tree* if it was found in a folder.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +76,10 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
     patches: set[str] = set()
 
     def is_wanted(path: Path) -> bool:
+        """Returns whether to read a file: not twice, and not if it is an unrendered template.
+
+        Also collects the ``patches`` of the kustomizations in the file's folder and above it.
+        """
         real_path = os.path.realpath(path)
         folders = _absolute(path).parents
         if real_path in seen:
@@ -96,6 +103,7 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
             name, report, exclude, is_wanted, report_in_tree, warn=repository.add_duplicate
         ):
             files.setdefault((document.place.file, in_tree), []).append(document)
+    # Patches are left out only now, because a kustomization that was found later can name them.
     for (file, in_tree), documents in files.items():
         if os.path.realpath(file) in patches:
             repository.leave_out(file, _PATCH)

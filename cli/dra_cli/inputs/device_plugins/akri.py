@@ -58,6 +58,7 @@ _GIVE_OF_NAME: Final = {
 
 
 def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
+    """Adds a set to ``result`` for each of akri's configurations among a file's YAML mappings."""
     converted: list[object] = []
     for name, spec, details in _configurations(mappings):
         rules = details.get("udevrules")
@@ -66,6 +67,7 @@ def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
             _add_set(name, spec, details, result)
         else:
             result.leave_out(f"akri.sh/{name}", "only udev rules find devices of a node")
+    # The file may also have rules that are not part of a configuration.
     for mapping in mappings:
         rules = mapping.get("udevRules")
         if isinstance(rules, list) and rules not in converted:
@@ -117,6 +119,7 @@ def _add_set(name: str, spec: dict[str, Any], details: dict[str, Any], result: R
     )
     if "usb" in values and values.get("give") != ["usb"] and not details.get("grouprecursive"):
         result.note(resource, "the nodes of a USB device are one device, as with groupRecursive")
+    # The converted set gives pods "rw". The permission "m" (mknod) is ignored.
     if set(str(details.get("permissions", "rw"))) - {"m"} != {"r", "w"}:
         result.leave_out(resource, f"permissions {details['permissions']}: pods can read and write")
     image = lowered(lowered(spec.get("brokerpod")).get("image")).get("repository")
@@ -149,6 +152,7 @@ def _convert_rule(rule: str) -> dict[str, list[Any]]:
     if conditions.get("DEVTYPE") == "usb_device":
         subsystem = "usb"
         del conditions["DEVTYPE"]
+    # Select by PCI IDs, or else by USB attributes, or else by the paths of nodes.
     if conditions.get("vendor", "").startswith("0x") and not kernel and subsystem in ("", "pci"):
         keys = {"vendor": "vendor", "device": "device", "DRIVER": "driver", "DRIVERS": "driver"}
         return {"pci": _patterns(conditions, keys)}

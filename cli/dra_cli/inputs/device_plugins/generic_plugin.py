@@ -1,4 +1,9 @@
-"""Converts generic-device-plugin's configuration file or container arguments to device sets."""
+"""Converts generic-device-plugin's configuration file or container arguments to device sets.
+
+In the plugin's format, a *device* has a name and *groups*, each of which lists ``paths`` or ``usb``
+IDs. Pods request the device as the extended resource DOMAIN/NAME. ``mappings`` are all YAML
+mappings of the input, at any depth.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,10 @@ _OLD_DOMAIN: Final = "squat.ai"
 def _configured(
     mappings: Sequence[dict[str, Any]],
 ) -> tuple[list[tuple[object, object]], list[object]]:
-    """Returns a pair (domain, device) for each device, and the domains that containers set."""
+    """Returns a pair (domain, device) for each device, and the domains that containers set.
+
+    The domain in a pair is None if the mapping that has the device states none.
+    """
     entries: list[tuple[object, object]] = []
     domains: list[object] = []
     for mapping in mappings:
@@ -45,6 +53,7 @@ def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
     """Adds the plugin's devices to ``result``. Those with one domain and name are merged."""
     entries, domains = _configured(mappings)
     stated_domains = [*domains, *(stated for stated, _ in entries if stated)]
+    # A device without a domain, as in a ConfigMap, gets the first one that a container sets.
     fallback = stated_domains[0] if stated_domains else None
     if entries and any(stated is None for stated, _ in entries) and not domains:
         fallback = _OLD_DOMAIN
@@ -190,6 +199,8 @@ def _as_set(groups: Sequence[dict[str, Any]]) -> dict[str, Any] | None:
     count, *other_counts = {fields.shares(group.get("count") or 1) for group in groups}
     paths = [path for group in groups for path in group.get("paths", ())]
     usb = [generic_device_plugin.usb(item) for group in groups for item in group.get("usb", ())]
+    # A set has one number of shares, and cannot express a group of several paths, or a path with
+    # options.
     if other_counts or any(len(group.get("paths", ())) > 1 for group in groups):
         return None
     if any(path.keys() != {"path"} for path in paths):
