@@ -24,6 +24,7 @@ _GROUP = "dragoman.internal"
 _REPAIR = "DeviceRepairPolicy"
 _API = f"{_GROUP}/v1alpha1"
 _KINDS = ("DeviceMaintenance", "DeviceRepair", _REPAIR)
+#: For each type of OpenAPI: the Python type, and its name in messages.
 _TYPES: Final[Mapping[str, tuple[type, str]]] = {
     "object": (dict, "an object"),
     "array": (list, "a list"),
@@ -31,6 +32,7 @@ _TYPES: Final[Mapping[str, tuple[type, str]]] = {
     "integer": (int, "an integer"),
     "boolean": (bool, "true or false"),
 }
+#: What the schema's limits count, such as minLength and maxLength, by the end of their names.
 _UNITS: Final = {"Length": "characters", "Items": "items", "Properties": "fields"}
 #: Field, code and message.
 Error = tuple[str, str, str]
@@ -100,6 +102,7 @@ def _error(problem: Problem) -> Error:
 
 
 def _check_metadata(value: object, schema: Schema, server: Server) -> Iterator[Error]:
+    # All kinds have the same metadata, so a Namespace stands in to find its unknown fields.
     any_object = {"apiVersion": "v1", "kind": "Namespace", "metadata": value}
     pruned, unknown = without_unknown(any_object, server)
     yield from ((problem.field, Code.UNKNOWN_FIELD, problem.detail) for problem in unknown)
@@ -113,7 +116,9 @@ def _check_metadata(value: object, schema: Schema, server: Server) -> Iterator[E
 
 
 def _check_value(schema: Schema, value: Any, path: Path) -> Iterator[Error]:
+    """Yields the errors of a value and of all values in it, according to its OpenAPI schema."""
     expected_type, text = _TYPES.get(schema.get("type", ""), (type(value), ""))
+    # Only a list item and spec.reason are exempt from the rule against empty strings and lists.
     if value is None or (value in ("", []) and not str(path).endswith(("]", "spec.reason"))):
         yield _error(problems.required(path, "is empty; give it a value, or leave it out"))
     elif type(value) is not expected_type:

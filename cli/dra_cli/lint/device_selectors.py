@@ -3,7 +3,8 @@
 If a selector fails on any device, the scheduler does not allocate the claim at all. As in the
 scheduler, the selectors of the DeviceClass run first, for every device of every driver. The
 selectors of the request run only for devices that the class has selected. If the class is not
-given, it is unknown which these are: only what holds for all devices of the driver is reported.
+*given*, that is, among the checked objects, it is unknown which these are: only what holds for all
+devices of the driver is reported.
 """
 
 from __future__ import annotations
@@ -106,7 +107,7 @@ def _texts(selectors: _Selectors) -> tuple[str | None, ...]:
 def _selections(
     item: AnyObject, tree: Tree
 ) -> Iterator[tuple[str, str, _Selectors | str, _Selectors]]:
-    """Yields each list of selectors in an object, with its subject, path and class.
+    """Yields (subject, field path, class, selectors) for each list of selectors in an object.
 
     The class is represented by its selectors or, if it is not given, by its name.
     """
@@ -136,6 +137,8 @@ def _check_selectors(
     """
     selectors = _compiled(to_check)
     if isinstance(of_class, str):
+        # Guess the driver of the unknown class: the one with the class's name or, failing that,
+        # those whose domains the selectors read.
         domains = {named.domain for item in selectors for named in item.program.referenced_fields}
         drivers = {of_class} if any(device.driver == of_class for device in devices) else domains
         devices = [device for device in devices if device.driver in drivers]
@@ -148,6 +151,7 @@ def _check_selectors(
 
 
 def _compiled(selectors: Sequence[DeviceSelector]) -> list[_Selector]:
+    """Compiles the selectors before the first that is not CEL. Skips invalid and costly ones."""
     compiled = []
     for index, selector in enumerate(itertools.takewhile(_is_cel, selectors)):
         try:
@@ -170,20 +174,22 @@ def _evaluate(
     deadline: Callable[[], Deadline],
 ) -> Iterator[tuple[Code, _Selector, str]]:
     """Runs the selectors on the devices, and yields those that fail, time out or match none."""
-    count = 0
+    finished = 0
     try:
         for device in devices:
             _evaluate_device([*class_selectors, *selectors], device, deadline())
-            count += 1
+            finished += 1
     except DeadlineExceeded:
         pass
     for selector in selectors:
         evaluated = len(selector.evaluated)
         if selector.failed:
             code, message = Code.SELECTOR_ERROR, _failure(selector)
-        elif count < len(devices):
+        elif finished < len(devices):
             code = Code.SELECTOR_TIMEOUT
-            message = f"evaluated for {count} of {len(devices)} devices only: time limit exceeded"
+            message = (
+                f"evaluated for {finished} of {len(devices)} devices only: time limit exceeded"
+            )
         elif evaluated and not selector.matched:
             code = Code.SELECTOR_MATCHES_NOTHING
             message = f"matches 0 of {counted(evaluated, 'device')}{_hints(selector)}"
@@ -193,6 +199,7 @@ def _evaluate(
 
 
 def _evaluate_device(selectors: Iterable[_Selector], device: _Device, deadline: Deadline) -> None:
+    """Runs the selectors until one fails or does not match, and records the result in each."""
     for selector in selectors:
         deadline.check()
         selector.evaluated.append(device)

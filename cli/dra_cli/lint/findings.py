@@ -1,4 +1,7 @@
-"""Checks Kubernetes objects as ``dra lint`` does, and collects the errors and warnings."""
+"""Checks Kubernetes objects as ``dra lint`` does, and collects the errors and warnings.
+
+A *shape* describes the opaque parameters that a driver accepts.
+"""
 
 from __future__ import annotations
 
@@ -99,7 +102,7 @@ def find(
     findings, shapes = _parameter_shapes(data)
     shapes |= target.shapes
     data = [_in_namespace(obj, target.namespace) for obj in data]
-    values: dict[int, wire.AnyObject] = {}
+    decoded: dict[int, wire.AnyObject] = {}
     namespaces = _namespaces(data, sources)
     schema_of = cache(target.schema_of)
     pod_templates = {
@@ -111,11 +114,11 @@ def find(
         errors: Iterable[custom_resources.Error] = ()
         if is_dra_object(obj):
             admin = _allows_admin(obj, sources[index], namespaces)
-            dra_findings, value = _check_dra_object(index, obj, target, admin=admin)
+            dra_findings, model = _check_dra_object(index, obj, target, admin=admin)
             findings += dra_findings
-            if value is not None:
-                values[index] = value
-                refused = parameters.problems(value, shapes)
+            if model is not None:
+                decoded[index] = model
+                refused = parameters.problems(model, shapes)
                 errors = ((at, Code.INVALID_PARAMETERS, message) for at, message in refused)
         elif kind := custom_resources.kind_of(obj):
             errors = list(custom_resources.errors(obj, kind, schema_of(kind), target.server))
@@ -131,7 +134,7 @@ def find(
     invalid = {finding.index for finding in findings if finding.level == "error"}
     findings += (
         finding
-        for finding in _warnings(data, sources, values, clock, target.server.minor)
+        for finding in _warnings(data, sources, decoded, clock, target.server.minor)
         if finding.type != Code.UNUSED_CLAIM or finding.index not in invalid
     )
     return sorted(dict.fromkeys(findings), key=lambda finding: finding.index)
@@ -191,7 +194,10 @@ def _warnings(
     clock: Callable[[], float],
     minor: int,
 ) -> Iterator[Finding]:
-    """Yields the warnings about decoded DRA objects, their selectors, and the claims of pods."""
+    """Yields the warnings about decoded DRA objects, their selectors, and the claims of pods.
+
+    ``by_index`` has the decoded DRA objects, by their position in ``data``.
+    """
     values = list(by_index.values())
     indices = {id(value): index for index, value in by_index.items()}
     tree = Tree(values, [sources[index] for index in by_index], minor)
@@ -209,6 +215,8 @@ def _warnings(
         if is_dra_object(obj):
             continue
         for place, part in pod_lint.parts(obj):
+            # ``path`` leads to the pod spec within ``part``, and ``place`` to the part's spec in
+            # ``obj``.
             path, spec, _ = pods.decode(part)
             remarks = list(references.warnings(spec, namespace, sources[index]))
             if obj.get("kind") == "Pod" and _is_from_cluster(obj):
@@ -272,7 +280,11 @@ def _not_served(kind: str, version: str, target: Target) -> str:
 def _check_dra_object(
     index: int, obj: Mapping[str, Any], target: Target, *, admin: bool | None
 ) -> tuple[list[Finding], wire.AnyObject | None]:
-    """Validates an object of resource.k8s.io. Returns the findings, and its model if it decodes."""
+    """Validates an object of resource.k8s.io. Returns the findings, and its model if it decodes.
+
+    ``admin`` says whether the object's Namespace allows admin access. It is None if the Namespace
+    is not among the objects, which turns the errors about admin access into warnings.
+    """
     name = _name(obj)
     kind = str(obj.get("kind"))
     server = target.server

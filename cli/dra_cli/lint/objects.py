@@ -67,6 +67,7 @@ def _checks(
     for state in (state for pool in tree.pools(slices) for state in pool_states(pool)):
         problems = (Remark(Code.INVALID_POOL, "spec.pool", problem) for problem in state.problems)
         yield state.slices[0], f"pool {state.name} of driver {state.driver}", problems
+    # Check a driver's name once in each file, at its first slice.
     first_slices = {(tree.source(s), s.spec.driver): s for s in reversed(slices)}
     for first in first_slices.values():
         yield first, f"driver {first.spec.driver}", _check_driver_name(first.spec.driver)
@@ -160,6 +161,10 @@ def _check_device(path: str, device: Device, driver: str) -> Iterator[Remark]:
 
 
 def _check_class(device_class: DeviceClass, drivers: frozenset[str]) -> Iterator[Remark]:
+    """Warns about a selector that only tests for a driver that none of the given slices has.
+
+    ``drivers`` are the drivers of those slices. Without any, nothing is reported.
+    """
     for index, selector in enumerate(device_class.spec.selectors):
         match = DRIVER_ONLY.fullmatch(selector.expression or "")
         if match and drivers and match[2] not in drivers:
@@ -191,6 +196,7 @@ def _check_claim(path: str, spec: DeviceClaim, tree: Tree, source: Source) -> It
     # DeviceTaintRules alone do not show which taints the drivers set.
     taints = published.taints if published.slices or not source.in_tree else ()
     derived_names = {d.name for _, item in requests_of(path, spec) for d in item.derived_attributes}
+    # A selector may read a derived attribute's name if a driver also publishes that attribute.
     if derived_names:
         derived_names -= tree.examples(source).attributes
     for place, request in requests_of(path, spec):

@@ -96,6 +96,7 @@ def _wrong_name(api: str, kind: str) -> tuple[str, str] | None:
 
 
 def _all_specs(obj: Mapping[str, Any], wanted: _Test) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yields the field path and the value of each pod spec in the object that is ``wanted``."""
     if "apiVersion" not in obj or "kind" not in obj:
         return
     for key, value in obj.items():
@@ -135,6 +136,8 @@ def _specs_below(
         for number, item in enumerate(value):
             yield from _specs_below(f"{path}[{number}]", item, wanted)
     elif isinstance(value, Mapping):
+        # In an arbitrary kind, a pod spec is recognized by its containers or, if a template has
+        # none, by its claims.
         is_spec = isinstance(value.get("containers"), list) or (
             path.lower().endswith("template.spec") and isinstance(value.get("resourceClaims"), list)
         )

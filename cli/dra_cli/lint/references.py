@@ -36,6 +36,10 @@ class References:
     A name is reported as missing only if the input has others of its kind in the pod's namespace,
     or has that name in another namespace. ``generated`` are the names of templates that controllers
     create.
+
+    In the methods, the parameter ``field`` is ``resourceClaimName`` or
+    ``resourceClaimTemplateName``. ``claims`` maps each name in the pod's ``resourceClaims`` to the
+    objects that it can mean. There can be several, because files may define the same name.
     """
 
     def __init__(
@@ -86,6 +90,8 @@ class References:
         for number, entry in enumerate(entries):
             name = entry.get("name")
             if name in claims:
+                # The requests that a container has to name, for each object that the claim can
+                # mean.
                 variants = [self._for_containers(claim, source) for claim in claims[name]]
                 needed = set.intersection(*variants)
                 is_needed = any(variants)
@@ -140,11 +146,18 @@ class References:
     def _resolve(
         self, field: str, name: str, namespace: str, source: Source
     ) -> tuple[Sequence[_Named], str]:
-        """Returns the objects that the name can mean, or else what is wrong with it."""
+        """Returns the objects that the name can mean, or else what is wrong with it.
+
+        The result is a pair of the objects and a message. Both are empty if the object is not among
+        the files, but may exist elsewhere.
+        """
         if field == _TEMPLATE and name in self._generated:
             return (), ""
         other_field = _CLAIM if field == _TEMPLATE else _TEMPLATE
         closeness, matches = self._find(field, name, namespace, source)
+        # ``closeness`` counts the path parts that the objects share with the pod's file, and is -1
+        # without a match. Those in or below its folder are near enough, and for a named file all
+        # are.
         same_folder = len(source.path) - 1 if source.in_tree else 0
         if closeness >= same_folder:
             return matches, ""
@@ -245,6 +258,7 @@ def generated_templates(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
 def _unknown_requests(
     path: str, used: Iterable[Mapping[str, str]], claims: Mapping[str, Sequence[_Named]]
 ) -> Iterator[Remark]:
+    """Warns if a container's ``resources.claims``, given as ``used``, names an unknown request."""
     for number, entry in enumerate(used):
         claim = entry.get("name", "")
         request = entry.get("request")

@@ -24,7 +24,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The file of an object. ``in_tree`` if it was found in a folder, and not named itself."""
+    """The file of an object.
+
+    ``path`` has the parts of its absolute path. ``in_tree`` is True if the file was found in a
+    folder, and False if the user has named the file itself.
+    """
 
     path: tuple[str, ...] = ()
     in_tree: bool = False
@@ -39,6 +43,7 @@ class Nearest(Generic[T]):
     """An index that prefers items in the same file, and then those below the closest folder."""
 
     def __init__(self) -> None:
+        #: Each item is stored under its key and every prefix of its file's path.
         self._below: dict[tuple[Hashable, tuple[str, ...]], list[T]] = defaultdict(list)
 
     def add(self, key: Hashable, source: Source, item: T) -> None:
@@ -174,7 +179,13 @@ class Tree:
         return self._examples_cache.setdefault(id(nearest), Published(nearest))
 
     def pools(self, slices: Iterable[ResourceSlice]) -> Iterator[list[ResourceSlice]]:
-        """Yields the slices of each pool, keeping copies in different folders or files apart."""
+        """Yields the slices of each pool, keeping copies in different folders or files apart.
+
+        A pool's slices are split by folder, and by file if a folder has a slice's name twice. A
+        part with all the slices that it announces is a pool of its own. The incomplete parts are
+        taken to be one pool that is spread over files, or one for each folder if names repeat among
+        them.
+        """
         for pool_slices in _group_by(slices, lambda item: (item.spec.driver, item.spec.pool.name)):
             incomplete: list[ResourceSlice] = []
             for folder in _group_by(pool_slices, lambda item: self.source(item).group):
