@@ -174,6 +174,7 @@ class _Commands(help_pages.Group):
         return self.commands[name].get_short_help_str(limit=60).rstrip(".")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Completes from the placeholders. A plain click.Group does not import its commands."""
         listing = click.Group(commands=self.commands, params=self.params)
         return listing.shell_complete(click.Context(listing, ctx), incomplete)
 
@@ -184,6 +185,7 @@ class _Commands(help_pages.Group):
             flag = args[at]
             if flag in ("-h", "--help", "--version", "--"):
                 return super().parse_args(ctx, args)
+            # The value is part of the same word in --namespace=ml and in -nml.
             has_value = "=" in flag or (len(flag) > 2 and not flag.startswith("--"))
             only_command_follows = (
                 at + 1 < len(args) and args[at + 1] in _COMMANDS and args[at + 2 :] == []

@@ -94,6 +94,7 @@ def data(value: Any, output: str) -> None:
 def serialized(value: Any, output: str, indent: int | None = 2) -> str:
     """Returns JSON or YAML in printable ASCII, from which a parser gets each string unchanged."""
     written = _yaml(value) if output == "yaml" else _json(value, indent)
+    # Escape the # that starts a CI logging command. A parser turns the escape back into #.
     return _COMMAND.sub(r"\\u0023", written)
 
 
@@ -113,6 +114,7 @@ def csv_line(cells: Iterable[str]) -> str:
 
 def table(rows: Sequence[Sequence[str]]) -> Iterator[Line]:
     """Returns the rows as lines with aligned columns."""
+    # Fast path: without colors, escapes or wide characters, one format string aligns all rows.
     if not is_terminal(sys.stdout) and all(map(_is_simple, map("".join, rows))):
         row_format = "  ".join(f"%-{max(map(len, column))}s" for column in zip(*rows, strict=True))
         return ((row_format % tuple(row)).rstrip(" ") for row in rows)
@@ -216,10 +218,12 @@ class _Progress:
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
+        #: When the current run of steps began, and when the last step ended, in monotonic time.
         self.began = self.ended = 0.0
         self._shown = 0  # the length of the line that is on the screen
 
     def show(self, what: str, done: threading.Event) -> None:
+        """Redraws the line until ``done`` is set, once the run of steps has lasted long enough."""
         pause = max(0.05, self.began + _PATIENCE - time.monotonic())
         while not done.wait(pause):
             pause = 0.5

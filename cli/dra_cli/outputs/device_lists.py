@@ -23,12 +23,18 @@ _COLORS: Final = {State.FREE: "green", State.TAINTED: "red", State.MAINTENANCE: 
 def lines(
     devices: Sequence[ListedDevice], attributes: Sequence[str], output: str, *, headers: bool
 ) -> Iterator[Line]:
+    """Yields the device list for ``-o`` text, wide, csv or name.
+
+    ``attributes`` are the extra columns of ``-L``. CSV has a row for each published device, while
+    the other formats merge the copies of a shared device.
+    """
     if output != "csv":
         devices = without_copies(devices)
     if output == "name":
         yield from (str(device.published.id) for device in devices)
         return
     rows = [header(attributes, output)] if headers else []
+    # Only the default table on a terminal folds the many partitions of a card into fewer rows.
     fold = output == "text" and not attributes and terminal.is_terminal(sys.stdout)
     shown = devices if output == "csv" else partition_rows.arranged(devices, fold=fold)
     rows += [row(device, attributes, output) for device in shown]
@@ -102,6 +108,8 @@ def _json_value(item: AttributeValue) -> Any:
 
 
 def to_json(devices: Sequence[ListedDevice], notices: Sequence[str]) -> JSON:
+    # "totals" counts each device once, by its main state. "states" counts it in each of its states,
+    # such as used and tainted.
     by_state = Counter(device.state for device in devices)
     in_any = Counter(state for device in devices for state in device.states)
     states = [state for state in State if state is not State.UNKNOWN or by_state[state]]
@@ -144,6 +152,7 @@ def totals_to_json(totals: Sequence[Total], by: str) -> list[JSON]:
 def total_lines(totals: Sequence[Total], by: str, output: str, *, headers: bool) -> Iterator[Line]:
     """Returns the table or CSV for ``--by``. The default table omits rare columns of zeros."""
     rows = totals_to_json(totals, by)
+    # The column names come from an empty Total, so that they are known even without rows.
     columns = [
         name
         for name in totals_to_json([Total("", "")], by)[0]

@@ -130,6 +130,7 @@ def _github(report: Report) -> Iterator[str]:
 
 
 def _escaped(text: str, more: str = "") -> str:
+    """Percent-encodes text for a workflow command. ``more`` has further characters to encode."""
     for character in ("%", "\r", "\n", *more):
         text = text.replace(character, f"%{ord(character):02X}")
     return text
