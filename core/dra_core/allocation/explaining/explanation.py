@@ -373,7 +373,7 @@ def _holders(
         return holders[:3]
     if trial.most_on_one_node(in_use.devices) < option.request.device_count:
         return ()
-    text = "wait, or delete a pod or claim that uses such a device"
+    text = "wait, or scale down or delete a workload that uses such a device"
     return (Finding(Code.ADVICE, text, is_sacrifice=True),)
 
 

@@ -468,7 +468,7 @@ def test_if_the_selected_devices_are_in_use_the_advice_is_to_wait() -> None:
     assert list(texts(request))[2:] == [
         (
             "first run dra doctor to check for lost devices and stopped drivers; if there are "
-            "none, wait, or delete a pod or claim that uses such a device"
+            "none, wait, or scale down or delete a workload that uses such a device"
         )
     ]
     two = resource_claim("c", wanted(count=2))
