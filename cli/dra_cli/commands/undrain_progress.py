@@ -74,9 +74,9 @@ def _why_tainted(stored: JSON | None) -> str:
     if stored and (text := _describe_finalizers(stored)):
         return text
     return (
-        "the DeviceTaintRules were not deleted; check that kube-controller-manager is running, and "
-        "that no admission policy, webhook or finalizer blocks their deletion; Kubernetes may "
-        "take minutes to try again"
+        "the DeviceTaintRules were not deleted; run dra doctor, or check that "
+        "kube-controller-manager is running, and that no admission policy, webhook or finalizer "
+        "blocks their deletion; Kubernetes may take minutes to try again"
     )
 
 
