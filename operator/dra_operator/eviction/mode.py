@@ -37,7 +37,8 @@ DETECTABLE: Final = 37
 _HINT: Final = (
     "set --mode=observe, or disable the device taint eviction controller and set --mode=evict; to "
     "disable it, append ,-device-taint-eviction-controller to the value that --controllers of "
-    "kube-controller-manager has (* if it has none)"
+    "kube-controller-manager has (* if it has none); with kubeadm, see "
+    "docs/operate/operator.md#install-the-operator"
 )
 
 
