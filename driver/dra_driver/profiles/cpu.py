@@ -134,7 +134,8 @@ def _variables(
         published = numa_sizes if settings.devices == "numa" else cpu_sizes
         raise api.UnknownDevice(
             f"pool {result.pool!r} has no device {result.device!r} (devices: "
-            f"{', '.join(published)}); delete the pod to get another device allocated"
+            f"{', '.join(published)}); delete the pod to get another device allocated "
+            "(with a named claim, stop all workloads that use it)"
         )
     kind, _, number = result.device.partition("-")
     count = str(simulation.consumed(result, settings.capacity) or size)

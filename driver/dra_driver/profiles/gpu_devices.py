@@ -78,7 +78,7 @@ class Gpus:
             raise api.UnknownDevice(
                 f"pool {result.pool!r} has no device {result.device!r} (this driver has "
                 f"{self.settings.count} GPUs in pool {self.node!r}); delete the pod to get another "
-                "device allocated"
+                "device allocated (with a named claim, stop all workloads that use it)"
             )
         return gpu
 

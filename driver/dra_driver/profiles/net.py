@@ -115,7 +115,7 @@ class NetProfile:
             raise api.UnknownDevice(
                 f"pool {result.pool!r} has no device {result.device!r} (this driver has "
                 f"{options['count']} cards in pool {self._node!r}); delete the pod to get another "
-                "device allocated"
+                "device allocated (with a named claim, stop all workloads that use it)"
             )
         index = int(match[1])
         style = options["variables"]

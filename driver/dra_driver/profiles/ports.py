@@ -79,7 +79,8 @@ class PortsProfile:
         if prefix != "port" or not (digits.isascii() and digits.isdigit()):
             raise api.UnknownDevice(
                 f"pool {result.pool!r} has no device {result.device!r} (devices are named "
-                "port-<index>); delete the pod to get another device allocated"
+                "port-<index>); delete the pod to get another device allocated "
+                "(with a named claim, stop all workloads that use it)"
             )
         return api.ContainerEdits(env={f"NETWORK_PORT_{digits}": f"{result.pool}/{result.device}"})
 

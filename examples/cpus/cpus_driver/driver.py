@@ -87,7 +87,8 @@ class CpusDriver:
             return api.ContainerEdits()
         if result.device not in self.offered:
             raise api.UnknownDevice(
-                f"{result.device} is reserved or offline; delete the pod to get another CPU"
+                f"{result.device} is reserved or offline; delete the pod to get another CPU "
+                "(with a named claim, stop all workloads that use it)"
             )
         hook = pinning.hook(claim.reference.uid, self.offered[result.device])
         # The runtime goes on without a plugin that is down. The hook then fails the container's

@@ -61,7 +61,8 @@ class NetworkDriver:
             return api.PreparedDevice(api.ContainerEdits())
         if result.device not in self.ports:
             raise api.UnknownDevice(
-                f"subnet {self.subnet} has no {result.device}; delete the pod to get another one"
+                f"subnet {self.subnet} has no {result.device}; delete the pod to get another one "
+                "(with a named claim, stop all workloads that use it)"
             )
         number = self.ports[result.device]
         name = f"dra{number}"

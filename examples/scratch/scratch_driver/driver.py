@@ -46,7 +46,10 @@ class ScratchDriver:
         if result.admin_access:  # a monitoring pod gets neither space nor the owner's data
             return api.ContainerEdits()
         if result.device not in self.names:
-            raise api.UnknownDevice(f"{result.device} is gone; delete the pod to get another one")
+            raise api.UnknownDevice(
+                f"{result.device} is gone; delete the pod to get another one "
+                "(with a named claim, stop all workloads that use it)"
+            )
         pad = Pad(self.folder / claim.reference.uid / result.device)
         pad.mount(self.mebibytes)
         pad.start_daemon()

@@ -409,7 +409,8 @@ class HostProfile:
             if device is None:
                 raise api.PreparationFailed(
                     f"device {result.device!r} is not plugged in, or its device set or CDI spec "
-                    "was removed; restore it, or delete the pod to get another device allocated"
+                    "was removed; restore it, or delete the pod to get another device allocated "
+                    "(with a named claim, stop all workloads that use it)"
                 )
             if device.name in scan.settling:
                 raise api.DeviceAbsent(
