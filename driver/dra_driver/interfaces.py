@@ -121,9 +121,9 @@ class Context:
     #: An event that is set when the driver stops, after the last call of ``prepare`` or
     #: ``unprepare``. The driver waits up to 25 seconds for calls that are still running.
     stopping: threading.Event = field(default_factory=threading.Event)
-    #: Registers a function to call when the driver stops, after its threads have finished. The
-    #: functions run in reverse order, and have 5 seconds in total. Do not release devices there,
-    #: because pods keep using them.
+    #: Registers a function to call when the driver stops. The driver first waits up to 2 seconds
+    #: for its threads to finish. The functions run in reverse order, and have 5 seconds in total.
+    #: Do not release devices there, because pods keep using them.
     at_shutdown: Callable[[Callable[[], object]], None] = lambda _: None
     #: The prometheus-client registry whose metrics are served at ``/metrics``.
     metrics: CollectorRegistry = field(default_factory=_registry)
