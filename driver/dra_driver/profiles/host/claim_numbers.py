@@ -139,6 +139,7 @@ class ClaimNumbers:
         self, record: ClaimRecord, scan: Scan, current: Callable[[str], HostDevice | None]
     ) -> Iterator[Reuse]:
         """Yields the claim's device numbers that lead to other hardware now."""
+        # review() keeps the last reuse of each device, so in reverse order its first node wins.
         for node in reversed(record.given):
             # Find the hardware that the CDI name or the device number leads to now.
             if node.number == _CDI:
@@ -208,14 +209,19 @@ def _is_same_hardware(given_node: GivenNode, now: Owner, device: HostDevice | No
     the name in the claim stands for, if any.
     """
     before = given_node.owner
+    # On a board, nothing may differ, except that the record may lack the platform.
     if before.platform or now.platform:  # releases up to f5fa9a2 stored no platform
         return before.stored == now.stored and before.platform in ("", now.platform)
+    # The claim's device is present, but no longer has this number.
     if device and given_node.number not in {node.number for node in device.nodes}:
         return False
+    # Neither another port nor new firmware explains another serial number or part.
     if (before.serial, before.part) != (now.serial, now.part):
         return False
+    # In the same place only the IDs differ. That is new firmware if the set lists both.
     if before.place == now.place:
         return device is not None and {before.ids, now.ids} <= device.naming.other_ids
+    # In another place, only a real serial number shows that the hardware has moved.
     return before.ids == now.ids and names.is_real_serial(now.serial)
 
 

@@ -131,7 +131,7 @@ class HostProfile:
         self._lock = threading.Lock()
         self._watch = watch
         self._watching = False
-        self._read_sets()  # the kubelet may call before the first discovery
+        self._read_sets()  # the first successful read also adopts an earlier release's names
 
     def pools(self) -> Sequence[api.Pool]:
         """Scan the machine, and return one pool with the devices that are safe to offer."""
@@ -232,12 +232,14 @@ class HostProfile:
         published = former_names.published(self._context.plugin_dir)
         known_names = self._history.known()
         drivers = former_names.drivers(self._context.plugin_dir)
-        # Either published names are missing from the history, or some are known only by their path.
         if not all(map(known_names.get, published)):
+            # The history has no hardware for some published names.
             paths = former_names.prepared_paths(self._context.cdi_folder, self._context.driver_name)
             present = devices.find(self._machine, new_sets.sets, self._specs, known_names)
             self._history.adopt(present, published, paths)
         elif any(old and not (old.place or old.platform) for old in map(known_names.get, drivers)):
+            # Some names have no port, PCI address or position on a board. Their kernel drivers
+            # show whether a reboot has swapped their nodes.
             present = devices.find(self._machine, new_sets.sets, self._specs, known_names)
             self._history.follow_drivers(present, drivers)
 
@@ -284,7 +286,10 @@ class HostProfile:
             self._context.edits_changed()
 
     def _device_of(self, scan: Scan, name: str) -> HostDevice | None:
-        """Returns the device that a name in a claim stands for."""
+        """Returns the device in ``scan`` that a name in a claim stands for, if any.
+
+        The name may be that of a copy, or a former name of the hardware.
+        """
         name = name if name in scan.devices else self._original_name(name)
         if name not in scan.devices:
             # The history knows the devices of the last discovery. Those of another scan must be
@@ -302,11 +307,15 @@ class HostProfile:
         return DEFAULT_EVICT_AFTER
 
     def _original_name(self, name: str) -> str:
-        """Returns the name of the device that a copy stands for; other names are unchanged."""
+        """Removes the suffix from the name of a copy. It does not follow a renamed device."""
         return name if self._history.knows(name) else former_names.COPY_SUFFIX.sub("", name)
 
     def _current_name(self, name: str) -> str | None:
-        """Returns the name under which a removed device's hardware is offered now, if any."""
+        """Returns the name under which a removed device's hardware is offered now, if any.
+
+        Unlike :meth:`_device_of`, it also follows a device to the overlapping one that is offered
+        instead.
+        """
         name = self._original_name(name)
         current = name if name in self._replaced_by else self._history.current_name(name)
         return self._replaced_by.get(current or "", current)

@@ -2,6 +2,11 @@
 
 A device of a group has several parts, one for each path. It is named after one part, the "lead".
 The other parts are its "partners".
+
+``names.Identity`` defines the fields that identify a part: ``place`` (USB port or PCI address),
+``role`` (which piece of that hardware, or else a path), ``mark`` (a stable ID that replaces the
+role) and ``platform`` (position on a board). ``Identity.part`` is not a device, but the text by
+which the history refers to a lead or a partner.
 """
 
 from __future__ import annotations
@@ -117,13 +122,15 @@ class PartnerChooser:
             if candidates:
                 partners[path] = candidates[0]
             elif not path.optional or (strict and free and not previous):
+                # A required partner is missing, or an optional path has only unrelated matches.
+                # A lead without previous partners may take one of those in the second round.
                 return None
         return partners
 
     def _were_joined_on_board(self, lead: HostDevice, partner: HostDevice) -> bool:
         """Returns whether the history has a platform device that consisted of both parts."""
-        parts = [platform_devices.normal_form(part) for part in _platforms([lead, partner])]
-        return bool(parts) and any(set(parts) <= set(old.split()) for old in self._platforms)
+        pair = [platform_devices.normal_form(text) for text in _platforms([lead, partner])]
+        return bool(pair) and any(set(pair) <= set(old.split()) for old in self._platforms)
 
 
 def joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostDevice:
@@ -186,14 +193,14 @@ def _same_hardware(first: HostDevice, second: HostDevice) -> bool:
 
 
 def _platforms(parts: Sequence[HostDevice]) -> list[str]:
-    """Returns what identifies each part, if any of them is on a board."""
+    """Returns each part's position on a board, or else its ID or path. Empty if none is on one."""
     if not any(part.naming.identity.platform for part in parts):
         return []
     return [part.naming.identity.platform or _part_id(part) or part.path for part in parts]
 
 
 def _part_id(device: HostDevice) -> str:
-    """Returns what identifies a part of a device; empty if only its path does."""
+    """Returns the ID of a lead's or partner's hardware, or "" if it has no place and no mark."""
     identity = device.naming.identity
     if not (identity.place or identity.mark):
         return ""

@@ -75,9 +75,10 @@ class Facts:
 class Draft:
     """A driver's pool while it is being changed into one that the API server can store.
 
-    Three fields map the name of each unpublished device to the reason. Devices in ``withheld`` need
-    a disabled feature gate. The API server refused those in ``rejected``. Those in ``lost`` were
-    removed by the driver while a claim uses them, and cannot stay published.
+    Three fields map the name of a device to the reason for its problem. Devices in ``withheld``
+    need a disabled feature gate. The API server refused those in ``rejected``, but one whose retry
+    is due stays in ``pool``. Those in ``lost`` were removed by the driver while a claim uses them,
+    and cannot stay published.
     """
 
     pool: Pool
@@ -136,7 +137,12 @@ def drop_rejected_devices(draft: Draft, facts: Facts) -> Draft:
 
 
 def subtract_use_of_former_forms(draft: Draft, facts: Facts) -> Draft:
-    """Subtracts from each device what claims use of it under a former name."""
+    """Subtracts from each device what claims use of it under a former name.
+
+    An *origin* is a device as the driver reports it. Its *forms* are the devices that are or were
+    published for it, such as its copies. A *former* form has an entry in ``facts.allocations``,
+    but is not in the draft. See ``renamed_devices``.
+    """
     if not facts.allocations:
         return draft
     devices = {device.name: device for device in draft.pool.devices}
@@ -144,6 +150,7 @@ def subtract_use_of_former_forms(draft: Draft, facts: Facts) -> Draft:
         facts.reported.pool, facts.allocations.keys() - devices.keys()
     )
     replaced: list[DeviceName] = []
+    # Several former forms can have the same origin, which is handled once.
     distinct_origins = {origin.device.name: origin for origin in origins.values()}
     for origin in distinct_origins.values():
         if current := [d for d in draft.pool.devices if origin.has_form(d.name)]:
