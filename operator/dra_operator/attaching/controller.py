@@ -10,9 +10,9 @@ The operator regularly lists the attachments in the fabric and removes those tha
 This includes attachments whose claim was deleted while the operator was not running.
 
 The store calls :meth:`AttachmentController.update` from the watches' thread, and the manager calls
-:meth:`AttachmentController.run_due`. Attachers are called in the threads of ``submit_for``, one
-call at a time for each device. One lock guards all data; it is never held during a call to an
-attacher or the API server.
+:meth:`AttachmentController.run_due`. Steps run in the threads of ``submit_for``, one at a time for
+each device, but an attacher's call that has timed out may keep running. One lock guards the records
+and the tracked rules; it is never held during a call to an attacher or the API server.
 """
 
 from __future__ import annotations

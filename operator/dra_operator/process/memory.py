@@ -15,11 +15,14 @@ _PAGES: Final = Path("/proc/self/statm")
 
 
 def limit() -> int | None:
-    """Returns the container's memory limit, or None if it has none."""
+    """Returns the container's memory limit, or None if no file has a number.
+
+    Without a limit, the result is None with cgroup v2, and a huge number with cgroup v1.
+    """
     for file in LIMIT_FILES:
         try:
             return int(file.read_text())
-        except (OSError, ValueError):  # without a limit, the text is "max"
+        except (OSError, ValueError):  # without a limit, cgroup v2 has the text "max"
             continue
     return None
 

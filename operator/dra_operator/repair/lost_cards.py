@@ -45,9 +45,10 @@ def why_card_may_be_lost(observed: Observed, repair: Repair) -> str:
 
 
 def has_rebooted_for_card(observed: Observed, repair: Repair) -> bool:
-    """Returns whether the node has had a lost card, given that it needs no reboot now.
+    """Returns whether the node has rebooted since one of its cards was lost.
 
-    Only a ready driver can then show that the reboot has helped.
+    Call it only if :func:`why_driver_must_stay` has returned "", which shows that each lost card
+    is from an earlier boot. Only a ready driver can then show that the reboot has helped.
     """
     repairs = (repair, *observed.neighbours(repair))
     if any(item.is_open and item.reboot.has_happened for item in repairs):

@@ -64,10 +64,12 @@ class Pauses:
         # The driver is evicted last, because it has to unprepare the other clients' claims.
         driver = pause.clients[-1]
         others = [name for name in self._clients if name != driver]
+        # Start the gate and the holder, record a retry's stop, and then evict the other clients.
         step = self._keep_off(job) or restarts.count_stop(self._repair, self._now)
         if step is None:
             step = self._evict(others)
-        # The driver can add a taint until it has stopped.
+        # The driver can add a taint until it has stopped, so each step checks the cordons and
+        # creates missing ones first. The driver's eviction waits until they are in effect.
         cordoning = restarts.cordon_neighbours(self._observed, card)
         if step and cordoning:
             return Step(step.result, [*cordoning.actions, *step.actions])
@@ -187,6 +189,7 @@ class Pauses:
         pods = {name: self._on_node.of(name) for name in pause.clients}
         waited = (self._now - pause.ended_at).total_seconds()
         # The gate stays until each client has a new pod on the node, or the time for that is up.
+        # A client with no pod, or only terminating ones, is not scheduled yet.
         clients_are_scheduled = all(
             not all(map(is_deleting, client_pods)) for client_pods in pods.values()
         )

@@ -39,6 +39,7 @@ def with_late_result(observed: Observed, repair: Repair) -> Repair:
         ended_at = pod_results.ended_between(pod, created_at(pod), observed.now)
         return repair_steps.with_reset_done(repair, ended_at)
     remedy = observed.spec.exit_codes.get(pod_results.verdict_code(pod))
+    # A request for a reboot counts only during the boot in which the pod started.
     if remedy is Remedy.REBOOT and repair.reboot.pod_boot_id != observed.nodes[repair.node].boot_id:
         return repair
     if remedy:
@@ -50,7 +51,8 @@ def with_late_result(observed: Observed, repair: Repair) -> Repair:
 def _leftovers(observed: Observed, repair: Repair) -> list[Action]:
     """Returns the deletions of the pods and the claim that failed tries have left.
 
-    The ended pods of the last try are kept for their logs.
+    Ended pods are kept for their logs if they belong to the last try, or were created up to
+    ``trouble_since``, when the repair was first postponed.
     """
     deletions: list[Action] = []
     since = repair.retry.trouble_since or observed.now
@@ -89,7 +91,8 @@ def resume_due(observed: Observed, plan: Plan) -> Plan:
 def _why_no_room(plan: Plan, resumed: Plan) -> str:
     """Returns why the policy's limits hold a retry back, or "".
 
-    A Failed card that ``maxFailed`` does not cover already counts for ``maxUnavailable``.
+    A Failed card that ``maxFailed`` does not cover already counts for ``maxUnavailable``. So a
+    retry needs room only if it raises that count, or if more repairs would run than that limit.
     """
     needs_room = resumed.unavailable > plan.unavailable or resumed.running > plan.brake.limit
     return plan.why_held_back(needs_room=needs_room)
