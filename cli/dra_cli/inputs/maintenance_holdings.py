@@ -95,6 +95,7 @@ class Holdings:
         """
         devices = self.devices.selected(selectors)
         for selector in selectors:
+            # The selector has a node, perhaps a driver, and nothing else.
             if selector.node and selector == Selector(selector.driver, node=selector.node):
                 devices.update(filter(selector.has_names_of, self._held_on(selector.node)))
         return devices
@@ -124,7 +125,10 @@ class Holdings:
         }
 
     def _held_on(self, node: str) -> set[DeviceId]:
-        """Returns the devices that a maintenance holds only through its items for this node."""
+        """Returns the devices that a maintenance holds only through its items for this node.
+
+        This also finds unpublished devices, whose node no slice tells any more.
+        """
         devices: set[DeviceId] = set()
         for name, maintenance in self.maintenances.items():
             if items := [item for item in maintenance.selectors if item.node == node]:
@@ -136,17 +140,19 @@ class Holdings:
     ) -> tuple[set[Selector], list[str]]:
         """Returns the selectors that a user means, and the names of devices that are in service.
 
-        If several devices share a name, the one under maintenance is chosen. Raises InvalidValue.
+        Without ``names``, the one selector is that of ``node`` and ``driver``. If several devices
+        share a name, the one under maintenance is chosen. Raises InvalidValue.
         """
         candidates = NamedDevices(self._snapshot, node, driver)
         all_items = [selector for item in self.maintenances.values() for selector in item.selectors]
         driver_items = [selector for selector in all_items if driver in ("", selector.driver)]
         if not names:
             flag_selector = Selector(driver, node=node)
+            # Flags that match no device are valid if a maintenance has exactly this item.
             if not self.selected([flag_selector]) and flag_selector not in driver_items:
                 raise candidates.unknown_flags()
             return {flag_selector}, []
-        # A card that was drained may not be published now.
+        # Look for a UUID or PCI address in the items first: a drained card may be unpublished.
         wanted, other_names = stored_cards(names, node, driver_items)
         out_of_service = candidates.among(self.held_by(self.held))
         in_service = []

@@ -78,7 +78,8 @@ def reports(cluster: ClusterSnapshot, reasons: Collection[str]) -> list[Report]:
         message = str(event.get("message"))
         offers_others = (driver, node) in offering
         pools = published.get((driver, node), {})
-        # Look at all pools of the driver, since a node can publish a pool for other nodes.
+        # After a name conflict only this node's pools count, since the name is in use elsewhere.
+        # Otherwise all pools of the driver count, since a node can publish a pool for other nodes.
         if event["reason"] != "PoolNameConflict":
             pools = published.get((driver, ""), {})
         # The cause still holds if the driver offers nothing, or lacks what the Event names.
@@ -110,7 +111,8 @@ def _is_error(event: JSON, reasons: Collection[str]) -> bool:
     reason = event.get("reason")
     if reason not in reasons:
         return False
-    # Other controllers use such reasons, too, for objects of their own kinds.
+    # Other controllers use such reasons, too, for objects of their own kinds. So except for
+    # DevicesRejected, the object's API group must be one of Kubernetes: no dot, or *.k8s.io.
     group = str((event.get("involvedObject") or {}).get("apiVersion")).rpartition("/")[0]
     return reason == "DevicesRejected" or "." not in group or group.endswith(".k8s.io")
 
@@ -155,7 +157,11 @@ def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
 
 
 def is_removed(device: Device, driver: str) -> bool:
-    """Returns whether a device is still published only because a claim has it."""
+    """Returns whether a device is marked as removed, or its driver as not registered.
+
+    Such a device is published only because a claim has it. So is one with the ``replaced`` taint,
+    but that taint does not count here.
+    """
     keys = [taint.key for taint in device.taints]
     if UNREGISTERED_KEY in keys:
         return True

@@ -78,7 +78,8 @@ def _other_strategies(rollout: Rollout, at_best: int) -> Iterator[Strategy]:
 def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
     """Suggests the mildest strategy that replaces all old pods, or says why there is none.
 
-    If waiting pods would take what the old pods free, a finding about them comes first.
+    If waiting pods would take what the old pods free, a finding about them comes first. The
+    result is empty if no strategy helps and no reason is known.
     """
     if at_best < min(rollout.running(stuck), rollout.wanted):
         text = "another strategy would cost running replicas; first make room, or request less"

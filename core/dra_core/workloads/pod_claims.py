@@ -109,12 +109,13 @@ class PodClaims:
         elif missing := next(quotas.missing_amounts(self.pod, cluster), None):
             return 0, missing
         else:
-            # The unary plus drops the resources that the pod does not use.
+            # The unary plus drops amounts of 0, which would fail on a quota that is exceeded.
             need = +quotas.new_pod_usage(self.pod, self.made, cluster)
             claims_from_manifests = (
                 c for c in self.waiting if c not in self.made and not c.metadata.uid
             )
-            # The usage already includes these claims, so they only need their quota to hold.
+            # The namespace's usage already includes these claims. Adding 0 for their resources
+            # checks that those quotas are not exceeded, without counting the claims twice.
             need.update(dict.fromkeys(quotas.claims_usage(claims_from_manifests, cluster), 0))
         return quotas.room(namespace_of(self.pod), need, cluster)
 
@@ -135,6 +136,7 @@ def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) ->
     For a ``planned`` pod, claims that do not exist yet are built from their templates. The same
     holds for a pod from files, unless an Event says that creating a claim has failed.
     """
+    # ``cluster.whole`` is False if the objects come from files.
     planned = planned or not (cluster.whole or _creation_failure(pod, cluster))
     made: list[Claim] = []
     status = status_of(pod)
