@@ -23,6 +23,7 @@ pytestmark = [pytest.mark.node, pytest.mark.timeout(1200)]
 INSTALL = "start/install.md"
 HOST = "host.dragoman.internal"
 FUSE = request("fuse", "host-fuse")
+GPU_REQUEST = request("gpu")
 DISABLED = {"enabled": False}
 ON_DELETE = """
 import kopf
@@ -145,11 +146,56 @@ def test_the_driver_gives_way_to_a_device_plugin(cluster, team, request):
 
         Doctor(cluster).wait_until_cured("device-plugin")
         assert not web.pods()
-        user = pod("user", {}, {"a": []})
-        user["spec"]["containers"][0]["resources"] = {"limits": {"devic.es/fuse": 1}}
-        team.apply(user)
+        team.apply(plugin_user("user", "devic.es/fuse"))
         team.running("user", timeout=TIMEOUT)
         assert "FROM_PLUGIN" in team.sh("user", "a", "env")
+
+
+def plugin_user(name, resource_name):
+    user = pod(name, {}, {"a": []})
+    user["spec"]["containers"][0]["resources"] = {"limits": {resource_name: 1}}
+    return user
+
+
+def test_the_kubelet_forgets_a_plugin_that_another_driver_has_replaced(cluster, team, request):
+    """Takes over 5 minutes, for which the kubelet lists a removed plugin."""
+    node = cluster.node
+    checkpoint = node.device_plugins / "kubelet_internal_checkpoint"
+
+    def start_plugin(resource_name):
+        plugin = DevicePlugin(node.device_plugins, resource_name, "/dev/fuse", 2)
+        request.addfinalizer(plugin.stop)
+        return plugin
+
+    def is_dropped():
+        capacity = cluster.kubectl_json("get", "node", node.name)["status"]["capacity"]
+        return capacity.get("example.com/gpu", "0") == "0"
+
+    former = start_plugin("example.com/gpu")
+    start_plugin("example.com/other")
+    team.apply(plugin_user("old", "example.com/gpu"), plugin_user("other", "example.com/other"))
+    team.running("old", "other", timeout=TIMEOUT)
+    former.stop()
+    driver = {"profile": "gpu", "deviceClass": {"extendedResourceName": "example.com/gpu"}}
+    helm.install(cluster, "--wait", driver=driver, operator=DISABLED)
+    wait_for("the plugin is dropped", is_dropped, 400.0, interval=5)
+    team.delete("pod", "old")
+
+    with healthy_pod(cluster, claim("healthy", GPU_REQUEST)):
+        team.apply(plugin_user("new", "example.com/gpu"))
+        (finding,) = wait_for("the cause", lambda: Doctor(cluster).findings("former-plugin"), 90.0)
+        assert "stop the workloads of all device plugins" in str(finding)
+
+        team.delete("pod", "other")
+        node.stop_kubelet()
+        checkpoint.unlink()
+        node.start_kubelet()
+        start_plugin("example.com/other")  # a real plugin registers again by itself
+        team.apply(plugin_user("other", "example.com/other"))
+
+        _, other = team.running("new", "other", timeout=TIMEOUT)
+        assert "GPU_DEVICE" in team.sh("new", "a", "env")
+        assert other["metadata"]["uid"] in checkpoint.read_text()
 
 
 def test_the_operator_moves_with_its_settings_and_without_a_second_driver(cluster, team):

@@ -48,8 +48,9 @@ def blocked_by_former_plugin(pod: JSON, cluster: ClusterSnapshot) -> str | None:
         return f"{cause}; delete the pods that got it from the plugin: {listed(holders)}"
     return (
         f"{cause}; delete the pods that got it from the plugin, in all namespaces. Then profile "
-        "host makes the kubelet forget it within a minute. With other drivers, stop the kubelet, "
-        "delete /var/lib/kubelet/device-plugins/kubelet_internal_checkpoint and start it"
+        "host makes the kubelet forget it within a minute. With other drivers, stop the workloads "
+        "of all device plugins on the node, and delete kubelet_internal_checkpoint as in "
+        "docs/use/device-plugins.md#a-container-does-not-start"
     )
 
 
