@@ -1,6 +1,6 @@
 """Reports lost devices and stopped drivers before any advice to give up devices.
 
-Such advice, to delete a pod or to request fewer devices, is called a *sacrifice*.
+Such advice, to stop a workload or to request fewer devices, is called a *sacrifice*.
 
 A cluster with a broken node looks like a full one, but deleting a pod is the wrong remedy for it.
 """

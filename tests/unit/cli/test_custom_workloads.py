@@ -183,7 +183,7 @@ def test_a_change_leaves_the_claim_template_of_another_role_alone(tmp_path):
 def test_no_role_is_told_to_wait_for_another_one(tmp_path):
     (answer,) = simulate(tmp_path, manifest(PYTORCH, EXAMPLES[PYTORCH][0]), gpus=4)
     assert answer["fitting"] == 1
-    assert not [text for text in texts(answer["reasons"]) if "delete a pod" in text]
+    assert not [text for text in texts(answer["reasons"]) if "delete a workload" in text]
 
 
 def ray_apart():

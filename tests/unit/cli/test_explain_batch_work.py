@@ -30,12 +30,12 @@ def test_a_failed_job_says_why_first_and_costs_nobody_a_pod(explain, condition_t
     result = explain("job/app", failed, *pods)
     assert result.out.startswith("job ml/app has failed: DeadlineExceeded: too late")
     assert "in use by pod ml/other" in result.out
-    assert "delete a pod" not in result.out
+    assert "delete a workload" not in result.out
 
 
 def test_only_a_true_condition_ends_a_job(explain):
     assert "has completed" in explain("job/app", job(condition("Complete", "True"))).out
-    assert "delete a pod" in explain("job/app", job(condition("Failed", "False"))).out
+    assert "delete a workload" in explain("job/app", job(condition("Failed", "False"))).out
 
 
 @pytest.mark.parametrize("kind", ["JobSet", "PyTorchJob", "RayJob", "TrainJob", "AppWrapper"])

@@ -58,7 +58,7 @@ ANSWERS: dict[str, tuple[list[str], list[str]]] = {
     "two-requests-of-one-class.yaml": (["count: 1 (tried)"], ["count: 2"]),
     "zombie-claim.yaml": (
         ["deleted claim team/old-gpu", "finalizer resource.kubernetes.io/delete-protection"],
-        ["pod team/gone", "delete a pod"],
+        ["pod team/gone", "delete a workload"],
     ),
 }
 

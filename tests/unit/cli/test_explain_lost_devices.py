@@ -6,7 +6,7 @@ from dra_testing.command_line import dra, write
 from dra_testing.pods import request
 from dra_testing.small_clusters import GPU, node, pod, pod_spec, running, template
 
-DELETE = "delete a pod"
+DELETE = "delete a workload"
 FULL = [*node("n1", 1), *running("a", "n1/gpu-0"), template()]
 USER = running("b", "n2/gpu-0")
 CRASH = [{"name": "main", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]

@@ -751,7 +751,7 @@ ANSWERS = {
             with_metadata(FULL[-1], deletionTimestamp=LONG_AGO, finalizers=["a.io/b"]),
             pod("p"),
         ],
-        ["app-0 should have ended", "finalizer a.io/b", "!delete a pod"],
+        ["app-0 should have ended", "finalizer a.io/b", "!delete a workload"],
     ),
     "the scheduler blames a volume": (
         "explain p",
