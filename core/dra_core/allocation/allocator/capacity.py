@@ -225,7 +225,7 @@ def _largest_free(capacity: Capacity, consumed: int) -> Quantity:
     free = min(free, policy.valid_range.maximum or free)
     if free < minimum:
         return _ZERO
-    if step is None:
+    if step is None or step.nanos == 0:
         return free
     return of_nanos(free.nanos - (free.nanos - minimum.nanos) % step.nanos, capacity.value)
 

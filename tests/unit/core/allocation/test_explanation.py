@@ -194,6 +194,20 @@ def test_a_device_is_refused_with_its_reason(case: str) -> None:
     )
 
 
+def test_a_used_device_with_a_step_of_zero_is_explained() -> None:
+    """The API server rejects such a slice, but a file can contain it."""
+    policy = {"default": "6", "validRange": {"min": "2", "step": "0"}}
+    cores = {"value": "10", "requestPolicy": policy}
+    device = {"name": "a", "allowMultipleAllocations": True, "capacity": {"cores": cores}}
+    other = resource_claim(
+        "other", wanted(), device="a", shareID="1", consumedCapacity={"cores": "6"}
+    )
+    (request,) = explain(resource_claim("c", wanted()), resource_slice(device), other).details
+    (reason,) = request.details
+    assert reason.code is Code.CAPACITY_LEFT
+    assert "cores: 4 of 10 left, requested 6 by default" in reason.text
+
+
 def test_devices_in_use_are_grouped_with_their_claims() -> None:
     names = ["a", "b", "c", "d", "e"]
     used = [resource_claim(f"by-{name}", device=name) for name in names]
