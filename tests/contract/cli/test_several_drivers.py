@@ -70,7 +70,9 @@ def test_beside_a_driver_in_go(make_control_plane: fixtures.Factory) -> None:
             wait_for(
                 "all run", lambda: {p["status"]["phase"] for p in harness.pods()} == {"Running"}
             )
-            assert dra(cluster, "doctor", "--min-age=0")["findings"] == []
+            (tainted,) = dra(cluster, "doctor", "--min-age=0")["findings"]
+            assert (tainted["severity"], tainted["code"]) == ("info", "devices-tainted")
+            assert tainted["object"] == "driver gpu.example.com"
             assert dra(cluster, "doctor", "--node", *paths)["findings"] == []
             lease = {
                 "metadata": {"name": "late"},
@@ -79,7 +81,8 @@ def test_beside_a_driver_in_go(make_control_plane: fixtures.Factory) -> None:
             cluster.api(
                 "POST", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", lease
             )
-            (found,) = doctor(cluster.kubeconfig).json()["findings"]
+            findings = doctor(cluster.kubeconfig).json()["findings"]
+            (found,) = [finding for finding in findings if finding["code"] != "devices-tainted"]
             assert (found["code"], found["object"]) == ("node-clock", "Node late")
 
 
