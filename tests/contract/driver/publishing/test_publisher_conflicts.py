@@ -59,6 +59,8 @@ def test_of_two_nodes_with_one_pool_name_one_publishes(
     assert first.driver.conditions()["Published"][0]
     second.set_pools({**shared, "name": f"{second.node}/{shared['name']}"})
     second.wait_until_published()
+    # The condition covers the desired pools. The driver deletes the other pool afterwards.
+    wait_for("the other pool is deleted", lambda: "own" not in second.published())
     assert len(second.published()) == len(first.published()) == 2
 
 
