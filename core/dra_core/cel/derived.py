@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
 from dra_core.cel.devices import DeviceInput, device_input
-from dra_core.cel.errors import CelError, CompileError, EvaluationFailed
+from dra_core.cel.errors import CelError, CompileError, EvaluationFailed, TypesTooLarge
 from dra_core.cel.evaluate.limits import Deadline
 from dra_core.cel.program import compile_derived
 from dra_core.model.devices import AttributeValue, Device
@@ -95,6 +95,9 @@ class DerivedAttributes:
         try:
             program = compile_derived(expression, self._environment)
             return program.attribute(candidate.input, self._deadline())
+        except TypesTooLarge as error:
+            reason = f"is not evaluated: {error.REASON}"
+            raise DerivedAttributeFailed(name, str(candidate), expression, reason) from error
         except CompileError as error:
             reason = f"does not compile: {error.summary}"
             raise DerivedAttributeFailed(name, str(candidate), expression, reason) from error

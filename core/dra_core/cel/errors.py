@@ -7,6 +7,8 @@ from typing import Final
 
 from dra_core.errors import DraError
 
+#: How many parts of types one check may visit. Each ``.map(a, {a: a})`` doubles a type's size.
+TYPE_STEPS_MAX: Final = 200_000
 #: How many errors of an expression a message shows.
 SHOWN_ERRORS: Final = 5
 #: How many characters it shows on each side of an error's position, and of the error's text.
@@ -75,6 +77,18 @@ class InvalidConstant(CompileError):
 
     An API server reports such an expression as an internal error, not as an invalid value.
     """
+
+
+class TypesTooLarge(CompileError):
+    """Raised if dragoman gives up checking an expression's types. Kubernetes has no such limit."""
+
+    REASON: Final = (
+        f"checking its types exceeds dragoman's limit of {TYPE_STEPS_MAX} steps, although "
+        "Kubernetes may accept it; nest fewer lists and maps"
+    )
+
+    def __init__(self, source: str) -> None:
+        super().__init__(source, (Issue(0, self.REASON),))
 
 
 class EvaluationFailed(CelError):

@@ -19,6 +19,7 @@ from dra_core.cel import (
     cost_hint,
     with_hints,
 )
+from dra_core.cel.errors import TypesTooLarge
 from dra_core.schema.servers import Server
 from dra_core.validation import names
 from dra_core.validation.problems import Path, Problems, forbidden, internal, invalid, too_long
@@ -64,6 +65,9 @@ def _expression(
         program = (compile_selector if cost is None else compile_derived)(text, environment)
     except InvalidConstant as error:
         yield internal(path, f"does not compile: {error.summary}")
+        return
+    except TypesTooLarge:
+        yield internal(path, f"the expression is not checked: {TypesTooLarge.REASON}")
         return
     except CompileError as error:
         yield invalid(path, text, f"does not compile: {with_hints(error)}")

@@ -35,6 +35,12 @@ KNOWN: Final = (
         "cel-go panics while it plans a map with a key of bytes",
     ),
     Known(
+        "[1]" + ".map(a, {a: a})" * 13 + ".size() > 0",
+        "match true",
+        "compileError",
+        "checking types is given up after 200,000 steps: each further map doubles the time",
+    ),
+    Known(
         "cel.bind(a, lists.range(600000), (a + a).size() > 0)",
         "match true",
         "evalError",

@@ -24,6 +24,7 @@ from dra_core.cel import (
     version_comparisons,
     with_hints,
 )
+from dra_core.cel.errors import TypesTooLarge
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Version
 from dra_core.quantity import Quantity
@@ -143,6 +144,9 @@ def failure(
     failed = next(e for e in chain(of_class, of_request) if _evaluate(e, published) is None)
     where = "class" if failed in of_class else "request"
     facts = {"expression": failed, "selectorOf": where}
+    if isinstance(error, TypesTooLarge):
+        text = f"the selector of the {where} is not evaluated: {error.REASON}"
+        return Reason(Code.SELECTOR_ERROR, "selector not evaluated", text, facts=facts)
     hint = ""
     if isinstance(error, EvaluationFailed):
         versions = (f.identifier for f, v in _fields(failed, published) if isinstance(v, Version))

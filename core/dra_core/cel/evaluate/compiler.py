@@ -71,6 +71,10 @@ def _parse_once(expression: str) -> Parsed | CompileError:
         return CompileError(error.source, error.issues)
 
 
+def forget_parsed() -> None:
+    _parse_once.cache_clear()
+
+
 def _check_quoted(expression: str, environment: Environment) -> None:
     if environment.quoted_fields or "`" not in expression:
         return
