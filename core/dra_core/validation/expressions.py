@@ -14,12 +14,12 @@ from dra_core.cel import (
     CompileError,
     Environment,
     InvalidConstant,
+    TypesTooLarge,
     compile_derived,
     compile_selector,
     cost_hint,
     with_hints,
 )
-from dra_core.cel.errors import TypesTooLarge
 from dra_core.schema.servers import Server
 from dra_core.validation import names
 from dra_core.validation.problems import Path, Problems, forbidden, internal, invalid, too_long

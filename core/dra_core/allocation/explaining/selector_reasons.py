@@ -18,13 +18,13 @@ from dra_core.cel import (
     CompileError,
     DeviceField,
     EvaluationFailed,
+    TypesTooLarge,
     compile_selector,
     conjuncts,
     similar_field,
     version_comparisons,
     with_hints,
 )
-from dra_core.cel.errors import TypesTooLarge
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Version
 from dra_core.quantity import Quantity
