@@ -26,6 +26,7 @@ jobs:
         with: {persist-credentials: false, fetch-depth: 0}
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with: {go-version-file: tests/cluster/go/tools/go.mod, cache: false}
+      - uses: ./.github/actions/chromium-sandbox
       - run: make test test-variations
       - run: make docs
       - run: make workflows

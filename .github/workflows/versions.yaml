@@ -40,6 +40,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         # Tests run the programs of earlier releases.
         with: {persist-credentials: false, fetch-depth: 0}
+      - uses: ./.github/actions/chromium-sandbox
       # The runner's own Pythons may lack the newest.
       - run: |
           "$CONDA/bin/conda" create -qy -p "$RUNNER_TEMP/python" --override-channels -c conda-forge python=${{ matrix.python }}
