@@ -244,6 +244,37 @@ def test_a_claim_is_prepared_only_if_its_device_is_attached_to_the_node(
     assert edits.env == {"FABRIC_DEVICE_2": "fab-2"}
 
 
+VARIABLES = {
+    "a local device alone": {
+        "local-0": {"FABRIC_LOCAL_DEVICE_0": "local-0", "FABRIC_DEVICE_0": "local-0"}
+    },
+    "the same number": {
+        "local-2": {"FABRIC_LOCAL_DEVICE_2": "local-2"},
+        "fab-2": {"FABRIC_DEVICE_2": "fab-2"},
+    },
+    "different numbers": {
+        "fab-2": {"FABRIC_DEVICE_2": "fab-2"},
+        "local-0": {"FABRIC_LOCAL_DEVICE_0": "local-0", "FABRIC_DEVICE_0": "local-0"},
+    },
+}
+
+
+@pytest.mark.parametrize("variables", VARIABLES.values(), ids=VARIABLES)
+def test_each_device_of_a_claim_has_a_variable_of_its_own(manager, attacher, variables):
+    attach(attacher, "fab-2")
+    claim = wire.claim_from_json(
+        {"metadata": {"name": "c", "namespace": "ns", "uid": "uid-1"}, "spec": {"devices": {}}}
+    )
+    results = []
+    for name in variables:
+        pool = "n1" if name.startswith("local") else "fabric"
+        results.append(driver_api.AllocationResult("r", DRIVER, PoolName(pool), DeviceName(name)))
+
+    edits = profile(manager, local="3").prepare(claim, results)
+
+    assert [item.env for item in edits] == list(variables.values())
+
+
 def test_the_agent_confirms_attached_devices_again_after_a_while() -> None:
     items = [
         Attachment(1, "fab-0", "n1", {}, "attached", "up"),
