@@ -212,6 +212,25 @@ def test_a_watch_tells_when_it_has_lost_the_server(control_plane: Cluster, tmp_p
 
 
 @pytest.mark.variation
+def test_a_watch_names_the_pods_whose_slice_is_deleted(control_plane: Cluster) -> None:
+    harness = Harness(control_plane.api)
+    node = harness.node()
+    harness.slice(node, "gpu-0")
+    harness.pod("user", from_template(harness.template("one", harness.request())), **ANYWHERE)
+    harness.wait_scheduled("user")
+    command = [sys.executable, "-m", "dra_cli", "devices", "--watch", "-o=name"]
+    command += [f"--driver={harness.driver}", f"--kubeconfig={control_plane.kubeconfig}"]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen(command, text=True, **pipes) as process:
+        try:
+            assert next(process.stdout) == f"{harness.driver}/{node}/gpu-0\n"
+            harness.api("DELETE", f"{RESOURCES}/resourceslices/{node}-slice")
+            assert f"in use by pod {harness.name}/user;" in next(process.stderr)
+        finally:
+            process.kill()
+
+
+@pytest.mark.variation
 def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path: Path) -> None:
     harness = Harness(control_plane.api)
     driver, namespace = harness.driver, harness.name
