@@ -151,6 +151,12 @@ def test_the_first_pods_of_the_page_get_a_gpu_each(cluster: Kind, written_folder
     assert "claim operation completed" in log
 
 
+def readme_log_line() -> dict[str, str]:
+    """Returns the fields of the driver's log line that the README shows."""
+    shown = re.search(r"^(\{.*), …\}$", (REPOSITORY / "README.md").read_text(), re.MULTILINE)[1]
+    return json.loads(shown + "}")
+
+
 @pytest.mark.usefixtures("default_namespace")
 def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
     steps = sessions.steps(REPOSITORY / "README.md")
@@ -159,7 +165,10 @@ def test_the_claim_of_the_readme_can_be_pasted(cluster: Kind) -> None:
     script = "\n".join(commands).replace("dragoman-worker", f"{cluster.name}-worker")
     script = script.replace("kind-dragoman", f"kind-{cluster.name}")
     printed = cluster.run("bash", "-ec", script)
+    assert re.search(r"^dragoman-driver +2 +2 +2 ", printed, re.MULTILINE), printed
     assert "GPU_DEVICE_0=gpu-0" in printed.splitlines(), printed
+    logged = [json.loads(line) for line in printed.splitlines() if line.startswith("{")]
+    assert any(readme_log_line().items() <= line.items() for line in logged), printed
     assert re.search(r"-worker +\d+ +gpu-0,gpu-1,", printed), printed
     assert re.search(r"Pod/my-pod .*example.com/broken", printed), printed
     assert "pod/waiting condition met" in printed
@@ -253,6 +262,7 @@ def test_the_demo_shows_all_steps_and_removes_only_its_objects(
     assert work_of_the_user(cluster) == before
     for node in cluster.nodes:
         assert f"Pool {node}: 8 -> 10 devices, generation" in printed
+    assert re.search(r'NodePrepareResources.\n.* logged:\n.*"operation": "prepare"', printed)
     assert "so the pod takes 300m" in printed
     assert re.search(r"dra explain pod/picky.*\n(.+\n)*.*80Gi", printed)
     assert "Event RepairSucceeded" in printed

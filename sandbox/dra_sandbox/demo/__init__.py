@@ -1,7 +1,7 @@
 """``dra demo``: shows how devices are allocated, fail, are repaired or drained, and are attached.
 
-Driver and operator are the real programs. Everything that is printed comes from the API server. The
-demo fails at the first step in which a component does not work.
+Driver and operator are the real programs. What is printed comes from the API server or their logs.
+The demo fails at the first step in which a component does not work.
 """
 
 from __future__ import annotations

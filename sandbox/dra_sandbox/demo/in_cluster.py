@@ -116,6 +116,9 @@ class ChartEnvironment:
             item["metadata"].setdefault("namespace", _NAMESPACE)
         return self._kubectl("apply", "--server-side", "-f-", text=yaml.safe_dump_all(objects))
 
+    def driver_log(self, node: str) -> str:
+        return self._kubectl("logs", _IN_SYSTEM, self._driver_pod(node))
+
     def set_gpu_count(self, count: int) -> None:
         setting = f"--set=driver.options.count={count}"
         upgrade = ("upgrade", _RELEASE, self._chart, "--reuse-values", setting)
@@ -125,9 +128,7 @@ class ChartEnvironment:
         self._kubectl("rollout", "status", daemonset, _IN_SYSTEM, f"--timeout={TIMEOUT}s")
 
     def break_gpu(self, node: str, name: str, message: str) -> None:
-        pod = self._driver_pods().get(node)
-        if pod is None:
-            raise StepFailed(f"node {node} has no pod of the driver {_DRIVER}")
+        pod = self._driver_pod(node)
         script = f"mkdir -p {_FAULTS} && echo {shlex.quote(message)} >{_FAULTS}/{name}"
         self._output.write(f"In pod {pod}:\n$ {script}")
         self._exec(pod, script)
@@ -135,6 +136,12 @@ class ChartEnvironment:
     def mend_gpu(self) -> None:
         for pod in self._driver_pods().values():
             self._exec(pod, f"rm -f {_FAULTS}/*")
+
+    def _driver_pod(self, node: str) -> str:
+        pod = self._driver_pods().get(node)
+        if pod is None:
+            raise StepFailed(f"node {node} has no pod of the driver {_DRIVER}")
+        return pod
 
     def _driver_pods(self) -> dict[str, str]:
         """Returns the name of the newest running pod of the demo's driver, by node."""

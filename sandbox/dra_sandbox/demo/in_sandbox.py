@@ -19,6 +19,8 @@ from dra_sandbox.demo.story import CPU_OPTIONS, FABRIC, GPU
 from dra_sandbox.sandbox import Sandbox
 
 _QUICK_HEALTH: Final = {"health-interval": 0.5, "health-recovery": 1}
+#: The demo shows a line of the driver's log, whatever level the user's shell sets.
+_LOG_LEVEL: Final = {"DRA_DRIVER_LOG_LEVEL": "info"}
 
 
 class SandboxEnvironment:
@@ -51,7 +53,7 @@ class SandboxEnvironment:
         options: Mapping[str, str] | None = None,
         config: Path | None = None,
     ) -> None:
-        process = self._sandbox.run_driver(node, profile, options, config)
+        process = self._sandbox.run_driver(node, profile, options, config, environment=_LOG_LEVEL)
         self._programs[f"{profile}-driver-{node}"] = process
 
     def start_programs(self) -> set[str]:
@@ -100,6 +102,9 @@ class SandboxEnvironment:
             resource = f"{document['kind'].lower()}.{group}".rstrip(".")
             lines.append(f"{resource}/{document['metadata']['name']} serverside-applied")
         return "\n".join(lines)
+
+    def driver_log(self, node: str) -> str:
+        return self._sandbox.log(f"gpu-driver-{node}")
 
     def set_gpu_count(self, count: int) -> None:
         self._write_gpu_config(count)

@@ -30,6 +30,8 @@ CPU_GATE: Final = "DRANodeAllocatableResources"
 POLICY: Final = "gpus-demo"
 MAINTENANCE: Final = "drain-demo"
 _OPERATOR: Final = "dragoman-operator"
+#: The driver logs this for each call. The first call for a claim is NodePrepareResources.
+_PREPARED: Final = "claim operation completed"
 
 
 class Environment(Protocol):
@@ -45,6 +47,9 @@ class Environment(Protocol):
 
     def apply(self, manifest: str) -> str:
         """Returns what kubectl prints for it."""
+
+    def driver_log(self, node: str) -> str:
+        """Returns the log of ``gpu_driver`` on a node."""
 
     def set_gpu_count(self, count: int) -> None: ...
 
@@ -72,7 +77,8 @@ class Story:
         with step(
             "Start a DRA driver on each node to publish simulated GPUs",
             "A driver lists its node's devices in a ResourceSlice. The scheduler can only "
-            "allocate devices that are listed there.",
+            "allocate devices that are listed there. In a real cluster, the driver runs as a "
+            "DaemonSet. dragoman's operator, which is built on kopf, watches the claims.",
         ):
             self._publish()
         with step(
@@ -153,6 +159,7 @@ class Story:
         self._wait_for_gpu_pods()
         self._print_allocation(self._pod)
         self._cluster.print_table(self._cluster.pods_path)
+        self._print_preparation(self._pod, self._gpu.partition("/")[0])
         self._check_container(self._pod, self._gpu)
 
     def _explain(self) -> None:
@@ -301,6 +308,21 @@ class Story:
             "reservedFor": claim["status"]["reservedFor"],
         }
         self._output.write_yaml({"kind": "ResourceClaim", "status": status})
+
+    def _print_preparation(self, pod: str, node: str) -> None:
+        uid = self._cluster.claim_of(pod)["metadata"]["uid"]
+
+        def log_line() -> str | None:
+            for line in self._environment.driver_log(node).splitlines():
+                if uid in line and _PREPARED in line:
+                    return line
+            return None
+
+        line = self._output.wait(f"the driver's log line for the claim of pod {pod}", log_line)
+        self._output.write(
+            f"Before {pod} started, the kubelet made the gRPC call NodePrepareResources.\n"
+            f"The driver on {node} logged:\n{line}"
+        )
 
     def _wait_for_gpu_pods(self, unused: str = "") -> None:
         """Wait until the first pod has been replaced, and no pod has the GPU ``unused``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import subprocess
@@ -55,9 +56,18 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path, monkeypa
     for name in ("KUBECONFIG", "DRA_DRIVER_KUBELET_ROOT", "DRA_DRIVER_CDI_DIR"):
         monkeypatch.setenv(name, "/folder/of/a/removed/sandbox")
     monkeypatch.setenv("DRA_DRIVER_NODE_NAME", "node-1")
+    monkeypatch.setenv("DRA_DRIVER_LOG_LEVEL", "warning")
     with demo(short_path) as process:
         output = finish(process)
     assert process.returncode == 0, output
+    prose = " ".join(output.split())
+    assert "In a real cluster, the driver runs as a DaemonSet" in prose
+    assert "operator, which is built on kopf" in prose
+    logged = json.loads(re.search(r"NodePrepareResources.\n.* logged:\n(.*)", output)[1])
+    shown_claim = re.search(r"kubectl get resourceclaim (\S+)", output)[1]
+    assert logged["event"] == "claim operation completed"
+    assert logged["operation"] == "prepare"
+    assert logged["claim"] == f"default/{shown_claim}"
     assert "Pool node-1: 2 -> 4 devices, generation 1 -> 2" in output
     assert "Each simulated CPU counts as 100m, so the pod takes 300m of the node's" in output
     assert "Pod remote is waiting for its device to be attached" in output
