@@ -78,7 +78,9 @@ def _commands() -> str:
 def _description(command: click.Command) -> str:
     if not isinstance(command, help_pages.Command):
         raise TypeError(f"{command.name} has no examples; declare it with cls=help_pages.Command")
-    return blocks(help_text(command.help), "Examples:", fence(command.examples, "sh"))
+    # A block for each example, so that copying one does not also run a drain or a repair.
+    examples = [fence(example, "sh") for example in command.examples.split("\n\n")]
+    return blocks(help_text(command.help), "Examples:", *examples)
 
 
 def _flag(flag: click.Option, context: click.Context) -> str:

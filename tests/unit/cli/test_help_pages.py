@@ -105,7 +105,8 @@ def test_each_flag_is_listed_and_described_in_sentences(name):
 def test_the_reference_shows_the_examples():
     text = reference._commands() + "".join(map(reference._settings, surface.PROGRAMS))
     for context in CONTEXTS:
-        assert f"```sh\n{examples_of(context.get_help())}\n```" in text
+        for example in examples_of(context.get_help()).split("\n\n"):
+            assert f"```sh\n{example}\n```" in text
 
 
 @pytest.mark.parametrize("names", [["a"], ["a", "b"]])
