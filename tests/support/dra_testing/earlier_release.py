@@ -51,8 +51,8 @@ def is_in_history(commit):
 
 
 def unpack_or_skip(release, folder):
-    """Writes the whole tree of a release into ``folder``. Without its commit the test skips."""
-    commit = RELEASES[release]
+    """Writes the tree of a release or a commit into ``folder``. Without that, the test skips."""
+    commit = RELEASES.get(release, release)
     if not is_in_history(commit):
         pytest.skip(f"needs commit {commit} in the history; run git fetch --unshallow")
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True)
