@@ -40,7 +40,8 @@ spec:
         authorizer.group('dragoman.internal').resource('pools').name(object.spec.pool.name).check('publish').allowed()
       messageExpression: >-
         'a driver on node ' + variables.node + ' may not write pool ' + object.spec.pool.name + '; name the pool ' +
-        variables.node + ' or ' + variables.node + '/SUFFIX, or install components/other-pool-names'
+        variables.node + ' or ' + variables.node + '/SUFFIX, or install components/other-pool-names' +
+        '; before you rename a pool, stop the workloads that use it'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -110,8 +110,9 @@ def reallocate(workload):
 
 
 def recreate_claim(workload):
-    (script,) = advice.scripts(PAGE, "Recreate a claim that is in use")
-    follow(workload, script)
+    save, recreate = advice.scripts(PAGE, "Recreate a claim that is in use")
+    follow(workload, save)
+    follow(workload, recreate)
     workload.running()
 
 

@@ -35,7 +35,8 @@ SELECTOR = {"nodeSelectorTerms": [{"matchExpressions": [ZONE]}]}
 
 TAKEN = (
     "pool 'taken' is not published: slice '00000-of-a-node' of node '{}' already uses this name, "
-    "and pool names must be unique among all nodes of a driver; rename one of the two"
+    "and pool names must be unique among all nodes of a driver; first stop the workloads that use "
+    "a pool of this name, or two pods can get one device; then rename one of the two"
 )
 
 

@@ -52,7 +52,8 @@ def test_of_two_nodes_with_one_pool_name_one_publishes(
     wait_for("the other pool is published", lambda: set(second.published()) == {"own"})
     ok, message = second.driver.conditions()["Published"]
     assert not ok
-    assert f"rename it to '{second.node}/{shared['name']}'" in message
+    assert "first stop the workloads that use a pool of this name" in message
+    assert f"then rename it to '{second.node}/{shared['name']}'" in message
     assert f"of node '{first.node}'" in message
     wait_for("an Event", lambda: "PoolNameConflict" in reasons(second))
     assert second.driver.events("pool name conflict")

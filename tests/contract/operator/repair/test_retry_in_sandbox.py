@@ -1,11 +1,13 @@
 """A repair is retried by the operator as a process, on a node of the sandbox."""
 
+import re
+
 import pytest
 
 from dra_core.repair import device_repair, repair_policy
 from dra_core.wire.pods import condition_of
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.command_line import dra
+from dra_testing.command_line import doctor, dra
 from dra_testing.operator_harness import REPAIR_FLAGS
 from testcluster import fixtures
 from testcluster.api import Api
@@ -16,7 +18,8 @@ LONG = 180.0
 
 
 @pytest.mark.variation
-def test_a_repair_whose_test_pod_is_deleted_goes_on_after_a_minute():
+@pytest.mark.parametrize("is_cordoned", [False, True], ids=["by itself", "on a cordoned node"])
+def test_a_repair_whose_test_pod_is_deleted_goes_on(is_cordoned):
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
         api = Api(sandbox.url).ok
         api("POST", "/api/v1/namespaces", {"metadata": {"name": "dragoman-repair"}})
@@ -46,6 +49,7 @@ def test_a_repair_whose_test_pod_is_deleted_goes_on_after_a_minute():
             return api("GET", f"{device_repair.PATH}/repair-0")
 
         wait_for("the test runs", lambda: record()["status"]["progress"]["podStartedAt"], LONG)
+        api("PATCH", "/api/v1/nodes/n", {"spec": {"unschedulable": is_cordoned}})
         api("DELETE", f"{NAMESPACE}/pods/repair-0-test-1")
         wait_for("it is Failed", lambda: record()["status"]["phase"] == "Failed", LONG)
         assert condition_of(record(), "Finished")["status"] == "False"
@@ -53,6 +57,14 @@ def test_a_repair_whose_test_pod_is_deleted_goes_on_after_a_minute():
 
         passes = {"metadata": {"annotations": {"sandbox.dragoman.internal/exit-code": "0"}}}
         api("PATCH", f"{NAMESPACE}/podtemplates/check", {"template": passes})
+        if is_cordoned:
+            findings = doctor(sandbox.kubeconfig).json()["findings"]
+            (fix,) = (item["fix"] for item in findings if item["code"] == "repair-failed")
+            command = re.search(r"cordoned, run: dra (.*)", fix)[1].split()
+            started = dra(*command, f"--kubeconfig={sandbox.kubeconfig}")
+            assert started.status == 0, started
+            assert "Returned" in started.out
+            return
         wait_for(
             "it has finished", lambda: record()["status"]["completionTime"], LONG, interval=0.5
         )
