@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from typing import Final
 
 from dra_core.errors import PreparationFailed
+from dra_core.schema.servers import Server
 from dra_sandbox.client import JSON, AsyncApiClient
 from dra_sandbox.kubelet.plugins import Plugins, PreparedDevice
 from dra_sandbox.objects import is_reserved_for
 
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/{}/resourceclaims/{}"
+#: From this minor version on, a kubelet lets no pod join a claim that it has begun to unprepare.
+_HOLDS_PODS_BACK_SINCE: Final = 37
 
 
 @dataclass(slots=True)
@@ -20,12 +24,14 @@ class _Prepared:
     pods: set[str] = field(default_factory=set)
     devices: dict[str, tuple[PreparedDevice, ...]] = field(default_factory=dict)
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    is_being_unprepared: bool = False
 
 
 class Claims:
     """Prepares the claims of a node. A driver never gets two calls for one claim at a time."""
 
-    def __init__(self, api: AsyncApiClient, plugins: Plugins) -> None:
+    def __init__(self, api: AsyncApiClient, plugins: Plugins, server: Server) -> None:
+        self._holds_pods_back = server.minor >= _HOLDS_PODS_BACK_SINCE
         self._api = api
         self._plugins = plugins
         self._prepared: dict[str, _Prepared] = {}
@@ -43,6 +49,8 @@ class Claims:
             if not is_reserved_for(claim, pod):
                 raise PreparationFailed(f"ResourceClaim {claim_name} is not reserved for the pod")
             known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
+            if known.is_being_unprepared and self._holds_pods_back:
+                raise PreparationFailed(f"ResourceClaim {claim_name} is being unprepared")
             known.pods.add(uid)  # before the lock, so that a running unprepare() keeps the entry
             async with known.lock:
                 for driver in _drivers(claim, "NodePrepareResources"):
@@ -55,6 +63,7 @@ class Claims:
         """After a reboot each claim must be prepared again. It must still be unprepared later."""
         for known in self._prepared.values():
             known.devices.clear()
+            known.is_being_unprepared = False
 
     async def unprepare_all(self) -> None:
         """Ask each driver once for each of its claims. A failure does not keep the others."""
@@ -73,9 +82,11 @@ class Claims:
                 continue
             async with known.lock:
                 if known.pods == {pod_uid}:
+                    known.is_being_unprepared = True
                     for driver in _drivers(known.claim, "NodeUnprepareResources"):
                         await self._plugins.unprepare(driver, known.claim)
                         known.devices.pop(driver, None)
+                known.is_being_unprepared = False
                 known.pods.discard(pod_uid)
                 if not known.pods:
                     self._prepared.pop(claim_uid, None)

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dra_core.errors import ApiConflict
+from dra_core.schema.servers import server
 from dra_sandbox.apiserver.selection import matches
 from dra_sandbox.controllers.claim_templates import claim_of
 from dra_sandbox.controllers.disruption import budget_status
@@ -111,7 +112,7 @@ def test_a_claim_is_unprepared_after_a_pod_that_started_while_the_last_one_ended
         await asyncio.sleep(0)
 
     plugins.unprepare.side_effect = slow
-    claims = Claims(api, plugins)
+    claims = Claims(api, plugins, server("1.36"))
 
     async def run() -> None:
         await claims.prepare(pods[0])
