@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_testing.loop_device import LOOP, plug
+from dra_testing.loop_device import LOOP, formatted, mounted, plug
 from dra_testing.pods import Namespace, claim, pod, request
 from dra_testing.soak import FACTOR
 from testcluster import helm
@@ -195,6 +195,48 @@ def test_no_container_starts_while_its_device_is_unplugged(
         plug(present=True)
     namespace.running("late", timeout=90.0)
     assert namespace.sh("late", "a", "true </dev/stick && echo opened").strip() == "opened"
+
+
+def rescan() -> None:
+    """A mount causes no uevent, so the driver would notice it only within a minute."""
+    Path(f"/sys/block/loop{LOOP}/uevent").write_text("change")
+
+
+def test_a_disk_that_the_node_has_mounted_is_withheld(cluster: Cluster, tmp_path: Path) -> None:
+    wait_for("the disk is offered", lambda: stick_taints(cluster) == [], 30.0)
+    with formatted(tmp_path / "image") as disk:
+        with mounted(disk, tmp_path):
+            rescan()
+            wait_for("the disk is withheld", lambda: stick_taints(cluster) is None, 90.0)
+            reason = f"withheld, because {disk} leads to a file system that is mounted"
+            wait_for("an Event says why", lambda: reason in cluster.kubectl("get", "events"), 90.0)
+        rescan()
+        wait_for("the disk is back", lambda: stick_taints(cluster) == [], 90.0)
+
+
+def test_a_pod_that_mounts_its_own_disk_is_not_disturbed(
+    cluster: Cluster, namespace: Namespace, tmp_path: Path
+) -> None:
+    wanted = pod("user", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
+    wanted["spec"]["containers"][0]["securityContext"] = {"capabilities": {"add": ["SYS_ADMIN"]}}
+    with formatted(tmp_path / "image"):
+        namespace.apply(claim("stick", request("stick", "host-stick")), wanted)
+        namespace.running("user", timeout=60.0)
+        assert namespace.sh("user", "a", "mkdir /data && mount -t ext4 /dev/stick /data") == ""
+        assert Path(f"/sys/fs/ext4/loop{LOOP}").exists()
+
+        # The new set shows when the driver has scanned the machine again.
+        sets = yaml.safe_load(SETS)["sets"] | {"zero": {"nodes": ["/dev/zero"]}}
+        helm.install(cluster, "--wait", sets=sets)
+        slices = ("get", "resourceslices", "-o", "jsonpath={..devices[*].name}")
+        wait_for("the driver has scanned", lambda: "zero" in cluster.kubectl(*slices), 150.0)
+
+        assert stick_taints(cluster) == []
+        assert "ClaimRecoveryFailed" not in cluster.kubectl("get", "events")
+        assert namespace.sh("user", "a", "touch /data/file") == ""
+        namespace.delete("pod", "user")
+        helm.install(cluster, "--wait", **yaml.safe_load(SETS))
+        wait_for("the disk is offered", lambda: stick_taints(cluster) == [], 90.0)
 
 
 def test_a_pod_on_a_full_node_outlasts_an_upgrade_to_a_bad_image_and_the_rollback(

@@ -136,6 +136,28 @@ class HostTree:
         for name, minor in ((f"card{index}", index), (f"renderD{128 + index}", 128 + index)):
             self.node(f"{folder}/drm/{name}", f"{directory}/{name}", 226, minor, "drm")
 
+    def disk(self, folder: str, major: int, minor: int, partitions: int = 0) -> None:
+        """Add a block device, which is named like its folder, with its partitions."""
+        name = folder.rpartition("/")[2]
+        self.node(folder, name, major, minor, "block")
+        self._link(self._folder("block") / name, folder.removeprefix("/"))
+        for number in range(1, partitions + 1):
+            partition = f"{name}p{number}" if name[-1].isdigit() else f"{name}{number}"
+            self.node(f"{folder}/{partition}", partition, major, minor + number, "block")
+            self.device(f"{folder}/{partition}", {"partition": str(number)})
+
+    def hold(self, name: str, holder: str) -> None:
+        """Put the block device ``holder`` on top of another one, as LVM or RAID does."""
+        holders = self._index(self.dev / name).resolve() / "holders"
+        holders.mkdir(exist_ok=True)
+        (holders / holder).symlink_to(self._index(self.dev / holder).resolve())
+
+    def mount(self, name: str, file_system: str = "ext4") -> Path:
+        """Add the folder that sysfs has for a mounted block device. Removing it unmounts."""
+        if file_system == "btrfs":
+            file_system = "btrfs/0b6e0c1e-7d0a-4a55-9a0e-3f3c5b1f7a11/devices"
+        return self._folder(f"fs/{file_system}/{name}")
+
     def pull(self, port: str) -> None:
         """Remove a USB device with all its nodes."""
         folder = self.sys / USB.removeprefix("/") / port

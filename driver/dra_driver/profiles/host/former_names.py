@@ -77,6 +77,11 @@ def prepared_paths(cdi_folder: Path | None, driver: str) -> dict[str, str]:
     return paths
 
 
+def has_cdi_file(cdi_folder: Path | None, driver: str, uid: str) -> bool:
+    """Returns whether a claim has been prepared, so that its containers may be running."""
+    return cdi_folder is not None and (cdi_folder / f"k8s.{driver}-claim_{uid}.json").exists()
+
+
 def match(
     machine: Machine,
     devices: Sequence[HostDevice],

@@ -1,0 +1,253 @@
+"""Profile host withholds a disk that the node has mounted, and disturbs no pod that has one."""
+
+import json
+import uuid
+
+import pytest
+
+from dra_core.errors import PreparationFailed
+from dra_testing.command_line import dra
+from dra_testing.host_driver import Host
+from dra_testing.host_node import Node
+from dra_testing.host_tree import USB, HostTree
+
+VIRTUAL = "/devices/virtual/block"
+STICK = f"{USB}/1-2/1-2:1.0/host0/target0:0:0/0:0:0:0"
+NO_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
+
+
+def add_controller(tree, slot, number):
+    function = f"/devices/pci0000:00/0000:00:{slot}.0"
+    tree.device(function, {"vendor": "0x144d", "device": "0xa808", "numa_node": "-1"}, "nvme")
+    controller = f"{function}/nvme/nvme{number}"
+    tree.node(controller, f"nvme{number}", 240, number, "nvme")
+    return controller
+
+
+def add_disks(tree, system=0, data=1):
+    """Two NVMe disks, a USB disk and two loop devices. The system disk is in slot 04."""
+    for slot, number in (("04", system), ("05", data)):
+        controller = add_controller(tree, slot, number)
+        tree.disk(f"{controller}/nvme{number}n1", 259, 8 * number, partitions=2)
+        tree.device(f"{controller}/nvme{number}n1", {"wwid": f"eui.{slot}"})
+        tree.node(f"{controller}/ng{number}n1", f"ng{number}n1", 241, number, "nvme-generic")
+    tree.usb("1-2", "0781:5581", {}, serial="4C530001")
+    tree.disk(f"{STICK}/block/sda", 8, 0, partitions=1)
+    tree.node(f"{STICK}/scsi_generic/sg0", "sg0", 21, 0, "scsi_generic")
+    tree.link("disk/by-id/usb-stick", "sda")
+    for number in range(2):
+        tree.disk(f"{VIRTUAL}/loop{number}", 7, number)
+
+
+@pytest.fixture
+def tree(tmp_path):
+    made = HostTree(tmp_path / "machine")
+    add_disks(made)
+    return made
+
+
+def host_with(tree, device_set):
+    content = {"sets": NO_DEFAULTS}
+    if "groups" in device_set:
+        content["devices"] = [{"name": "s", **device_set}]
+    else:
+        content["sets"] = NO_DEFAULTS | {"s": device_set}
+    config = tree.root.with_name("sets.yaml")
+    config.write_text(json.dumps(content))
+    return Host(tree, config)
+
+
+def group(*paths, count=1, **settings):
+    """A set in the format of generic-device-plugin."""
+    return {"groups": [{"count": count, "paths": [{"path": p, **settings} for p in paths]}]}
+
+
+WITHHELD = {
+    "partition": ({"nodes": ["/dev/nvme0n1p1"]}, "nvme0n1p1"),
+    "disk of the partition": ({"nodes": ["/dev/nvme0n1"]}, "nvme0n1p1"),
+    "partition of a disk that is mounted whole": ({"nodes": ["/dev/nvme0n1p2"]}, "nvme0n1"),
+    "shared disk": ({"nodes": ["/dev/nvme0n1"], "shares": 4}, "nvme0n1p1"),
+    "NVMe controller": ({"nodes": ["/dev/nvme0"]}, "nvme0n1p1"),
+    "generic NVMe file": ({"nodes": ["/dev/ng0n1"]}, "nvme0n1p1"),
+    "generic SCSI file": ({"nodes": ["/dev/sg0"]}, "sda1"),
+    "PCI function": ({"pci": [{"address": "0000:00:04.0"}]}, "nvme0n1p1"),
+    "USB device": ({"usb": [{"vendor": "0781"}]}, "sda1"),
+    "raw USB file": ({"usb": [{"vendor": "0781"}], "give": ["usb"]}, "sda1"),
+    "link": ({"nodes": ["/dev/disk/by-id/usb-stick"]}, "sda1"),
+    "exact paths together": ({"together": ["/dev/loop0", "/dev/loop1"]}, "loop1"),
+    "plugin's group": (group("/dev/nvme1n1", "/dev/nvme0n1"), "nvme0n1p1"),
+}
+
+
+@pytest.mark.parametrize("case", WITHHELD)
+def test_a_device_is_withheld_while_its_disk_is_mounted(tree, case):
+    device_set, disk = WITHHELD[case]
+    host = host_with(tree, device_set)
+    (name,) = host.names()
+
+    mount = tree.mount(disk)
+
+    assert host.names() == []
+    problem = host.pool().problems[f"device {name}"]
+    assert problem.startswith("withheld, because /dev/")
+    assert f"mounted from {disk}; unmount it" in problem
+    mount.rmdir()
+    assert host.names() == [name]
+
+
+@pytest.mark.parametrize("file_system", ["ext4", "xfs", "f2fs", "btrfs"])
+def test_empty_disks_and_spare_partitions_stay(tree, file_system):
+    tree.mount("nvme0n1p1", file_system)
+    nodes = host_with(tree, {"nodes": ["/dev/nvme*n1p*"]}).nodes()
+    assert list(nodes.values()) == [["/dev/nvme0n1p2"], ["/dev/nvme1n1p1"], ["/dev/nvme1n1p2"]]
+
+
+def test_a_mount_is_found_through_raid_and_lvm(tree):
+    tree.disk(f"{VIRTUAL}/md0", 9, 0, partitions=1)
+    tree.hold("nvme0n1", "md0")
+    for number in range(2):
+        tree.disk(f"{VIRTUAL}/dm-{number}", 252, number)
+        tree.hold("md0p1", f"dm-{number}")
+    tree.mount("dm-0")
+    host = host_with(tree, {"nodes": ["/dev/nvme*n1", "/dev/md0", "/dev/dm-*"]})
+    assert list(host.nodes().values()) == [["/dev/nvme1n1"], ["/dev/dm-1"]]
+
+
+def test_the_controller_of_a_multipath_disk_is_withheld(tree):
+    controller = add_controller(tree, "06", 2)
+    tree.device(f"{controller}/nvme2c2n1", {"hidden": "1"})
+    tree.disk("/devices/virtual/nvme-subsystem/nvme-subsys2/nvme2n1", 259, 16, partitions=1)
+    host = host_with(tree, {"pci": [{"address": "0000:00:06.0"}]})
+    assert host.names() == ["s-0000-00-06-0"]
+    tree.mount("nvme2n1p1")
+    assert host.names() == []
+
+
+def test_a_path_that_is_the_system_disk_after_a_reboot_is_withheld(tree):
+    tree.mount("nvme0n1p1")
+    host = host_with(tree, {"nodes": ["/dev/nvme1n1"]})
+    assert len(host.names()) == 1
+    tree.boot()
+    add_disks(tree, system=1, data=0)
+    tree.mount("nvme1n1p1")
+    host.start_driver()
+    assert host.names() == []
+
+
+OFFERED_WITH_WARNING = {
+    "all of USB": ({"nodes": ["/dev/bus/usb"], "shares": 4}, "sda1"),
+    "pool of loop devices": ({"together": ["/dev/loop*"], "shares": 4}, "loop0"),
+    "listed loop devices": ({"together": ["/dev/loop0", "/dev/loop1"], "shares": 4}, "loop0"),
+    "plugin's loop devices": (group("/dev/loop0", "/dev/loop1", count=4), "loop0"),
+    "wildcard for monitoring": ({"together": ["/dev/nvme[0]n1"]}, "nvme0n1p1"),
+    "with": ({"nodes": ["/dev/loop0"], "with": ["/dev/sda"]}, "sda1"),
+    "optional": ({"nodes": ["/dev/loop0"], "optional": ["/dev/sda"]}, "sda1"),
+}
+
+
+@pytest.mark.parametrize("case", OFFERED_WITH_WARNING)
+def test_a_set_of_whatever_is_there_is_offered_with_a_warning(tree, case):
+    device_set, disk = OFFERED_WITH_WARNING[case]
+    tree.mount(disk)
+    host = host_with(tree, device_set)
+    (name,) = host.names()
+    assert f"mounted from {disk}, so pods can overwrite" in host.pool().problems[f"device {name}"]
+    assert host.prepared(name).device_nodes
+
+
+def test_a_read_only_file_is_offered_without_a_warning(tree):
+    tree.mount("sda1")
+    host = host_with(tree, group("/dev/sda", permissions="r"))
+    assert list(host.nodes().values()) == [["/dev/sda"]]
+    assert not host.pool().problems
+
+
+def test_a_disk_that_was_mounted_since_the_last_scan_is_not_prepared(tree):
+    host = host_with(tree, {"nodes": ["/dev/loop0"]})
+    assert host.names() == ["s"]
+    tree.mount("loop0")
+    with pytest.raises(PreparationFailed, match="/dev/loop0 leads to a file system that is mount"):
+        host.prepared("s")
+
+
+def test_dra_host_list_says_why_a_disk_is_missing(tree, monkeypatch):
+    monkeypatch.setattr("dra_cli.commands.host.Machine", lambda *_: tree.machine)
+    tree.mount("nvme0n1p1")
+    config = host_with(tree, {"nodes": ["/dev/nvme*n1"]}).config
+    result = dra("host", "list", "-f", config, "--plugin-dir", config.parent)
+    assert result.status == 0
+    assert "/dev/nvme1n1" in result.out
+    assert "/dev/nvme0n1" not in result.out
+    assert "withheld, because /dev/nvme0n1 leads to a file system" in result.err
+
+
+def node_with_disks(folder, sets):
+    node = Node(folder, sets, capture="")
+    add_disks(node.kernel)
+    node.see()
+    return node
+
+
+MEANWHILE = {
+    "nothing": lambda node: node.see(60),
+    "driver restarts": lambda node: node.start_driver(),
+}
+
+
+@pytest.mark.parametrize("meanwhile", MEANWHILE)
+def test_a_disk_that_its_own_pod_has_mounted_stays(tmp_path, meanwhile):
+    node = node_with_disks(tmp_path, {"s": {"nodes": ["/dev/loop0"], "shares": 2}})
+    node.run("a", "s", shareID=str(uuid.uuid4()))
+    node.kernel.mount("loop0")
+
+    MEANWHILE[meanwhile](node)
+
+    assert node.taints() == {"s": ""}
+    assert not node.pool.problems
+    assert not node.controller.preparer.outdated()
+    assert node.paths("a") == ["/dev/loop0"]
+    assert node.run("b", "s", shareID=str(uuid.uuid4())) == ["/dev/loop0"]
+
+
+def test_a_pod_may_mount_a_partition_that_it_has_just_made(tmp_path):
+    node = node_with_disks(tmp_path, {"s": {"pci": [{"address": "0000:00:05.0"}]}})
+    (name,) = node.taints()
+    node.run("a", name)
+    partition = "/devices/pci0000:00/0000:00:05.0/nvme/nvme1/nvme1n1/nvme1n1p3"
+    node.kernel.node(partition, "nvme1n1p3", 259, 11, "block")
+    node.kernel.mount("nvme1n1p3")
+    node.see()
+    assert node.taints() == {name: ""}
+    assert "/dev/nvme1n1p3" in node.paths("a")
+
+
+def test_a_running_claim_whose_numbers_are_not_stored_is_prepared_again(tmp_path):
+    node = node_with_disks(tmp_path, {"s": {"nodes": ["/dev/loop0"]}})
+    node.run("a", "s")
+    node.kernel.mount("loop0")
+    next(node.folder.glob("host-claims/*.json")).unlink()
+    node.start_driver()
+    node.see()
+    assert not node.controller.preparer.outdated()
+    assert node.taints() == {"s": ""}
+
+
+def test_a_mount_that_a_pod_leaves_behind_withholds_the_disk(tmp_path):
+    node = node_with_disks(tmp_path, {"s": {"nodes": ["/dev/loop0"]}})
+    node.run("a", "s")
+    node.kernel.mount("loop0")
+    node.end("a")
+    node.see()
+    assert node.taints() == {}
+
+
+def test_a_pod_that_monitors_the_system_disk_does_not_free_it_for_other_sets(tmp_path):
+    sets = {
+        "monitor": {"together": ["/dev/nvme[0]n1"], "shares": 2},
+        "scratch": {"nodes": ["/dev/nvme0n1"], "shares": 2},
+    }
+    node = node_with_disks(tmp_path, sets)
+    node.kernel.mount("nvme0n1p1")
+    node.run("a", "monitor")
+    node.see()
+    assert node.taints() == {"monitor": ""}
