@@ -56,14 +56,17 @@ def explain_claims(
         if anti_affinity:
             return [anti_affinity]
     trials = Trials(claims, context, blocked=blocked, knows_slices=knows_slices)
+    all_claims = [*claims, *_extended_resource_claim(context)]
     findings = [
         explain_request(claim, request, trials)
-        for claim in (*claims, *_extended_resource_claim(context))
+        for claim in all_claims
         for request in claim.spec.devices.requests
     ]
     failing = [number for number, finding in enumerate(findings) if finding.code is not Code.FITS]
+    if len(findings) > 1 or _has_alternatives(claims):
+        findings = list(map(_obstacles_first, findings))
     if not failing:
-        findings.append(explain_together(result, trials))
+        findings.append(explain_together(result, all_claims, trials))
     elif not trials.succeeded and (trials.partial or context.backed):
         # No change has helped by itself, so combine the changes that make each request fit.
         changes = remedies([edit for edits in trials.partial.values() for edit in edits], trials)
@@ -73,6 +76,29 @@ def explain_claims(
         else:
             findings += changes
     return [*findings, *slow_search(result)]
+
+
+def _has_alternatives(claims: Sequence[Claim]) -> bool:
+    return any(r.first_available for claim in claims for r in claim.spec.devices.requests)
+
+
+def _obstacles_first(finding: Finding) -> Finding:
+    """Moves what keeps devices from a request, or from its subrequests, before suggested changes.
+
+    A request that no node could ever satisfy keeps its order, since only a change helps it.
+    """
+    if "mostOnOneNode" in finding.facts or finding.code is Code.SELECTOR_ERROR:
+        return finding
+    details = sorted(map(_obstacles_first, finding.details), key=lambda d: not _is_obstacle(d))
+    return replace(finding, details=tuple(details))
+
+
+def _is_obstacle(finding: Finding) -> bool:
+    """Returns whether the finding is about devices that are of the right kind, but unavailable."""
+    if finding.code is Code.IN_USE_UNPUBLISHED:
+        return True
+    codes = {Code(reason["code"]) for reason in finding.facts.get("reasons", ())}
+    return bool(codes) and codes <= shortages.UNAVAILABLE
 
 
 def _fits_finding(result: Result, context: SchedulingContext) -> Finding:
@@ -359,18 +385,9 @@ def _holders(
 
     It gives the advice only with ``advise``, and only if one node has enough of these devices.
     """
-    devices = trial.context.devices
-    claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
-    left_over = []
-    terminating = []
-    for claim in claims:
-        if text := devices.left_over(claim):
-            left_over.append(Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim}))
-        elif text := devices.terminating(claim):
-            terminating.append(Finding(Code.HOLDER_TERMINATING, text, {"claim": claim}))
-    holders = (*left_over, *terminating)
+    holders = shortages.lingering_holders(in_use.devices, trial.context)
     if holders or not advise:
-        return holders[:3]
+        return holders
     if trial.most_on_one_node(in_use.devices) < option.request.device_count:
         return ()
     text = "wait, or scale down or delete a workload that uses such a device"

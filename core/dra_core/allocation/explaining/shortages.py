@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from dra_core.allocation.allocator.devices import PublishedDevice
@@ -26,8 +26,12 @@ from dra_core.model.claims import Claim
 TAKEN: Final = frozenset(
     {Code.IN_USE, Code.CAPACITY_LEFT, Code.COUNTERS_LEFT, Code.COMPATIBILITY_GROUPS}
 )
+#: The reasons that apply to all devices of a pool.
+OF_POOL: Final = frozenset({Code.POOL_INCOMPLETE, Code.POOL_INVALID})
+#: The reasons that keep a device from a request although it is of the right kind.
+UNAVAILABLE: Final = TAKEN | OF_POOL | {Code.TAINT, Code.NODE}
 #: With these reasons, it is not known which devices would match.
-_UNSURE: Final = frozenset({Code.SELECTOR_ERROR, Code.POOL_INCOMPLETE, Code.POOL_INVALID})
+_UNSURE: Final = OF_POOL | {Code.SELECTOR_ERROR}
 _HOSTNAME: Final = "kubernetes.io/hostname"
 #: A condition that asks for a boolean attribute.
 _FLAG: Final = re.compile(r"\s*device\.attributes\[[^]]+\]\.(\w+)\s*(?:==\s*(true|false)\s*)?")
@@ -75,8 +79,29 @@ def none_fits(option: Option, groups: Sequence[Group], context: SchedulingContex
         return _capacity_missing(option, capacities.pop(), groups)
     if len(capacities) == 1 and codes == {Code.CAPACITY_POLICY}:
         return _above_policy(option, selected)
-    states = dict.fromkeys(_STATES[group.reasons[0].code] for group in selected)
-    return f"each device for request {option.name} is {' or '.join(states)}"
+    codes_in_order = (group.reasons[0].code for group in selected)
+    return f"each device for request {option.name} is {states(codes_in_order)}"
+
+
+def states(codes: Iterable[Code]) -> str:
+    """Describes devices by the reasons against them, such as "in use or tainted"."""
+    return " or ".join(dict.fromkeys(_STATES[code] for code in codes))
+
+
+def lingering_holders(
+    in_use: Iterable[PublishedDevice], context: SchedulingContext
+) -> tuple[Finding, ...]:
+    """Names up to three claims that hold these devices for no pod, or for terminating pods."""
+    devices = context.devices
+    claims = dict.fromkeys(claim for item in in_use for claim in devices.claims(item.id))
+    left_over = []
+    terminating = []
+    for claim in claims:
+        if text := devices.left_over(claim):
+            left_over.append(Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim}))
+        elif text := devices.terminating(claim):
+            terminating.append(Finding(Code.HOLDER_TERMINATING, text, {"claim": claim}))
+    return (*left_over, *terminating)[:3]
 
 
 def _capacity_missing(option: Option, name: str, groups: Sequence[Group]) -> str:
