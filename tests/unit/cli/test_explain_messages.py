@@ -90,3 +90,21 @@ def test_each_unmet_binding_condition_is_quoted_or_called_unset(explain):
     text = explain(*node("n1", 1), claim, waiting)
     assert "Attached is False: Connection refused; nobody has set Ready yet" in text
     assert "Powered" not in text
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        pytest.param('["gpu"].model', "model", id="a short domain"),
+        pytest.param('["gpu"].version', "version", id="a short domain, and the name of a type"),
+        pytest.param('["model"].version', "model", id="no domain, and the name of a type"),
+    ],
+)
+def test_the_hint_for_a_domain_that_is_also_an_attribute(written, meant, tmp_path):
+    attributes = {name: {"string": "a"} for name in ("gpu", "model", "version")}
+    selector = {"cel": {"expression": f'device.attributes{written} == "a"'}}
+    claim = template(request("gpu", selectors=[selector]))
+    file = write(tmp_path / "all.yaml", *node("n1", {"attributes": attributes}), claim, pod("p"))
+    out = dra("explain", "ml/p", "-f", file).out
+    assert f'did you mean device.attributes["gpu.example.com"].{meant}?' in out
+    assert "(tried)" in out
