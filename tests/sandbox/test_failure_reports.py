@@ -1,0 +1,92 @@
+"""The pytest plugin shows a driver's exception once, as Python prints it."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dra_sandbox import log_excerpts
+
+DRIVER = """
+from dra_driver import api
+
+class Broken:
+    SUMMARY, DRIVER_NAME, OPTIONS = "broken", "broken.example.com", ()
+
+    def __init__(self, context):
+        self.node = context.node_name
+
+    def pools(self):
+        return [api.Pool(self.node, (api.Device("d0"),))]
+
+    def prepare(self, claim, results):
+        raise TypeError("the slip")
+
+    def unprepare(self, claim, results):
+        pass
+"""
+TEST = """
+from broken import Broken
+from dra_testing import pods
+
+def test_it(dra_sandbox):
+    dra_sandbox.run_driver("node-1", Broken)
+    claim = pods.claim("c", pods.request("r", "any"))
+    pod = pods.pod("p", {"c": {"resourceClaimName": "c"}}, {"main": ["c"]})
+    dra_sandbox.apply(pods.device_class("any", "broken.example.com"), claim, pod)
+    log = "Broken-driver-node-1"
+    dra_sandbox.wait("three attempts", lambda: dra_sandbox.log(log).count("the slip") >= 3)
+    assert False
+"""
+#: Logs an exception with a cause three times, and then more lines than a report has.
+LOGGING = """
+import structlog
+from dra_service.process import logs
+logs.configure("info", "json")
+for slot in range(3):
+    try:
+        try:
+            {}["slot"]
+        except KeyError as error:
+            raise RuntimeError(f"no slot {slot}") from error
+    except RuntimeError:
+        structlog.get_logger().exception("failed")
+for number in range(50):
+    structlog.get_logger().info("line", number=number)
+"""
+
+
+@pytest.mark.variation
+def test_a_failed_test_shows_one_traceback_and_a_count(tmp_path):
+    (tmp_path / "broken.py").write_text(DRIVER)
+    (tmp_path / "test_broken.py").write_text(TEST)
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
+    tests = Path(__file__).parents[1]
+    folders = (tmp_path, tests / "support", tests / "cluster")
+    environment["PYTHONPATH"] = os.pathsep.join(map(str, folders))
+    command = [sys.executable, "-m", "pytest", "-q", "test_broken.py"]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
+    log = done.stdout.partition("Log of Broken-driver-node-1")[2].partition("Log of sandbox")[0]
+    assert log.count("TypeError: the slip") == 1, done.stdout
+    assert 'broken.py", line 14, in prepare\nTypeError' in log
+    assert int(re.search(r"This exception was raised (\d+) times", log)[1]) >= 3
+    assert '"frames"' not in log
+
+
+def test_causes_and_the_last_message_are_shown_however_long_the_log_is():
+    done = subprocess.run(
+        [sys.executable, "-c", LOGGING], capture_output=True, text=True, check=True
+    )
+    text = log_excerpts.readable(f"{done.stderr}not JSON\n5\n")
+    assert text.count('"event": "line"') == 38
+    assert "not JSON\n5\n" in text
+    assert "KeyError: 'slot'\n\nThe above exception was the direct cause" in text
+    assert text.endswith(
+        "RuntimeError: no slot 0\n"
+        "This exception was raised 3 times. The last time, it was RuntimeError: no slot 2"
+    )
