@@ -205,6 +205,12 @@ class _Commands(help_pages.Group):
             if error.ctx is None and name:  # the error for a missing value has no context
                 error.ctx = click.Context(self.commands[name], ctx, name)
             raise
+        except (AttributeError, LookupError, TypeError, ValueError, ArithmeticError) as error:
+            from dra_cli.inputs import guard  # noqa: PLC0415 - keeps --help quick
+
+            if mistake := guard.after_failure(error):
+                raise mistake from error
+            raise
 
 
 @click.group(

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from dra_cli import terminal
-from dra_cli.inputs import cluster, json_lines
+from dra_cli.inputs import cluster, json_lines, nulls
+from dra_cli.inputs.documents import STANDARD_INPUT, Document
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.allocator.search import CHECKS_MAX, allocate
@@ -20,6 +22,7 @@ from dra_core.errors import DraError, InvalidValue, listed
 from dra_core.model.claims import Claim
 from dra_core.schema.servers import Server
 from dra_core.wire import API_VERSION, JSON, claim_from_json, model_codecs, to_v1
+from dra_service.manifests.lines import Place
 
 #: Maximum bytes of a line.
 MAX_LINE: Final = 64 * 2**20
@@ -45,7 +48,7 @@ def run(name: str, server: Server) -> int:
             ):
                 ignored_gates.add(gate)
                 terminal.notice(f"line {number}: the feature gate {gate!r} is ignored")
-            with cluster.valid("the objects"):
+            with cluster.valid("the objects", partial(_documents, request, name, number)):
                 allocated = allocations(
                     request, Server(server.minor, {**server.gates, **request_gates})
                 )
@@ -58,6 +61,13 @@ def run(name: str, server: Server) -> int:
             status = 2
         json_lines.write(result)
     return status
+
+
+def _documents(request: JSON, file: str, line: int) -> list[Document]:
+    """Returns the objects of a request with their place, to name a mistake in them."""
+    place = Place(STANDARD_INPUT if file == "-" else file, "", line)
+    objects = _list_field(request, "objects", dict, "objects")
+    return [Document(place.file, item, place) for item in objects]
 
 
 def _list_field(request: JSON, field: str, kind: type, what: str) -> list[Any]:
@@ -82,7 +92,7 @@ def allocations(request: JSON, server: Server) -> list[JSON]:
     snapshot = ClusterSnapshot(whole=True, gates_off=gates.off_in(server.minor, server.gates))
     snapshot.minor = server.minor
     objects = [
-        {"apiVersion": API_VERSION, **item}
+        dict(nulls.dropped({"apiVersion": API_VERSION, **item}))
         for item in _list_field(request, "objects", dict, "objects")
     ]
     seen = set[tuple[object, ...]]()

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from dra_cli.inputs import mistakes
 from dra_cli.inputs.documents import ErrorHandler, load
 from dra_core import wire
 from dra_core.cel import DeviceInput, device_input
@@ -40,7 +41,8 @@ def from_slices(files: Sequence[str], report: ErrorHandler) -> Iterator[InputDev
             try:
                 value = wire.read(document.data)
             except InvalidObject as error:
-                report(InvalidObject(f"{document.source}: {error}"))
+                text = mistakes.with_place(str(error), [document])
+                report(InvalidObject(f"{document.source}: {text}"))
                 continue
             assert isinstance(value, ResourceSlice)  # noqa: S101 - for the type checker
             spec = value.spec

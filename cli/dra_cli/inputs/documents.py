@@ -9,21 +9,43 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
+import click
+
 from dra_cli import terminal
+from dra_cli.inputs import nulls
 from dra_core.errors import InvalidValue
 from dra_service.manifests import reader
 from dra_service.manifests.reader import Document, DuplicateHandler, ErrorHandler
 from dra_service.manifests.yaml_values import DuplicateKey
 
-__all__ = ["STANDARD_INPUT", "Document", "ErrorHandler", "load", "standard_input"]
+__all__ = [
+    "STANDARD_INPUT",
+    "Document",
+    "ErrorHandler",
+    "load",
+    "read_again",
+    "standard_input",
+    "were_read",
+]
 
 STANDARD_INPUT: Final = "standard input"
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _TOOL_FOLDERS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
+#: The key of the command's inputs in the ``meta`` of click's context.
+_INPUTS: Final = f"{__name__}.inputs"
+
+
+@dataclass(frozen=True, slots=True)
+class _Input:
+    """A file that the command has read. Of a pipe, which cannot be read again, it has the text."""
+
+    name: str
+    content: Path | str | InvalidValue
 
 
 def _print_duplicate(file: str, duplicate: DuplicateKey) -> None:
@@ -44,15 +66,16 @@ def load(
     The items of a ``List`` or an array are yielded one by one. In a folder, YAML documents that are
     not objects are ignored. ``exclude`` contains patterns of paths to ignore, such as
     ``charts/*/ci``. A file is read only if it is ``wanted``. Errors in the files of a folder go to
-    ``report_in_folder``, if that is given.
+    ``report_in_folder``, if that is given. The objects come without their null fields.
     """
     if where == "-":
         # Show no progress while waiting for input. It would garble the user's typing, or a prompt
         # from an earlier program in the pipeline.
         content = reader.decode(standard_input())
+        _inputs().append(_Input(STANDARD_INPUT, content))
         with terminal.progress(f"reading {STANDARD_INPUT}"):
             documents = reader.parse(STANDARD_INPUT, content, report, warn)
-        yield from documents
+        yield from nulls.drop_from_all(documents)
     elif os.path.isdir(where):  # noqa: PTH112 - Path.is_dir() can raise
         files = sorted(_manifest_files(where, report, exclude))
         if not files:
@@ -62,6 +85,31 @@ def load(
             yield from _read_file(file, report_for_file, warn, mixed=True)
     elif wanted(Path(where)):
         yield from _read_file(Path(where), report, warn)
+
+
+def _inputs() -> list[_Input]:
+    """Returns the list of files that the running command has read."""
+    context = click.get_current_context(silent=True)
+    inputs: list[_Input] = context.meta.setdefault(_INPUTS, []) if context else []
+    return inputs
+
+
+def were_read() -> bool:
+    """Returns whether the running command has loaded any file."""
+    return bool(_inputs())
+
+
+def read_again() -> Iterator[Document]:
+    """Yields the objects that the running command has loaded so far, and reports nothing."""
+    for item in dict.fromkeys(_inputs()):
+        content = item.content
+        if isinstance(content, Path):
+            try:
+                with content.open("rb") as file:
+                    content = reader.decode(file)
+            except OSError:
+                continue
+        yield from reader.parse(item.name, content, lambda _: None, lambda *_: None)
 
 
 def standard_input() -> BinaryIO:
@@ -114,8 +162,10 @@ def _read_file(
     name = os.fsencode(path).decode(errors="backslashreplace")
     try:
         with terminal.progress(f"reading {name}"), path.open("rb") as file:
-            documents = reader.parse(name, reader.decode(file), report, warn, mixed=mixed)
+            content = reader.decode(file)
+            _inputs().append(_Input(name, content if _is_special(path) else path))
+            documents = reader.parse(name, content, report, warn, mixed=mixed)
     except OSError as error:
         report(InvalidValue(f"{name}: {error.strerror}"))
     else:
-        yield from documents
+        yield from nulls.drop_from_all(documents)

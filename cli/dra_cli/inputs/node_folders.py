@@ -99,3 +99,5 @@ def _decoded(path: Path) -> Any:
         return json.loads(content) if path.suffix == ".json" else yaml.safe_load(content)
     except (ValueError, yaml.YAMLError) as error:
         return InvalidObject(" ".join(str(error).split()))
+    except (AttributeError, LookupError):  # as for `!!bool a`
+        return InvalidObject("a value does not fit its YAML tag")

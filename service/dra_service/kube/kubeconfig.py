@@ -46,6 +46,13 @@ class LimitedLoader(_SafeLoader):  # type: ignore[misc]
             raise ValueError(reason)
         return super().construct_document(node)
 
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        try:
+            return super().construct_object(node, deep)
+        except (AttributeError, LookupError, ValueError) as error:  # as for `!!bool a`
+            problem = "the value does not fit its tag"
+            raise yaml.MarkedYAMLError(problem=problem, problem_mark=node.start_mark) from error
+
 
 @dataclass(frozen=True, slots=True)
 class Flags:

@@ -35,9 +35,11 @@ class Place:
     text: str
     first_line: int
     path: str = ""
+    is_json: bool = False
 
     def item(self, number: int, of: str = ".items") -> Place:
-        return Place(self.file, self.text, self.first_line, f"{self.path}{of}[{number}]")
+        path = f"{self.path}{of}[{number}]"
+        return Place(self.file, self.text, self.first_line, path, self.is_json)
 
     def line(self, field: str) -> int:
         """Returns the line number of a field, or of its closest parent if the field is missing."""
