@@ -22,7 +22,7 @@ _LISTED: Final = 20
 def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
     """Yields each workload's verdict and cause, then what could change them, then the details."""
     for outcome in outcomes:
-        cause = _cause(outcome)
+        cause = _cause(outcome) or _why_no_replicas(outcome)
         yield " ".join(f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}".split())
         rollout = [outcome.rollout] if outcome.rollout and not outcome.hangs else []
         for finding in (*outcome.caveats, *rollout):
@@ -41,6 +41,13 @@ def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
 
 def _cause(outcome: Outcome) -> str:
     return "" if outcome.fits else cause_of(outcome.reasons)
+
+
+def _why_no_replicas(outcome: Outcome) -> str:
+    """Says why a DaemonSet wants no pod, which does not count as a failure; or returns ""."""
+    if outcome.wanted:
+        return ""
+    return cause_of(reason for reason in outcome.reasons if reason.code is Code.NO_NODE)
 
 
 def _skipped(outcome: Outcome) -> str:

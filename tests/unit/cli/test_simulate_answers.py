@@ -336,3 +336,16 @@ def test_counting_the_room_does_not_check_all_nodes_for_each_pod(
     asked = workload(pod_spec(**(spread if when else {"affinity": APART})), replicas=2)
     assert f"room for {60 if when else 30} in all" in simulate(tmp_path, cluster, [asked]).out
     assert len(checked) == 2 * 30
+
+
+def test_a_daemon_set_without_replicas_says_why(tmp_path):
+    the_node, *others = node("n1", 1)
+    the_node["spec"] = {"taints": [{"key": "gpu", "effect": "NoSchedule"}]}
+    file = write(tmp_path / "all.yaml", the_node, *others, template(), workload(kind="DaemonSet"))
+    result = dra("simulate", "-f", file)
+    assert result.status == 0
+    why = "no node can take the pod (untolerated taint gpu:NoSchedule)"
+    assert result.rows == [f"daemonset ml/app: 0 of 0 replicas would run; {why}"]
+    (outcome,) = dra("simulate", "-f", file, "-o", "json").json()["workloads"]
+    assert [reason["code"] for reason in outcome["reasons"]] == ["no-node"]
+    assert outcome["cause"] is None
