@@ -296,6 +296,26 @@ def test_a_program_with_handlers_may_call_main(harness, kind):
     assert replica.count(HOW) == 1
 
 
+PATCHES_PODS = """
+import kopf
+from dra_operator.handlers import REGISTRY
+@kopf.on.event("pods", registry=REGISTRY)
+def mine(patch, **_):
+    patch.metadata.labels["not a valid key"] = "yes"
+"""
+
+
+@pytest.mark.variation
+def test_a_refused_write_of_a_handler_in_our_registry_holds_up_no_event(harness):
+    harness.pod_with("dev-0", "train")
+    with Replica(harness, PATCHES_PODS + MAIN, (sys.executable,)) as replica:
+        replica.wait_printed("write of a kopf handler refused")
+        harness.rule("r")
+        wait_for(
+            "the rule is done", lambda: harness.condition("r").get("reason") == "Completed", LONG
+        )
+
+
 @pytest.mark.variation
 def test_another_module_of_the_operator_gets_a_warning(harness):
     harness.create_claim("c")
