@@ -13,6 +13,7 @@ from typing import Final
 
 from dra_core.errors import StorageError
 from dra_core.names import ClaimUID
+from dra_driver.claims.large_claims import LargeClaims
 
 #: Seconds between attempts to lock a claim that another instance has locked.
 _PAUSE: Final = 0.05
@@ -24,10 +25,13 @@ class ClaimLocks:
     Each claim is locked by locking one byte of a shared file. Linux releases the locks when the
     process ends. The locks do not exclude threads of the same process. The file must be opened only
     once: closing a second descriptor would release all locks of the process.
+
+    The holder of a large claim also gets a turn from ``large_claims``, until it unlocks the claim.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, large_claims: LargeClaims) -> None:
         self._path = path
+        self.large_claims = large_claims
         self._descriptor = -1
 
     def open(self) -> None:
@@ -46,8 +50,10 @@ class ClaimLocks:
             time.sleep(_PAUSE)
             check()
         try:
+            self.large_claims.wait_to_read_checkpoint(claim, check)
             yield
         finally:
+            self.large_claims.end_turn()
             fcntl.lockf(self._descriptor, fcntl.LOCK_UN, 1, offset)
 
     def _lock(self, offset: int) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_core.claims import exclusivity
@@ -48,6 +48,13 @@ class Reservation:
 
     def has(self, device: DeviceId) -> bool:
         return any(exclusivity.same_device(r.device_id, device) for r in self.results or ())
+
+
+def without_tolerations(result: AllocationResult) -> AllocationResult:
+    """Returns a result that is small enough to keep. The API does not limit its tolerations."""
+    if not result.tolerations:
+        return result
+    return replace(result, tolerations=())
 
 
 class DeviceReservations:

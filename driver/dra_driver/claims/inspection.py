@@ -20,6 +20,7 @@ from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
 from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.large_claims import LargeClaims
 from dra_driver.claims.metadata_directory import METADATA_DIR, MetadataDirectory
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.linux import files
@@ -73,7 +74,9 @@ class Inspection:
         self._checkpoints = CheckpointDirectory(directory / "claims")
         self._cdi_directory = CdiDirectory(cdi_directory, driver)
         self._metadata = MetadataDirectory(directory / METADATA_DIR)
-        self._locks = ClaimLocks(directory / "claims" / "locks")
+        self._locks = ClaimLocks(
+            directory / "claims" / "locks", LargeClaims(self._checkpoints.weight)
+        )
         self._hardware = NodeHardware(directory)
         self._hardware.read_published()
 

@@ -15,7 +15,6 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims.claim_recovery import Recoverer
@@ -101,29 +100,20 @@ class Orphans:
         self._check_order = sorted(check_order, key=lambda claim: claim in due)
         return due
 
-    def _skips_unprepare(self, checkpoint: Checkpoint | None) -> bool:
-        """Returns whether the kubelet leaves unpreparing to the driver.
-
-        Once such a claim has ended, it is unprepared without being reported as an orphan.
-        """
-        return checkpoint is not None and self._recoverer.preparer.skips_unprepare(checkpoint)
+    def _is_orphan(self, claim: ClaimReference) -> bool:
+        return bool(self._recoverer.is_orphan(claim, self._prepared.read(claim.uid)))
 
     def _check(self) -> None:
-        checkpoints = filter(None, map(self._prepared.read, self._prepared.claims()))
-        claims = dict.fromkeys(self._prepared.without_checkpoint())
-        claims |= {checkpoint.claim.reference: checkpoint for checkpoint in checkpoints}
-        skipping = [
-            claim for claim, checkpoint in claims.items() if self._skips_unprepare(checkpoint)
-        ]
-        for claim in skipping:
-            if self._recoverer.is_orphan(claim, claims[claim]):
+        """Check the claims that are due. It holds one checkpoint at a time: they can be large."""
+        others = dict.fromkeys(self._prepared.without_checkpoint())
+        for checkpoint in filter(None, map(self._prepared.read, self._prepared.claims())):
+            claim = checkpoint.claim.reference
+            if not self._recoverer.preparer.skips_unprepare(checkpoint):
+                others[claim] = None
+            elif self._recoverer.is_orphan(claim, checkpoint):
+                # The kubelet leaves unpreparing to the driver, so the claim is not reported.
                 self._recoverer.unprepare_orphan(claim)
-        others = [
-            claim for claim, checkpoint in claims.items() if not self._skips_unprepare(checkpoint)
-        ]
-        orphans = {
-            claim for claim in self._due(others) if self._recoverer.is_orphan(claim, claims[claim])
-        }
+        orphans = set(filter(self._is_orphan, self._due(others)))
         confirmed = orphans & self._suspected
         self._suspected = orphans
         self._metrics.orphaned_claims.set(len(confirmed))
