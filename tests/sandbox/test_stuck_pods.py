@@ -5,6 +5,7 @@ import pytest
 from dra_sandbox import pytest_plugin
 from dra_sandbox.sandbox import SandboxFailed
 from dra_testing import pods
+from dra_testing.command_line import resource_slice
 
 pytestmark = pytest.mark.variation
 
@@ -78,3 +79,18 @@ def test_the_error_for_a_pending_pod_says_what_is_missing(sandbox):
     assert str(error.value).startswith("pod default/picky was not ready after 0.1 s\n")
     # `dra explain` recognizes the message by "device(s) of class".
     assert "1 device(s) of class gpu.example.com, but none matches its selector" in str(error.value)
+
+
+def test_a_pod_whose_driver_has_never_registered_can_be_deleted(sandbox):
+    driver = "absent.example.com"
+    sandbox.apply(
+        resource_slice("node-1", {"name": "card"}, driver=driver),
+        pods.device_class(driver, driver),
+        pods.claim("waiting", pods.request("r", driver)),
+        pods.pod("waiting", {"r": {"resourceClaimName": "waiting"}}, {"app": ["r"]}),
+    )
+    sandbox.wait("the kubelet tries", lambda: "is not registered" in str(sandbox.events("waiting")))
+
+    sandbox.delete("Pod", "waiting")
+
+    assert "waiting" not in [pod["metadata"]["name"] for pod in sandbox.objects("Pod")]

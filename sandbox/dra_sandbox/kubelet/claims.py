@@ -48,6 +48,10 @@ class Claims:
             claim = await self._api.request("GET", CLAIMS.format(namespace, claim_name))
             if not is_reserved_for(claim, pod):
                 raise PreparationFailed(f"ResourceClaim {claim_name} is not reserved for the pod")
+            if claim["metadata"]["uid"] not in self._prepared:
+                # A kubelet tracks no claim whose driver is missing, so its pod can be deleted.
+                for driver in _drivers(claim, "NodePrepareResources"):
+                    self._plugins.check_registered(driver)
             known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
             if known.is_being_unprepared and self._holds_pods_back:
                 raise PreparationFailed(f"ResourceClaim {claim_name} is being unprepared")

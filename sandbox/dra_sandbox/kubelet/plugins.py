@@ -156,6 +156,16 @@ class Plugins:
         found = [plugin for plugin in found if plugin.is_connected()] or found
         return found[-1] if found else None
 
+    def _registered(self, driver: str) -> _Plugin:
+        plugin = self._find(driver)
+        if plugin is None:
+            raise PreparationFailed(f"DRA driver {driver} is not registered")
+        return plugin
+
+    def check_registered(self, driver: str) -> None:
+        """Raises PreparationFailed if the driver is not registered."""
+        self._registered(driver)
+
     async def prepare(self, driver: str, claim: JSON) -> tuple[PreparedDevice, ...]:
         """Call NodePrepareResources. Raises PreparationFailed with the driver's error."""
         prepared = await self._call(driver, "NodePrepareResources", claim)
@@ -174,9 +184,7 @@ class Plugins:
 
     async def _call(self, driver: str, method: str, claim: JSON) -> Any:
         metadata = claim["metadata"]
-        plugin = self._find(driver)
-        if plugin is None:
-            raise PreparationFailed(f"DRA driver {driver} is not registered")
+        plugin = self._registered(driver)
         uid = metadata["uid"]
         reference = plugin.messages.Claim(
             namespace=metadata["namespace"], name=metadata["name"], uid=uid

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -107,6 +107,7 @@ def test_a_claim_is_unprepared_after_a_pod_that_started_while_the_last_one_ended
     api, plugins = AsyncMock(), AsyncMock()
     api.request.return_value = {"metadata": {"uid": "c"}, "status": status}
     plugins.prepare.return_value = ()
+    plugins.check_registered = Mock(name="check_registered")
 
     async def slow(*_: object) -> None:
         await asyncio.sleep(0)
