@@ -227,3 +227,13 @@ def test_the_search_for_reasons_is_a_small_part_of_the_work(tmp_path, monkeypatc
     with_reasons = work.steps(lambda: answer(tmp_path, objects))
     monkeypatch.setattr(obstacles, "find", lambda *_: [])
     assert with_reasons < 1.25 * work.steps(lambda: answer(tmp_path, objects))
+
+
+def test_eight_pairs_on_a_busy_node_stay_within_the_limit_of_the_search(tmp_path):
+    roots = "abcdefgh"
+    requests = [r for n in roots for r in (request(f"gpu-{n}"), request(f"nic-{n}", NIC))]
+    pairs = [{"matchAttribute": ROOT, "requests": [f"gpu-{n}", f"nic-{n}"]} for n in roots]
+    busy = [item for n in range(7) for item in running(f"other-{n}", f"n1/gpu-{n}")]
+    cluster = [*node("n1", *on_roots(*roots)), *nics("n1", *roots), *busy]
+    out = answer(tmp_path, [*cluster, template(*requests, constraints=pairs)]).out
+    assert "in use by pod ml/other-0, pod ml/other-1, pod ml/other-2 and 4 more" in out

@@ -25,16 +25,16 @@ from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.reasons import AllocatorFailed, Code, Finding, Reason, SearchStopped
 from dra_core.cel import CelError
 from dra_core.errors import listed
-from dra_core.model.claims import DEVICES_MAX, Claim
+from dra_core.model.claims import Claim
 from dra_core.model.devices import AttributeValue, DeviceId
 from dra_core.wire import JSON
 
 _GROUPS_SHOWN: Final = 5
 #: The search ends once it has found obstacles on this many nodes.
 _NODES_MAX: Final = 5
-#: It also ends once it has looked at this many devices, counting each for every node and attempt.
-_WORK_MAX: Final = 50_000
-#: The limit on device checks in one run of the allocator. Reaching it costs as much of the work.
+#: It also ends after this much work. A unit is one look at a device for a request or a constraint.
+_WORK_MAX: Final = 200_000
+#: The limit on device checks in one run of the allocator. A long run counts as so much work.
 _CHECKS_MAX: Final = 5_000
 
 #: For each request or subrequest, the result of ``groups.grouped``.
@@ -111,6 +111,8 @@ class _Search:
             with_devices(claim, replace(claim.spec.devices, constraints=())) for claim in claims
         ]
         self._context = context
+        self._attributes = {option: _constrained_attributes(option) for option in examined}
+        self._work_per_device = sum(1 + len(names) for names in self._attributes.values())
         self._work_left = _WORK_MAX
         #: The alternatives of each request.
         self._requests: dict[object, list[Option]] = defaultdict(list)
@@ -151,7 +153,9 @@ class _Search:
         """Returns the obstacles without which the pod would get its devices on the node."""
         name = node["metadata"]["name"]
         nearby = [*self._candidates.get(name, ()), *self._candidates.get("", ())]
-        self._work_left -= len(nearby)
+        self._work_left -= len(nearby) * self._work_per_device
+        if self._work_left <= 0:
+            return []
         candidates = [item for item in nearby if item.device.is_available_on(node)]
         counts = Counter(option for candidate in candidates for option in candidate.options)
         if not all(any(map(counts.get, options)) for options in self._requests.values()):
@@ -182,7 +186,7 @@ class _Search:
         The allocator cannot confirm it, since what the pod needs may be in a missing slice.
         """
         unusable = [item for item in candidates if item.codes & shortages.OF_POOL]
-        if not unusable:
+        if not unusable or self._work_left <= 0:
             return []
         others = [item for item in candidates if not item.codes & shortages.OF_POOL]
         if self._allocate(node, candidates, [others], self._unconstrained):
@@ -197,7 +201,9 @@ class _Search:
         if not chosen:
             return []
         needed = [same for same in unavailable if any(c.device.id in chosen for c in same)]
-        for same in needed[:DEVICES_MAX]:
+        for same in list(needed):
+            if self._work_left <= 0:
+                return []  # rather than blame a device that the pod may not need
             others = [item for item in needed if item is not same]
             if others and self._allocate(node, candidates, others):
                 needed = others
@@ -212,9 +218,16 @@ class _Search:
                 if reason is None:
                     continue
                 candidate.reasons[reason.code, reason.text] = reason
-            key = tuple(candidate.options), tuple(candidate.refused), *_constrained(candidate)
-            equivalents[key].append(candidate)
+            values = tuple(self._constrained_values(candidate))
+            equivalents[tuple(candidate.options), tuple(candidate.refused), values].append(
+                candidate
+            )
         return list(equivalents.values())
+
+    def _constrained_values(self, candidate: _Candidate) -> Iterator[object]:
+        for option in candidate.options:
+            for name in self._attributes[option]:
+                yield items(attribute_value(name, option, candidate.device), option.features.minor)
 
     def _allocate(
         self,
@@ -227,7 +240,7 @@ class _Search:
 
         ``claims`` replaces the pod's claims.
         """
-        self._work_left -= len(candidates)
+        self._work_left -= len(candidates) * self._work_per_device
         devices = self._freed(itertools.chain.from_iterable(freed))
         context = replace(self._context, devices=devices)
         try:
@@ -238,7 +251,7 @@ class _Search:
         except AllocatorFailed:
             return set()
         if attempt.answer.hard:
-            self._work_left -= _CHECKS_MAX // 5
+            self._work_left -= _CHECKS_MAX
         return {device.id for _, device in attempt.answer.choices} if attempt.fits else set()
 
     def _freed(self, candidates: Iterable[_Candidate]) -> FreedDevices:
@@ -308,10 +321,7 @@ def _partly_used(device: PublishedDevice, context: SchedulingContext) -> Reason 
     return None
 
 
-def _constrained(candidate: _Candidate) -> Iterator[object]:
-    """Yields the device's value for each constraint that applies to it."""
-    for option in candidate.options:
-        for constraint in option.claim.spec.devices.constraints:
-            if option.is_in(constraint.requests):
-                name = constraint.match_attribute or constraint.distinct_attribute or ""
-                yield items(attribute_value(name, option, candidate.device), option.features.minor)
+def _constrained_attributes(option: Option) -> list[str]:
+    """Returns the attributes of the constraints that apply to a request."""
+    constraints = (c for c in option.claim.spec.devices.constraints if option.is_in(c.requests))
+    return list(dict.fromkeys(c.match_attribute or c.distinct_attribute or "" for c in constraints))
