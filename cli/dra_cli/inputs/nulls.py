@@ -16,11 +16,13 @@ from dra_cli.inputs import api_types
 from dra_cli.lint.pods import pod_specs
 from dra_service.manifests.reader import Document
 
-#: The API server itself writes these as null, so all readers expect that.
-_TIMES_OF_SERVER: Final = ("lastProbeTime", "eventTime", "firstTimestamp", "lastTimestamp")
+#: The API server and ``dra snapshot`` write these as null, so all readers expect that.
+_OFTEN_NULL: Final = (
+    "lastProbeTime", "eventTime", "firstTimestamp", "lastTimestamp", "restartedAt", "gates",
+)  # fmt: skip
 #: Finds any other null in JSON. A large dump usually has none, and then needs no further look.
 _UNEXPECTED_NULL: Final = re.compile(
-    "null" + "".join(f'(?<!"{name}":null)(?<!"{name}": null)' for name in _TIMES_OF_SERVER)
+    "null" + "".join(f'(?<!"{name}":null)(?<!"{name}": null)' for name in _OFTEN_NULL)
 )
 
 

@@ -22,16 +22,22 @@ PATHS = {
 
 def example(kind):
     item = next(item for item in (*CLUSTER, *WORKLOADS) if item["kind"] == kind)
+    if kind == "Pod":  # the cluster lacks the classes that the first manifest names
+        spec = {name: value for name, value in WORKLOADS[0]["spec"].items() if "Class" not in name}
+        item = item | {"spec": spec, "status": {}}
+    if kind == "ResourceSlice":  # a device with resources of its node needs that Node
+        devices = [d for d in item["spec"]["devices"] if "nodeAllocatableResources" not in d]
+        item = item | {"spec": item["spec"] | {"devices": devices}}
     return item | {"metadata": {"name": "null-fields"}}
 
 
 def stored(control_plane, item):
     """Returns the labels and the spec that the API server would store, without generated parts."""
-    answer = control_plane.api.ok("POST", PATHS[item["kind"]], item, dryRun="All")
+    answer = control_plane.client.ok("POST", PATHS[item["kind"]], item, dryRun="All")
     spec = answer["spec"]
     spec.get("taint", {}).pop("timeAdded", None)
     spec.pop("volumes", None)  # that of the service account has a random name
-    for container in spec.get("containers", ()):
+    for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
         container.pop("volumeMounts", None)
     return answer["metadata"].get("labels"), spec
 
@@ -57,5 +63,5 @@ def test_a_null_in_a_map_a_list_or_opaque_parameters_counts_for_both(control_pla
     assert labels == {"team": ""}
     assert spec["config"][0]["opaque"]["parameters"] == {"mode": None}
     item["spec"]["selectors"] = [None]
-    assert control_plane.api.call("POST", PATHS["DeviceClass"], item, dryRun="All").code == 422
+    assert control_plane.client.call("POST", PATHS["DeviceClass"], item, dryRun="All").code == 422
     assert as_read(item, tmp_path) == item
