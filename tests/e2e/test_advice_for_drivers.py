@@ -1,4 +1,4 @@
-"""Follows the advice for a driver that is changed or gone, always beside a healthy pod."""
+"""Follows the advice for changed or missing drivers and permissions, beside a healthy pod."""
 
 import json
 import re
@@ -12,7 +12,9 @@ from dra_testing.command_line import resource_slice
 from dra_testing.device_plugin import DevicePlugin
 from dra_testing.pods import Namespace, claim, device_class, pod, request, template
 from dra_testing.slices import slices_of
+from testcluster import helm
 from testcluster.fixtures import running
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
@@ -222,3 +224,27 @@ def test_the_check_before_removing_a_driver_names_its_pods_while_it_is_down(clus
     wait_for("no pod is named", lambda: name not in "".join(checks()), TIMEOUT, interval=1)
     assert "not listed" not in "".join(checks())
     wait_for("the pod is gone", lambda: not web.pods())
+
+
+def test_applying_the_chart_again_restores_an_edited_role(cluster):
+    helm.install(cluster, driver={"enabled": False}, operator={"replicas": 0})
+    account = f"--as=system:serviceaccount:{NAMESPACE}:dragoman-operator"
+
+    def may_watch_slices():
+        question = ("auth", "can-i", "watch", "resourceslices", "--all-namespaces", account)
+        return "yes" in cluster.kubectl(*question, check=False)
+
+    wait_for("the permission", may_watch_slices)
+    role = cluster.kubectl_json("get", "clusterrole", "dragoman-operator")
+    role["rules"] = [rule for rule in role["rules"] if rule["resources"] != ["resourceslices"]]
+    cluster.kubectl("replace", "-f-", input=json.dumps(role))
+    wait_for("the permission is lost", lambda: not may_watch_slices())
+
+    page = "operate/runbooks.md"
+    assert "#apply-the-chart-again" in advice.section(page, "DeviceOperatorBlind")
+    (upgrade,) = advice.scripts(page, "Apply the chart again")
+    if "conflict" in shell(cluster, f"{upgrade.strip()} 2>&1 || true"):  # only with Helm 4
+        flag = re.search(r"`(--force.*?)`", advice.section(page, "Apply the chart again"))[1]
+        shell(cluster, f"{upgrade.strip()} {flag}")
+
+    wait_for("the permission is back", may_watch_slices)

@@ -298,26 +298,3 @@ def test_a_stuck_repair_is_ended_once_its_fault_has_cleared(cluster, team):
         Deployment(team, claim("web", request("gpu"))).running()
         assert team.allocated("web") == ["gpu-1"]
         assert not repairs()
-
-
-def test_applying_the_chart_again_restores_an_edited_role(cluster):
-    helm.install(cluster, "--wait", operator={"replicas": 1})
-    account = f"--as=system:serviceaccount:{NAMESPACE}:dragoman-operator"
-
-    def may_watch_slices():
-        question = ("auth", "can-i", "watch", "resourceslices", "--all-namespaces", account)
-        return "yes" in cluster.kubectl(*question, check=False)
-
-    with healthy_pod(cluster, claim("healthy", FUSE)):
-        role = cluster.kubectl_json("get", "clusterrole", "dragoman-operator")
-        role["rules"] = [rule for rule in role["rules"] if rule["resources"] != ["resourceslices"]]
-        cluster.kubectl("replace", "-f-", input=json.dumps(role))
-        wait_for("the permission is lost", lambda: not may_watch_slices())
-
-        page = "operate/runbooks.md"
-        assert "#apply-the-chart-again" in advice.section(page, "DeviceOperatorBlind")
-        (upgrade,) = advice.scripts(page, "Apply the chart again")
-        flag = re.search(r"`(--force.*?)`", advice.section(page, "Apply the chart again"))[1]
-        shell(cluster, f"{upgrade.strip()} || {upgrade.strip()} {flag}")
-
-        wait_for("the permission is back", may_watch_slices)
