@@ -160,6 +160,8 @@ def test_a_taint_is_not_followed_by_the_advice_to_run_doctor(tmp_path):
     assert "dra doctor" not in answer(tmp_path, [*REASONS["taint"][0], claim]).out
     # A cluster with a broken node looks like a full one.
     assert "dra doctor" in answer(tmp_path, [*REASONS["another pod"][0], claim]).out
+    # The node that the pod may use can have lost a device, whatever other nodes have.
+    assert "dra doctor" in answer(tmp_path, [*REASONS["node"][0], claim]).out
 
 
 def test_a_pool_is_named_if_the_devices_may_be_in_its_missing_slice(tmp_path):
