@@ -110,5 +110,6 @@ def _add_claim(namespace: str, group: str, entry: JSON, snapshot: ClusterSnapsho
     if template is None:
         return None
     name = f"{entry['name']} of PodGroup {group}"
-    snapshot.add([_object("ResourceClaim", namespace, name, wire.to_v1(template)["spec"]["spec"])])
+    spec = wire.to_v1(template)["spec"].get("spec", {})
+    snapshot.add([_object("ResourceClaim", namespace, name, spec)])
     return name

@@ -67,6 +67,6 @@ def _is_of_domain(template: Key, cluster: ClusterSnapshot) -> bool:
     stored = cluster.find("ResourceClaimTemplate", *template)
     if stored is None:
         return False
-    claim = claim_from_json({"metadata": {}, "spec": to_v1(stored)["spec"]["spec"]})
+    claim = claim_from_json({"metadata": {}, "spec": to_v1(stored)["spec"].get("spec", {})})
     requests = claim.spec.devices.requests
     return any(r.exactly and r.exactly.device_class_name == CHANNEL_CLASS for r in requests)

@@ -177,6 +177,18 @@ def test_that_also_holds_in_an_edited_dump(cluster):
     assert "node n1 has devices for all requests" in explain(cluster, json.dumps(dump)).out
 
 
+def test_a_template_with_an_unset_spec_does_not_stop_the_list_of_pods(cluster):
+    empty = resource("ResourceClaimTemplate", "empty", {"spec": None}, namespace="ml")
+    entries = [{"name": "gpu", "resourceClaimTemplateName": "empty"}]
+    objects = [empty, pod("a", pod_spec(resourceClaims=entries)), pod("b")]
+    file = write(cluster.with_name("pods.yaml"), *objects)
+    result = dra("explain", "-A", "-f", cluster, "-f", file)
+    assert result.status == 0
+    assert "untolerated taint gpu:NoSchedule" in result.out
+    assert dra("doctor", "-f", cluster, "-f", file).status != 2
+    assert dra("simulate", "-f", cluster, "-f", file).status == 1
+
+
 def test_a_null_beside_the_value_of_an_attribute_is_absent():
     attributes = {"fast": {"bool": True, "string": None}}
     device = json.dumps({"driver": GPU, "attributes": attributes})
