@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import cluster, gated_fields, object_arguments, options
+from dra_cli.inputs import cluster, gated_fields, guard, object_arguments, options
 from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
@@ -150,6 +150,8 @@ def explain(
                 results = [_explain(item, snapshot) for item in objects]
                 if not results:
                     results = [_explain_waiting_pods(pods, scope, snapshot)]
+            if files:
+                results = list(map(_with_places, results))
             named_pods = [workloads.template_of(i) for i in objects if i["kind"] in _WITH_TEMPLATE]
             _print(results, [*pods, *named_pods], output)
     except DraError as error:
@@ -275,6 +277,16 @@ def _explain_waiting_pods(pods: Sequence[JSON], scope: str, snapshot: ClusterSna
         )
     summary = explain_waiting(pods, snapshot)
     return replace(summary, text=f"{summary.text} in namespace {scope}") if scope else summary
+
+
+def _with_places(result: Finding) -> Finding:
+    """Adds the file and line of the mistake to each group of pods that cannot be explained."""
+    groups = []
+    for group in result.details:
+        is_unexplained = group.code is Code.INVALID_REQUEST and "pod" in group.facts
+        text = guard.with_place(group.text) if is_unexplained else group.text
+        groups.append(replace(group, text=text))
+    return replace(result, details=tuple(groups))
 
 
 def _print(results: Sequence[Finding], pods: Sequence[JSON], output: str) -> None:

@@ -20,10 +20,11 @@ from typing import Any, Final
 
 from dra_cli.inputs import api_types
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidObject, InvalidValue
 from dra_core.quantity import stored_quantity
 from dra_core.wire import JSON
 from dra_core.workloads import custom_workloads, revisions, templates, workloads
+from dra_sandbox.apiserver.canonical import WrongType
 from dra_sandbox.apiserver.openapi import Types
 from dra_sandbox.apiserver.schema import Schema
 
@@ -66,7 +67,11 @@ def as_stored(template: JSON) -> JSON:
 
     Raises InvalidValue for a value of the wrong type.
     """
-    with_defaults = _types().canonical(_KIND, {"template": _with_quantities(template, _bounded)})
+    bounded = _with_quantities(template, _bounded)
+    try:
+        with_defaults = _types().canonical(_KIND, {"template": bounded})
+    except WrongType as error:
+        raise InvalidObject(str(error)) from error
     stored: JSON = _types().stored(_KIND, with_defaults)["template"]
     return stored
 

@@ -107,6 +107,31 @@ def test_a_line_of_a_batch_names_its_mistake():
     assert "standard input:1: ResourceClaim c: status must be an object" in result.json()["error"]
 
 
+def test_the_list_of_pods_tells_the_place_of_a_mistake(cluster):
+    broken = template({"name": "gpu", "exactly": {"deviceClassName": GPU, "count": "2"}})
+    tolerant = pod("p", pod_spec(tolerations=[{"operator": "Exists"}]))
+    text = f"{json.dumps(tolerant)}\n{json.dumps(broken)}"
+    result = dra("explain", "-A", "-f", cluster, "-f", "-", stdin=text)
+    assert result.status == 0
+    assert "pod ml/p cannot be explained: " in result.out
+    assert "spec.spec.devices.requests[0].exactly.count, standard input:2)" in result.out
+
+
+def test_a_bad_time_gets_its_place(cluster):
+    text = POD.replace("name: p,", "name: p, creationTimestamp: today,")
+    result = dra("simulate", "-f", cluster, "-f", "-", stdin=text)
+    assert result.status == 2
+    assert "'today' is not a time" in result.err
+    assert "(Pod ml/p, standard input:3)" in result.err
+
+
+def test_an_unset_kind_is_named(cluster):
+    text = POD.replace("kind: Pod", "kind:") + "---\n" + json.dumps(workload())
+    result = dra("simulate", "-f", cluster, "-f", "-", stdin=text)
+    assert result.status == 2
+    assert "standard input:2: object ml/p: kind is empty" in result.err
+
+
 HARMLESS = "{name: main, image: app, args: --fast, env: [{name: PORT, value: 80}]}"
 
 
