@@ -34,6 +34,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import re
 from collections.abc import Iterable
 from typing import ClassVar, Final
@@ -43,7 +45,11 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]+")
 
 
 def shorten(value: object, limit: int = 80) -> str:
+    """Quotes a value for a message. Maps, lists and None appear as in a manifest."""
     text = repr(value)
+    if value is None or isinstance(value, dict | list):
+        with contextlib.suppress(TypeError, ValueError):  # a program can pass any object
+            text = json.dumps(value)
     return text if len(text) <= limit else f"{text[: limit - 3]}..."
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from dra_core.errors import InvalidField, InvalidObject
+from dra_core.errors import InvalidField, InvalidObject, shorten
 from dra_core.schema.types import API_VERSIONS, KINDS
 from dra_core.wire.codec import JSON
 
@@ -32,7 +32,8 @@ def version_of(data: Mapping[str, Any]) -> str:
     group, _, version = str(api).partition("/")
     if group != GROUP or version not in VERSIONS[kind]:
         known = ", ".join(f"{GROUP}/{v}" for v in VERSIONS[kind])
-        raise InvalidField("apiVersion", f"{api!r} of a {kind} is not one of: {known}")
+        given = "(not set)" if api is None else shorten(api)
+        raise InvalidField("apiVersion", f"{given} of a {kind} is not one of: {known}")
     return version
 
 

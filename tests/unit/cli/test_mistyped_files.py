@@ -88,7 +88,7 @@ def test_a_check_of_a_slice_also_tells_the_line(command):
     text = json.dumps(broken, indent=1)
     line = text[: text.index('"taints"')].count("\n") + 1
     error = dra(*command, "-f", "-", stdin=text).err
-    assert "spec.devices[0].taints: {'key': 'a'} is not a list" in error
+    assert 'spec.devices[0].taints: {"key": "a"} is not a list' in error
     assert f"(ResourceSlice n1-{GPU}, standard input:{line})" in error
 
 
@@ -130,6 +130,43 @@ def test_an_unset_kind_is_named(cluster):
     result = dra("simulate", "-f", cluster, "-f", "-", stdin=text)
     assert result.status == 2
     assert "standard input:2: object ml/p: kind is empty" in result.err
+
+
+def with_cpu(amount):
+    container = {"name": "main", "image": "app", "resources": {"requests": {"cpu": amount}}}
+    return pod("p", pod_spec(containers=[container]))
+
+
+#: The command, the object, and the words that must not be Python's.
+QUOTED_VALUES = {
+    "a forgotten dash": (
+        ("simulate",),
+        workload(pod_spec(tolerations={"key": "a", "value": None})),
+        '{"key": "a", "value": null} is not a list',
+    ),
+    "an empty attribute": (
+        ("devices",),
+        resource_slice("n2", {"name": "gpu-0", "attributes": {"model": None}}),
+        "attributes[model]: null is not an object",
+    ),
+    "a map as a quantity": (
+        ("explain", "ml/p"),
+        with_cpu({"value": 1}),
+        'quantity {"value": 1} is not valid',
+    ),
+    "no apiVersion": (
+        ("devices",),
+        resource("DeviceClass", "c", {}, api=None),
+        "apiVersion (not set) of a DeviceClass is not one of: resource.k8s.io/v1",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", QUOTED_VALUES)
+def test_a_check_quotes_a_value_as_a_file_has_it(case, cluster):
+    command, item, words = QUOTED_VALUES[case]
+    result = dra(*command, "-f", cluster, "-f", "-", stdin=json.dumps(item))
+    assert words in result.out + result.err
 
 
 HARMLESS = "{name: main, image: app, args: --fast, env: [{name: PORT, value: 80}]}"
