@@ -1,6 +1,7 @@
 """Our CRDs describe each field once. The code and the admission policies derive from them."""
 
 import copy
+import json
 import re
 import runpy
 
@@ -11,6 +12,7 @@ from dra_core.repair import repair_policy
 from dra_core.repair.repair_progress import STORED_FIELDS
 from dra_core.repair.repair_states import Phase, Reason
 from dra_operator.repair.record_status import Ending
+from dra_testing.command_line import dra, resource
 from dra_testing.record_store import FILES, schema_of
 
 POLICY = schema_of("devicerepairpolicy")
@@ -85,6 +87,16 @@ def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_non
         repair_policy.Spec.read({"metadata": {}, "spec": item}) for item in (spec, written)
     )
     assert plain == full
+
+
+def test_a_policy_that_no_schema_has_checked_is_refused_in_plain_words():
+    spec = {"when": {"taints": [{"key": "k"}]}, "repair": {"template": "t"}, "drain": ["30m"]}
+    stored = {"uid": "u", "generation": 1, "resourceVersion": "1"}
+    policy = resource("DeviceRepairPolicy", "p", spec, "dragoman.internal/v1alpha1", **stored)
+    assert repair_policy.Policy.read(policy).mistake == (
+        "a field is missing or has the wrong type; dra lint on the policy names it"
+    )
+    assert "spec.drain: must be an object" in dra("lint", "-", stdin=json.dumps(policy)).out
 
 
 def test_the_page_explains_each_reason():
