@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 _WORKLOADS: Final = (*workloads.KINDS, *custom_workloads.BY_NAME)
 _WITH_TEMPLATE: Final = ("Pod", *workloads.KINDS)
+#: How many mistakes get their file and line. Each takes another reading of the files.
+_PLACES_MAX: Final = 3
 
 
 def _complete_kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -280,12 +282,15 @@ def _explain_waiting_pods(pods: Sequence[JSON], scope: str, snapshot: ClusterSna
 
 
 def _with_places(result: Finding) -> Finding:
-    """Adds the file and line of the mistake to each group of pods that cannot be explained."""
-    groups = []
-    for group in result.details:
-        is_unexplained = group.code is Code.INVALID_REQUEST and "pod" in group.facts
-        text = guard.with_place(group.text) if is_unexplained else group.text
-        groups.append(replace(group, text=text))
+    """Adds the file and line of the mistake to the first groups that cannot be explained."""
+    groups = list(result.details)
+    unexplained = [
+        index
+        for index, group in enumerate(groups)
+        if group.code is Code.INVALID_REQUEST and "pod" in group.facts
+    ]
+    for index in unexplained[:_PLACES_MAX]:
+        groups[index] = replace(groups[index], text=guard.with_place(groups[index].text))
     return replace(result, details=tuple(groups))
 
 
