@@ -40,7 +40,12 @@ def cluster(pytestconfig):
 
 
 def create(cluster, item):
-    cluster.client.ok("POST", PATHS[item["kind"]], compact(item), headers={"Accept": METADATA})
+    """An object whose name begins with "labels" then gets as many of them as fit."""
+    path = PATHS[item["kind"]]
+    name = item["metadata"]["name"]
+    cluster.client.ok("POST", path, compact(item), headers={"Accept": METADATA})
+    if name.startswith("labels"):
+        large_objects.add_labels(cluster.client, f"{path}/{name}")
 
 
 def with_a_share(body):
@@ -59,7 +64,7 @@ def largest_claims():
     long_owner = large_objects.owner(name=WIDE + "x" * 700_000)
     for number in itertools.count():
         yield large_objects.claim_with_parameters(f"parameters-{number}")
-        yield large_objects.claim(f"labels-{number}", labels=large_objects.labels(90_000))
+        yield large_objects.claim(f"labels-{number}")
         yield large_objects.claim(f"owner-{number}", ownerReferences=[long_owner])
 
 
@@ -67,7 +72,7 @@ def largest_pods():
     for number in itertools.count():
         claim_names = [f"{number:x}-{entry:x}" for entry in range(40_000)]
         yield large_objects.pod(f"claims-{number}", claim_names)
-        yield large_objects.pod(f"labels-{number}", ["none"], labels=large_objects.labels(90_000))
+        yield large_objects.pod(f"labels-{number}", ["none"])
         for name, text in (("wide", WIDE + "x" * 1_400_000), ("escaped", "<" * 1_400_000)):
             body = large_objects.pod(f"{name}-{number}", ["none"])
             body["spec"]["schedulerName"] = text

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 from dra_testing import pods
+from testcluster.api import METADATA
 
 #: With this character, Python stores each character of a string in 4 bytes.
 WIDE = "\U0001f600"
@@ -34,6 +35,12 @@ def claim_with_parameters(
 
 def labels(count):
     return {f"{number:x}": "" for number in range(count)}
+
+
+def add_labels(api, path, count=120_000):
+    """Fills an object with labels. Without managedFields, that takes the API server far less."""
+    for metadata in ({"managedFields": [{}]}, {"labels": labels(count)}):
+        api.ok("PATCH", path, compact({"metadata": metadata}), headers={"Accept": METADATA})
 
 
 def tolerations(count):
@@ -75,4 +82,6 @@ def compact(item):
 def peak_mib(pid):
     """Returns the most memory that a process has used. Works only on Linux."""
     status = Path(f"/proc/{pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
+    peak = int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
+    print(f"peak memory: {peak} MiB")
+    return peak

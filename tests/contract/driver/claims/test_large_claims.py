@@ -12,7 +12,7 @@ from dra_testing import large_objects
 from dra_testing.driver_harness import VENDOR, open_gate
 from dra_testing.large_objects import compact, peak_mib
 from dra_testing.prepared_claims import Node
-from testcluster.polling import slowdown, wait_for
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox
 needs_proc = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
@@ -46,13 +46,18 @@ class TenantsNode(Node):
 
     def grow(self, claim):
         """Adds labels, until the claim weighs more than a new one may."""
-        labels = large_objects.labels(90_000)
-        self.cluster.api("PATCH", f"{PATH}/{claim[1]}", {"metadata": {"labels": labels}})
+        large_objects.add_labels(self.cluster.client, f"{PATH}/{claim[1]}")
 
     def errors(self, claims):
-        """Prepares the claims in one call."""
-        answers = self.harness.kubelet().prepare(*claims, timeout=300 * slowdown())
-        return {answer.error for answer in answers.values()}
+        """Prepares the claims in one call, which is repeated after a timeout."""
+
+        def final_errors():
+            answers = self.harness.kubelet().prepare(*claims, timeout=300)
+            errors = {answer.error for answer in answers.values()}
+            assert not any("the kubelet will retry" in error for error in errors)
+            return errors
+
+        return wait_for("the call ends in time", final_errors, 600)
 
     def completed(self, driver, operation):
         records = driver.events("claim operation completed")
@@ -165,9 +170,8 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
     claims = [node.allocated(build(f"c{n}"), f"slow-{n}") for n in range(50)]
     assert 0.9 * CLAIM_LIMIT < node.weight(claims[0]) < CLAIM_LIMIT
     gates = [node.harness.gate(str(n)) for n in range(50)]
-    flags = "--claim-timeout=600", "--orphan-interval=1"
 
-    driver = node.start(*flags)
+    driver = node.start("--orphan-interval=1")
     with ThreadPoolExecutor(1) as kubelet:
         errors = kubelet.submit(node.errors, claims)
         open_gates_once_all_claims_wait(node, driver, gates)
@@ -177,7 +181,7 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
 
     node.reboot()
     calls_before = len(node.harness.calls()) + 1  # the ordinary claim is prepared again, too
-    driver = node.start(*flags)
+    driver = node.start("--orphan-interval=1")
     open_gates_once_all_claims_wait(node, driver, gates, calls_before)
     wait_for("all are recovered", lambda: node.completed(driver, "recover") >= 51, 180)
     node.cluster.api("DELETE", f"{PATH}/c0")
@@ -189,7 +193,7 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
 @pytest.mark.variation
 def test_fifty_claims_that_fail_in_one_call_fit_into_the_memory_of_the_chart(node):
     claims = [node.allocated(with_parameters(f"c{n}"), f"invalid-{n}") for n in range(50)]
-    driver = node.start("--claim-timeout=600")
+    driver = node.start()
 
     assert "" not in node.errors(claims)
     assert peak_mib(driver.pid) < 0.7 * CHART_LIMIT_MIB
@@ -208,7 +212,7 @@ def test_claims_that_have_grown_fit_into_the_memory_after_a_reboot_and_a_restart
     for _ in range(2):
         driver.stop()
         node.reboot()
-        driver = node.start("--claim-timeout=600")
+        driver = node.start()
         assert node.errors(claims) == {""}
         assert peak_mib(driver.pid) < CHART_LIMIT_MIB
 
