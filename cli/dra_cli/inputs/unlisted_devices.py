@@ -20,7 +20,7 @@ from dra_cli.inputs.named_devices import has_name
 from dra_core.cluster import driver_pods
 from dra_core.cluster.inventory import ListedDevice, State
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import ApiForbidden, counted, listed
+from dra_core.errors import ApiError, counted, listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire import reduced
 from dra_core.wire.model_codecs import ALLOCATION
@@ -53,7 +53,7 @@ def find(
     """Returns the devices in use that are not among ``rows``, and that may match the filters.
 
     Pools that a network driver hides are left out, unless that driver's pod is down. With a
-    ``client``, those pods are added to the snapshot first. Raises ApiError.
+    ``client``, those pods are added to the snapshot first.
     """
     if filters.free or (filters.states and _STATES_IN_USE.isdisjoint(filters.states)):
         return []
@@ -125,11 +125,14 @@ def _users(claim: str, snapshot: ClusterSnapshot) -> list[str]:
 
 
 def _read_driver_pods(client: ApiClient, snapshot: ClusterSnapshot, nodes: set[str]) -> None:
-    """Adds the pods of the drivers on these nodes, if the user may list pods."""
+    """Adds the pods of the drivers on these nodes, as far as they can be read.
+
+    Only the notice needs them, so an error must not keep the user from seeing the devices.
+    """
     selectors = [f"spec.nodeName={node}" for node in sorted(nodes)]
     if len(selectors) > _MAX_NODE_REQUESTS:
         selectors = [""]
-    with contextlib.suppress(ApiForbidden):
+    with contextlib.suppress(ApiError):
         for selector in selectors:
             query = {"fieldSelector": selector}
             pods = snapshots.list_objects(client, f"{snapshots.CORE}/pods", "Pod", query)

@@ -1,8 +1,11 @@
 """``dra devices`` names the pods whose devices no ResourceSlice has."""
 
+import contextlib
+
 import pytest
 
 from dra_testing.command_line import claim_of, dra, resource, resource_slice, write
+from dra_testing.fault_proxy import FaultProxy
 from testcluster import kubeconfig
 
 GPU = "gpu.example.com"
@@ -132,3 +135,21 @@ def test_the_notice_is_silent_where_doctor_finds_a_pool_hidden(
 
     assert ("device-gone" in [finding["code"] for finding in findings]) == is_gone
     assert ("not listed" in dra("devices", flag).err) == is_gone
+
+
+@pytest.mark.parametrize("status", [403, 504], ids=["forbidden", "timed out"])
+def test_the_list_does_not_depend_on_the_pods_of_a_network_driver(embedded_api, tmp_path, status):
+    claim = claim_on_node("dra.net/node-1/eth1")
+    claim["metadata"]["namespace"] = "default"
+    claims = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
+    embedded_api.ok("POST", claims, claim)
+    embedded_api.ok("PATCH", f"{claims}/c/status", {"status": claim["status"]})
+    embedded_api.ok("POST", "/apis/resource.k8s.io/v1/resourceslices", OTHER_DRIVER)
+    config = kubeconfig.write(tmp_path / "config", embedded_api.url)
+
+    with contextlib.closing(FaultProxy(config, tmp_path)) as proxy:
+        fault = proxy.add(lambda call: call.path == "/api/v1/pods", status=status)
+        result = dra("devices", "--output=name", f"--kubeconfig={proxy.kubeconfig}")
+
+    assert fault.used
+    assert (result.status, result.out, result.err) == (0, "cpu.example.com/node-1/cpu-0\n", "")
