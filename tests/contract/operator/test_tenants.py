@@ -8,6 +8,7 @@ from dra_core.control import maintenance
 from dra_operator.cache.kopf_settings import FINALIZER
 from dra_testing import attaching_harness, large_objects, operator_harness
 from dra_testing.attaching_harness import AttachingHarness, FabricProcess
+from dra_testing.ending_pods import ending_pods_without_grace
 from dra_testing.large_objects import WIDE, compact, peak_mib
 from dra_testing.operator_harness import DRIVER, NODE, EvictionHarness
 from testcluster import fixtures
@@ -87,7 +88,8 @@ def serve_another_tenant(cluster, folder):
     drain = maintenance.KIND | {"metadata": {"name": other.name}, "spec": spec}
     cluster.api("POST", maintenance.PATH, drain)
     path = f"{maintenance.PATH}/{other.name}"
-    wait_for("the drain", lambda: cluster.api("GET", path)["status"]["phase"] == "Done", 60)
+    with ending_pods_without_grace(cluster):
+        wait_for("the drain", lambda: cluster.api("GET", path)["status"]["phase"] == "Done", 60)
     cluster.api("DELETE", path)
     other.close()
 

@@ -6,6 +6,7 @@ import threading
 
 from dra_core.control.maintenance import KIND, PATH
 from dra_testing import operator_harness
+from dra_testing.ending_pods import ending_pods_without_grace
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.operator_harness import DRIVER, EvictionHarness
 from testcluster import fixtures
@@ -53,6 +54,7 @@ class TroubledOperator(EvictionHarness):
         self.proxy = FaultProxy(self.kubeconfig(), folder)
         self._stack = contextlib.ExitStack()
         self._stack.callback(self.proxy.close)
+        self._stack.enter_context(ending_pods_without_grace(cluster))
         self.process = None
         #: Ends the waiting of :meth:`hold`.
         self.released = threading.Event()

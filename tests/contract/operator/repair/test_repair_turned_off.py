@@ -6,6 +6,7 @@ from dra_core.control import maintenance
 from dra_core.repair import repair_policy
 from dra_testing import operator_harness
 from dra_testing.audit import Audit
+from dra_testing.ending_pods import ending_pods_without_grace
 from dra_testing.operator_harness import MANIFESTS, REPAIR_FLAGS, USER
 from testcluster import fixtures
 from testcluster.errors import ApiError
@@ -51,7 +52,8 @@ def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, t
         cluster.kubectl("delete", "-f", str(MANIFESTS.with_name("operator-repair") / "rbac.yaml"))
         by_hand = {"metadata": {"name": "by-hand"}, "spec": {"devices": [{"device": "gpu-1"}]}}
         cluster.api("POST", maintenance.PATH, maintenance.KIND | by_hand)
-        with team.operator("--mode=observe", "--no-leader-election"):
+        flags = "--mode=observe", "--no-leader-election"
+        with ending_pods_without_grace(cluster), team.operator(*flags):
             wait_for("the person's drain ends", lambda: "1 device drained" in statuses(), 120)
         assert team.remaining() == {"job"}
         assert audit.asked(USER)["get resourceslices"] == 0
