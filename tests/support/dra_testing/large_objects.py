@@ -82,6 +82,4 @@ def compact(item):
 def peak_mib(pid):
     """Returns the most memory that a process has used. Works only on Linux."""
     status = Path(f"/proc/{pid}/status").read_text()
-    peak = int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
-    print(f"peak memory: {peak} MiB")
-    return peak
+    return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
