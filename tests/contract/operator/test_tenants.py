@@ -8,7 +8,6 @@ from dra_core.control import maintenance
 from dra_operator.cache.kopf_settings import FINALIZER
 from dra_testing import attaching_harness, large_objects, operator_harness
 from dra_testing.attaching_harness import AttachingHarness, FabricProcess
-from dra_testing.ending_pods import ending_pods_without_grace
 from dra_testing.large_objects import WIDE, compact, peak_mib
 from dra_testing.operator_harness import DRIVER, NODE, EvictionHarness
 from testcluster import fixtures
@@ -88,8 +87,10 @@ def serve_another_tenant(cluster, folder):
     drain = maintenance.KIND | {"metadata": {"name": other.name}, "spec": spec}
     cluster.api("POST", maintenance.PATH, drain)
     path = f"{maintenance.PATH}/{other.name}"
-    with ending_pods_without_grace(cluster):
-        wait_for("the drain", lambda: cluster.api("GET", path)["status"]["phase"] == "Done", 60)
+    wait_for("the drain evicts the pod", lambda: not other.remaining(), 60)
+    as_kubelet = f"/api/v1/namespaces/{other.name}/pods/moved?gracePeriodSeconds=0"
+    cluster.api("DELETE", as_kubelet)
+    wait_for("the drain", lambda: cluster.api("GET", path)["status"]["phase"] == "Done", 60)
     cluster.api("DELETE", path)
     other.close()
 
