@@ -26,7 +26,7 @@ from dra_core.model.devices import CounterConsumption, DeviceId
 from dra_core.model.slices import CounterSet, ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule
 from dra_core.pools import pool_state, taints
-from dra_core.quantity import Quantity
+from dra_core.quantity import stored_quantity
 from dra_core.schema import behaviours
 from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
@@ -405,4 +405,4 @@ def _consumed(result: JSON) -> Counter[str] | None:
     if "shareID" not in result:
         return None
     amounts = result.get("consumedCapacity") or {}
-    return Counter({name: Quantity.parse(amount).nanos for name, amount in amounts.items()})
+    return Counter({name: stored_quantity(amount).nanos for name, amount in amounts.items()})
