@@ -137,13 +137,13 @@ def _class_names(findings: Iterable[Finding]) -> Iterator[str]:
 def device_plugins(pod: JSON, context: SchedulingContext) -> Iterator[Finding]:
     """Names the pods that use up an extended resource which device plugins offer."""
     for resource, amount in requests(pod).items():
-        exhausted_nodes = (
-            n for n in sorted(context.refused) if "/" in resource and context.lacks(n) == resource
-        )
+        if "/" not in resource:
+            continue
+        # lacks() comes last, because it visits all resources of the pod, which can be thousands.
         nodes = [
             context.fleet.nodes[n]
-            for n in exhausted_nodes
-            if offered(context.fleet.nodes[n], resource)
+            for n in sorted(context.refused)
+            if offered(context.fleet.nodes[n], resource) and context.lacks(n) == resource
         ]
         if not nodes:
             continue

@@ -103,9 +103,19 @@ def one_claim_named_many_times(api):
     create_pending(api, "p0", large_objects.claim("p0"), ["p0"] * 2000)
 
 
+def many_extended_resources(api):
+    pod = large_objects.pod("p0", [])
+    resources = {"limits": {"deviceclass.resource.kubernetes.io/any": "1"}}
+    pod["spec"]["containers"] = [
+        {"name": f"c{number}", "image": "none", "resources": resources} for number in range(257)
+    ]
+    api.ok("POST", PODS, compact(pod))
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.parametrize(
-    "create", [large_pods, large_claims, long_selectors, one_claim_named_many_times]
+    "create",
+    [large_pods, large_claims, long_selectors, one_claim_named_many_times, many_extended_resources],
 )
 def test_oversized_pods_are_skipped_and_the_others_explained(embedded_api, tmp_path, create):
     create_class_and_device(embedded_api)

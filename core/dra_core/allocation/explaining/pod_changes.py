@@ -19,7 +19,7 @@ from dra_core.allocation.placement.nodes import (
 )
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.errors import listed
-from dra_core.quantity import Quantity
+from dra_core.quantity import Quantity, stored_quantity
 from dra_core.wire import JSON
 
 #: Taints with this prefix mark a node that is cordoned or unhealthy.
@@ -41,7 +41,8 @@ def for_node(context: SchedulingContext, name: str) -> list[Edit]:
     edits = [*map(_toleration, taints), *_selector_edits(pod, node)]
     needs = requests(pod)
     for resource, free in shortages(needs, node, context.fleet.used_on(node), context.backed):
-        edits += _lower_request(pod, resource, needs[resource] - free)
+        if free > 0:  # a pod can name thousands of resources that no node has
+            edits += _lower_request(pod, resource, needs[resource] - free)
     return edits
 
 
@@ -127,7 +128,7 @@ def _capped_containers(spec: JSON, resource: str, most: Quantity, only: str = ""
         resources = dict(container["resources"])
         for part in ("requests", "limits"):
             amounts = resources.get(part) or {}
-            if resource in amounts and Quantity.from_json(amounts[resource]) == amount:
+            if resource in amounts and stored_quantity(amounts[resource]) == amount:
                 resources[part] = amounts | {resource: str(most)}
         return container | {"resources": resources}
 
