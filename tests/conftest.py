@@ -6,10 +6,14 @@ import pytest
 
 import plain_shell
 
+# Otherwise a failed assertion in the support code would show no values.
+pytest.register_assert_rewrite("dra_testing", "testcluster")
+
 pytest_plugins = [
     "testcluster.fixtures",
     "dra_testing.rules",
     "dra_testing.fixtures",
+    "dra_testing.safety_rules",
     "dra_testing.cel_oracle",
     "dra_testing.embedded_api",
 ]

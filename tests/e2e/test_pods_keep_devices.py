@@ -10,6 +10,7 @@ from dra_testing import operator_harness
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM
 from dra_testing.pods import Namespace, claim, device_class, pod, request
 from dra_testing.slices import driver_kubeconfig, slices_of
+from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.polling import wait_for
 
@@ -20,7 +21,7 @@ LONG = 150.0
 _numbers = itertools.count(1)
 
 
-@pytest.fixture(scope="module", params=["1.37.2", "1.36.3"])
+@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3")])
 def cluster(request, pytestconfig):
     with fixtures.running(pytestconfig, version=request.param, node=True) as made:
         yield made

@@ -18,6 +18,7 @@ from dra_testing import pod_cgroups
 from dra_testing.driver_process import DriverProcess
 from dra_testing.loop_device import LOOP, plug
 from dra_testing.pods import Namespace, claim, device_class, pod, request
+from dra_testing.suites import on_version
 from testcluster import fixtures, installation, start, versions
 from testcluster.driver_image import ensure_driver_image
 from testcluster.installation import OPERATOR
@@ -149,7 +150,9 @@ def kubelet_version(story):
     return node["status"]["nodeInfo"]["kubeletVersion"]
 
 
-@pytest.mark.parametrize("version", [f"1.{v.minor}" for v in versions.VERSIONS.values()])
+@pytest.mark.parametrize(
+    "version", [on_version(f"1.{v.minor}") for v in versions.VERSIONS.values()]
+)
 def test_story(pytestconfig, tmp_path, version):
     with told(pytestconfig, tmp_path, version) as story:
         assert kubelet_version(story).startswith(f"v{version}.")
@@ -266,6 +269,7 @@ def node_resources(story):
             wait_for("the devices are back without it", lambda: mapped() == [False, False], LONG)
 
 
+@pytest.mark.kubernetes_version("1.35")
 def test_upgrade(pytestconfig, tmp_path):
     """Control plane and kubelet go from 1.35 to 1.36 under pods, without a drain."""
     with told(pytestconfig, tmp_path, "1.35") as story, story.second_driver("gpu"):

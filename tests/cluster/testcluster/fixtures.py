@@ -77,7 +77,7 @@ def running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
         return
     other = versions.find(options.version).number != versions.DEFAULT
     if other and config.getoption("--cluster") == "kubernetes":
-        pytest.fail(f"a test on Kubernetes {options.version} needs that version as a parameter")
+        pytest.fail(f"a test on Kubernetes {options.version} needs the marker kubernetes_version")
     cluster = _started(config, options)
     try:
         yield cluster

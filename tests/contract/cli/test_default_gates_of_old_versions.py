@@ -12,6 +12,7 @@ from dra_testing import embedded_api
 from dra_testing.command_line import doctor
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.pods import claim, request
+from dra_testing.suites import on_version
 from testcluster import kubeconfig
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.variation
 GROUP, DRIVER = "/apis/resource.k8s.io/v1", "host.dragoman.internal"
 PODS = "/api/v1/namespaces/default/pods"
 OFF = ("DRAConsumableCapacity", "DRADeviceTaints", "DRADeviceTaintRules", "DRAExtendedResource")
-REAL = [pytest.param(v, marks=pytest.mark.control_plane) for v in ("1.34", "1.35")]
+REAL = [on_version(v) for v in ("1.34", "1.35")]
 
 
 class Cluster:

@@ -24,6 +24,7 @@ from dra_testing.api_requests import SELECTORS, Request, Requests, Resource, res
 from dra_testing.claim_objects import Maker
 from dra_testing.embedded_api import serve
 from dra_testing.soak import FACTOR
+from dra_testing.suites import on_version
 from testcluster import start
 from testcluster.errors import ApiError
 from testcluster.fixtures import unique_name
@@ -46,7 +47,7 @@ _FLAGS: Final = {"kube-apiserver": ("--disable-admission-plugins=TaintNodesByCon
 Servers = tuple[int, Server, Server]
 
 
-@pytest.fixture(scope="module", params=["1.37.2", "1.36.3"])
+@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3")])
 def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
     """A minor version, a real API server, and that of the sandbox."""
     options = Options(

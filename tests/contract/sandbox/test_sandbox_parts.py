@@ -10,6 +10,7 @@ from dra_sandbox.client import AsyncApiClient
 from dra_testing import scheduling_harness
 from dra_testing.scheduling_harness import Harness, from_template
 from dra_testing.scheduling_tests import SchedulingTests
+from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -17,7 +18,7 @@ from testcluster.polling import wait_for
 pytestmark = pytest.mark.control_plane
 
 
-@pytest.fixture(scope="module", params=["1.37.2", "1.36.3"])
+@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3")])
 def cluster(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """etcd and kube-apiserver with the scheduler and the controllers of the sandbox."""
     without = ("kube-scheduler", "kube-controller-manager")

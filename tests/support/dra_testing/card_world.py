@@ -69,6 +69,13 @@ class Card:
     def names(self):
         return [device["name"] for device in self.devices()]
 
+    @property
+    def is_broken(self):
+        """AMD's taint for a conflict between memory partitions is no fault of the card."""
+        if not self.taint or self.taint["key"] == "gpu.amd.com/memory-partition-conflict":
+            return False
+        return self.taint["effect"] != "None"
+
 
 class CardWorld(World):
     def __init__(self, *layouts, nodes=("node",), **spec):
@@ -382,7 +389,7 @@ class CardWorld(World):
             )
             if is_return and not (card and self._is_held_by_another_repair(card, name)):
                 is_tested = card and (version or self.tests.get(card.uuid) == "Succeeded")
-                if not is_tested or (card.taint and card.taint["effect"] != "None"):
+                if not is_tested or card.is_broken:
                     self.violations.append(f"{name} was returned broken, or without its test")
             self.returned.append(self.drains.pop(name))
 

@@ -20,6 +20,7 @@ from dra_operator.repair.controller import RepairController
 from dra_operator.repair.dependencies import Dependencies, RepairSettings
 from dra_testing import pods
 from dra_testing.record_store import RecordStore, check, copied, schema_of
+from dra_testing.safety_rules import new_violations
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER, KEY = "resource.k8s.io/v1", "gpu.example.com", "gpu.example.com/xid"
@@ -56,7 +57,8 @@ class World(RecordStore):
         self.drains, self.jobs, self.claims, self.rules = {}, {}, {}, {}
         #: By name of a maintenance: what its pods have done, such as "check Succeeded".
         self.done = {}
-        self.created, self.returned, self.faults, self.violations = [], [], [], []
+        self.created, self.returned, self.faults = [], [], []
+        self.violations = new_violations()
         self.most_out, self.evicted = 0, set()
         self.records = {}
         self.has_policy = True

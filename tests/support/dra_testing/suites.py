@@ -13,7 +13,6 @@ is skipped with the flag that would run it.
 from __future__ import annotations
 
 import collections
-import re
 
 import pytest
 
@@ -22,14 +21,18 @@ from testcluster import versions
 NAMES = ("quick", "gate", "release", "soak")
 #: Fixtures that start a control plane.
 _CLUSTER_FIXTURES = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
-#: A version of Kubernetes in the parameters of a test: 1.36.3, 1.36-on, control_plane_136.
-_VERSION = re.compile(r"(?:\b1\.|_1)(\d\d)\b")
 _HOW_TO_RUN = {
     "sandbox": "needs no Kubernetes; leave out --cluster",
     "kubernetes": "needs Go or real Kubernetes; add --cluster=kubernetes",
     "other-versions": "needs another Kubernetes (a long build); add --cluster=other-versions",
     "qemu": "boots a kernel in QEMU; use make test-kernel",
 }
+
+
+def on_version(version: str, parameter: str | None = None):
+    """Returns a parameter, by default the version, for a test on that version of Kubernetes."""
+    marks = pytest.mark.control_plane, pytest.mark.kubernetes_version(version)
+    return pytest.param(parameter or version, marks=marks)
 
 
 def clusters(item: pytest.Item) -> list[str]:
@@ -112,6 +115,8 @@ def _needs_other_version(item: pytest.Item) -> bool:
         return True
     if "control_plane_136" in getattr(item, "fixturenames", ()):
         return True
-    parameters = item.name.partition("[")[2]
-    minors = set(map(int, _VERSION.findall(parameters)))
-    return bool(minors - {versions.find(versions.DEFAULT).minor})
+    marker = item.get_closest_marker("kubernetes_version")
+    if marker is None:
+        return False
+    (version,) = marker.args
+    return versions.find(version).number != versions.DEFAULT

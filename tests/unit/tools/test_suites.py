@@ -5,14 +5,16 @@ import re
 import subprocess
 import sys
 import tomllib
+from unittest.mock import Mock
 
 import pytest
 
-from dra_testing import gate, rules
+from dra_testing import gate, pods, rules, suites
 from testcluster.installation import REPOSITORY
 
 TESTS = """
 import pytest
+from dra_testing.suites import on_version
 
 def test_plain(): pass
 
@@ -33,11 +35,10 @@ def test_on_a_node(): pass
 @pytest.mark.control_plane
 def test_anywhere(): pass
 
-@pytest.mark.control_plane
-@pytest.mark.parametrize("version", ["1.36.3", "1.37.2"])
+@pytest.mark.parametrize("version", [on_version("1.36.3"), on_version("1.37.2")])
 def test_on(version): pass
 """
-MARKERS = ("variation", "large", "node", "sandbox", "control_plane")
+MARKERS = ("variation", "large", "node", "sandbox", "control_plane", "kubernetes_version")
 
 
 def run_pytest(folder, arguments):
@@ -98,6 +99,46 @@ def test_a_renamed_case_fails_the_gate_also_with_workers(tmp_path):
     done = run_pytest(tmp_path, f"-p xdist.plugin -n1 --suite=gate {tests}")
     assert done.returncode != 0
     assert "run with WORKERS=0 to see which" in done.stdout
+
+
+@pytest.mark.control_plane
+def needs_a_control_plane(): ...
+
+
+def test_a_number_in_the_name_of_a_test_does_not_choose_its_cluster(request):
+    item = pytest.Function.from_parent(
+        request.node.parent, name="test_image[tag=1.36]", callobj=needs_a_control_plane
+    )
+
+    assert suites.clusters(item) == ["kubernetes"]
+
+
+def test_a_failed_assertion_in_support_code_shows_its_values():
+    answers = Mock(kubectl_json=lambda *_: {"status": {"containerStatuses": [{"state": {}}]}})
+    namespace = pods.Namespace(answers, "team")
+    namespace._why = lambda _: "no events"
+
+    with pytest.raises(AssertionError, match="assert False"):
+        namespace._running("train")
+
+
+BREAKS_A_RULE = """
+from dra_testing.safety_rules import new_violations
+
+def test_breaks(): new_violations().append("a reset ran under a pod")
+
+def test_keeps(): new_violations()
+"""
+
+
+@pytest.mark.variation
+def test_a_broken_safety_rule_fails_its_test_unasked(tmp_path):
+    (tmp_path / "test_b.py").write_text(BREAKS_A_RULE)
+
+    done = run_pytest(tmp_path, "-p dra_testing.safety_rules test_b.py")
+
+    assert "a reset ran under a pod" in done.stdout
+    assert "1 failed, 1 passed" in done.stdout
 
 
 def test_the_gate_names_only_tests_that_exist():

@@ -15,10 +15,11 @@ from dra_core.wire.pods import condition_of
 from dra_core.workloads import quotas
 from dra_testing.command_line import dra, resource, write
 from dra_testing.pods import device_class, request
+from dra_testing.suites import on_version
 from testcluster.polling import wait_for
 
 VERSIONS = ("1.37", "1.38")
-REAL = [pytest.param(version, marks=pytest.mark.control_plane) for version in VERSIONS]
+REAL = [on_version(version) for version in VERSIONS]
 FEATURES = ["DRAExtraNodeAllocatableResources", "DRANodeAllocatableResources"]
 ADMIN = {"adminAccess": True}
 SHARED = {"allowMultipleAllocations": True, "capacity": {"memory": {"value": "16Gi"}}}

@@ -26,6 +26,7 @@ from dra_core.validation.problems import Problem
 from dra_testing import cel_costly, cel_devices, cel_expressions
 from dra_testing.cel_oracle import Oracle
 from dra_testing.soak import FACTOR
+from dra_testing.suites import on_version
 from dra_testing.verdicts import PANIC, VERSIONS, ApiServer, Verdict, difference, path_of
 from testcluster import versions
 from testcluster.cluster import Cluster
@@ -236,7 +237,7 @@ def _outcome(result: CheckedWrite) -> str:
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 @pytest.mark.parametrize("gates", ["all", "none"])
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", [on_version(version) for version in VERSIONS])
 def test_expressions_get_the_verdict_of_the_server(
     make_control_plane: Factory,
     oracle: Oracle,

@@ -26,6 +26,7 @@ from dra_core.validation.problems import ErrorType, Problem
 from dra_testing.claim_mutations import mutated
 from dra_testing.claim_objects import ADMIN_NAMESPACE, Maker
 from dra_testing.soak import FACTOR
+from dra_testing.suites import on_version
 from dra_testing.verdicts import OLDER, VERSIONS, ApiServer, Verdict, path_of, round_trip_difference
 from testcluster import versions
 from testcluster.cluster import Cluster
@@ -285,7 +286,7 @@ def test_verdicts_of_137_with_all_gates(
 
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
-@pytest.mark.parametrize("version", [v for v in VERSIONS if v != versions.DEFAULT])
+@pytest.mark.parametrize("version", [on_version(v) for v in VERSIONS if v != versions.DEFAULT])
 def test_verdicts_before_137_with_all_gates(
     make_control_plane: Factory,
     version: str,
@@ -297,7 +298,7 @@ def test_verdicts_before_137_with_all_gates(
     assert any(difference(r, Server(37, described(cluster).gates)) for r in results)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", [on_version(version) for version in VERSIONS])
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 def test_verdicts_without_gates(
     make_control_plane: Factory,

@@ -18,6 +18,7 @@ from dra_core.validation.objects import validate_create
 from dra_service.kube import snapshots
 from dra_testing import command_line
 from dra_testing.pods import claim, device_class, pod, request
+from dra_testing.suites import on_version
 from dra_testing.verdicts import path_of
 
 DRIVER = "gpu.example.com"
@@ -192,7 +193,7 @@ def test_a_template_from_before_the_new_rules_can_be_labelled():
     assert validate_template_update(new, old, server("1.38")) == []
 
 
-@pytest.mark.parametrize("version", ["1.38"])
+@pytest.mark.parametrize("version", [on_version("1.38")])
 def test_the_api_server_has_the_same_rules(make_control_plane, version):
     cluster = make_control_plane(
         version=version, without=("kube-scheduler", "kube-controller-manager")

@@ -26,6 +26,7 @@ from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.slices import KIND, validate_create, validate_update
 from dra_testing import slice_objects
 from dra_testing.soak import FACTOR
+from dra_testing.suites import on_version
 from dra_testing.verdicts import (
     OLDER,
     PANIC,
@@ -47,7 +48,9 @@ pytestmark = pytest.mark.control_plane
 
 JSON = dict[str, Any]
 SERVERS = tuple(
-    f"{v}-{g}" for v in VERSIONS for g in (("all", "off") if OLDER else ("on", "off", "less"))
+    on_version(v, f"{v}-{g}")
+    for v in VERSIONS
+    for g in (("all", "off") if OLDER else ("on", "off", "less"))
 )
 #: ``off`` are the default gates, ``less`` has those off, too.
 GATES = {

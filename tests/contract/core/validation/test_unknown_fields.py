@@ -14,6 +14,7 @@ from dra_core import wire
 from dra_core.validation import pods
 from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire.versions import VERSIONS
+from dra_testing.suites import on_version
 from dra_testing.verdicts import ApiServer, path_of
 
 pytestmark = pytest.mark.control_plane
@@ -36,7 +37,7 @@ PODS = {
 }
 
 
-@pytest.fixture(scope="module", params=["control_plane", "control_plane_136"])
+@pytest.fixture(scope="module", params=["control_plane", on_version("1.36", "control_plane_136")])
 def api(request: pytest.FixtureRequest) -> Iterator[ApiServer]:
     with ApiServer(request.getfixturevalue(request.param)) as api:
         yield api

@@ -22,6 +22,7 @@ from dra_testing.cluster_publisher_harness import (
 from dra_testing.driver_harness import Claims, Result
 from dra_testing.driver_process import DriverProcess
 from dra_testing.publishing_harness import SLICES, devices, names, numbered
+from dra_testing.suites import on_version
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -75,7 +76,7 @@ def harness(server: Cluster, short_path: Path, tmp_path: Path) -> Iterator[Clust
 class TestOnEveryVersion:
     """The main path, on 1.37 and on 1.36."""
 
-    @pytest.fixture(params=["control_plane", "control_plane_136"])
+    @pytest.fixture(params=["control_plane", on_version("1.36", "control_plane_136")])
     def server(self, request: pytest.FixtureRequest) -> Cluster:
         found: Cluster = request.getfixturevalue(request.param)
         return found

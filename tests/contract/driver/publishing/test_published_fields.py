@@ -16,6 +16,7 @@ import pytest
 from dra_core.wire import dropped_fields
 from dra_testing.driver_process import DriverProcess
 from dra_testing.publishing_harness import FEATURE, PublishingHarness, devices, numbered
+from dra_testing.suites import on_version
 from testcluster import start
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
@@ -133,7 +134,10 @@ def each(node: str) -> JSON:
     return {"name": "each", "nodes": "each", "devices": found}
 
 
-@pytest.fixture(scope="module", params=["1.37-on", "1.37-off", "1.36-on", "1.36-off"])
+@pytest.fixture(
+    scope="module",
+    params=["1.37-on", "1.37-off", on_version("1.36", "1.36-on"), on_version("1.36", "1.36-off")],
+)
 def server(request: pytest.FixtureRequest) -> Iterator[tuple[str, Cluster]]:
     version, _, gates = request.param.partition("-")
     if gates == "on":

@@ -9,6 +9,7 @@ import pytest
 
 from dra_testing.driver_process import DriverProcess
 from dra_testing.publishing_harness import SLICES, PublishingHarness, names, numbered
+from dra_testing.suites import on_version
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -43,7 +44,7 @@ def harness(
 class TestOnEveryVersion:
     """Publishing on 1.37 and on 1.36."""
 
-    @pytest.fixture(params=["control_plane", "control_plane_136"])
+    @pytest.fixture(params=["control_plane", on_version("1.36", "control_plane_136")])
     def server(self, request: pytest.FixtureRequest) -> Cluster:
         found: Cluster = request.getfixturevalue(request.param)
         return found

@@ -28,6 +28,7 @@ from dra_testing import attaching_harness, pods
 from dra_testing.attaching_harness import DRIVER, OTHER, READY, AttachingHarness, FabricProcess
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.operator_harness import GROUP, NAMESPACE, Operator, pod_spec
+from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -601,7 +602,7 @@ def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarn
     assert harness.conditions("a") == {READY: ("False", "Soon")}
 
 
-@pytest.mark.parametrize("version", ["1.36.3"])
+@pytest.mark.parametrize("version", [on_version("1.36.3")])
 def test_attaching_works_without_rules(
     make_control_plane: fixtures.Factory, fabric: FabricProcess, tmp_path: Path, version: str
 ) -> None:

@@ -15,6 +15,7 @@ import pytest
 
 from dra_testing import operator_harness
 from dra_testing.operator_harness import DRIVER, EvictionHarness, Operator
+from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import slowdown, wait_for
@@ -27,7 +28,7 @@ BLOCKED = ("Warning", "DeviceTaintEvictionBlocked")
 CANCELLED = ("Normal", "DeviceTaintEvictionCancelled")
 
 
-@pytest.fixture(scope="module", params=["1.37.2", "1.36.3"])
+@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3")])
 def cluster(request: pytest.FixtureRequest, pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """1.36 serves rules as v1beta2."""
     wanted: dict[str, Any] = {

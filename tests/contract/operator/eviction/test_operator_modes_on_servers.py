@@ -16,6 +16,7 @@ import pytest
 
 from dra_testing import operator_harness
 from dra_testing.operator_harness import EvictionHarness, Operator
+from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -42,7 +43,7 @@ def in_tree(pytestconfig: pytest.Config) -> Iterator[Cluster]:
         yield made
 
 
-@pytest.fixture(scope="module", params=["1.36.3"])
+@pytest.fixture(scope="module", params=[on_version("1.36.3")])
 def without_rules(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """1.36.3 with defaults: taints in slices, but no rules."""
     off = ",".join(f"resource.k8s.io/{version}=false" for version in ("v1beta2", "v1alpha3"))
@@ -51,7 +52,7 @@ def without_rules(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield made
 
 
-@pytest.fixture(scope="module", params=["1.36.3"])
+@pytest.fixture(scope="module", params=[on_version("1.36.3")])
 def ignoring_rules(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """1.36.3 that serves rules, although its evictor ignores them."""
     with a_cluster(request.config, version=request.param, gates="none") as made:

@@ -27,6 +27,7 @@ from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
 from dra_testing import command_line, operator_harness
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.suites import on_version
 from testcluster import fixtures, helm
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -843,7 +844,7 @@ def test_evictions_stop_when_new_pods_join_a_tainted_claim(
         assert len(admin.events("DeviceTaintEviction")) == len(pods)
 
 
-@pytest.mark.parametrize("version", ["1.36.3"])
+@pytest.mark.parametrize("version", [on_version("1.36.3")])
 def test_kubernetes_136_with_rules(
     pytestconfig: pytest.Config, tmp_path: Path, version: str
 ) -> None:
@@ -851,7 +852,7 @@ def test_kubernetes_136_with_rules(
         drain_within_budget(Admin(cluster), 6)
 
 
-@pytest.mark.parametrize("version", ["1.36.3"])
+@pytest.mark.parametrize("version", [on_version("1.36.3")])
 def test_without_rules_no_pod_is_evicted(
     pytestconfig: pytest.Config, tmp_path: Path, version: str
 ) -> None:
@@ -872,7 +873,7 @@ def test_without_rules_no_pod_is_evicted(
         assert admin.running_on("node-1") == pods
 
 
-@pytest.mark.parametrize("version", ["1.36.3"])
+@pytest.mark.parametrize("version", [on_version("1.36.3")])
 def test_if_the_scheduler_ignores_rules_evictions_stop(
     pytestconfig: pytest.Config, tmp_path: Path, version: str
 ) -> None:

@@ -15,6 +15,7 @@ from dra_testing import operator_harness, pods
 from dra_testing.command_line import dra
 from dra_testing.operator_harness import pod_spec
 from dra_testing.scheduling_harness import RESOURCES
+from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.api import Api
 from testcluster.errors import ApiError
@@ -178,7 +179,7 @@ def test_a_misspelt_or_empty_field_is_rejected(running, spec, field):
         create(cluster, "typo", **spec)
 
 
-@pytest.mark.parametrize("version", ["1.36.3"])
+@pytest.mark.parametrize("version", [on_version("1.36.3")])
 def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path, version):
     off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
     options = {"version": version, "gates": "none", "flags": {"kube-apiserver": (off,)}}
