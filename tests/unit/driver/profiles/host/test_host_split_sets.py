@@ -102,3 +102,56 @@ def test_a_shared_set_can_be_split_into_shared_sets_at_once(tmp_path):
     node.configure(SPLITS["both become shared"])
     node.see()
     assert node.taints() == {NAME: "", "mic-a1b2c3d4": ""}
+
+
+@pytest.mark.parametrize("key", ["with", "optional"])
+def test_a_companion_that_becomes_an_exclusive_device_is_withheld(tmp_path, key):
+    node = camera_in_use(tmp_path, {"camera": CAMERA["camera"] | {key: [SOUND]}})
+    node.configure(SPLITS["to an exclusive set"])
+    node.see()
+    assert node.taints() == {NAME: ""}
+    node.end("first")
+    node.see()
+    assert mics(node) == ["mic-a1b2c3d4"]
+
+
+def test_a_companion_can_move_to_a_shared_set_at_once(tmp_path):
+    node = camera_in_use(tmp_path, {"camera": CAMERA["camera"] | {"with": [SOUND]}})
+    node.configure(SPLITS["to a shared set"])
+    node.see()
+    assert node.taints() == {NAME: "", "mic-a1b2c3d4": ""}
+
+
+def write_spec(node, **paths_by_name):
+    devices = [
+        {"name": name, "containerEdits": {"deviceNodes": [{"path": f"/dev/{p}"} for p in paths]}}
+        for name, paths in paths_by_name.items()
+    ]
+    spec = {"cdiVersion": "0.5.0", "kind": "example.com/gpu", "devices": devices}
+    node.specs.mkdir(exist_ok=True)
+    (node.specs / "gpu.json").write_text(json.dumps(spec))
+    node.see()
+
+
+def test_the_parts_of_a_cdi_device_in_use_are_withheld(tmp_path):
+    node = Node(tmp_path, {"gpu": {"cdi": "example.com/gpu=all"}}, capture="")
+    node.kernel.virtual("a", "b")
+    write_spec(node, a=["a"], b=["b"], all=["a", "b"])
+    node.run("first", "gpu-all")
+
+    node.configure({"gpu": {"cdi": "example.com/gpu=*"}})
+    node.see()
+
+    assert node.taints() == {}
+    node.end("first")
+    node.see()
+    assert node.taints() == {"gpu-a": "", "gpu-b": ""}
+
+
+def test_a_partition_stays_if_another_one_in_use_leaves_the_cdi_spec(tmp_path):
+    node = Node(tmp_path, {"gpu": {"cdi": "example.com/gpu=*"}}, capture="")
+    node.kernel.virtual("a", "b", "card")
+    write_spec(node, a=["a", "card"], b=["b", "card"])
+    node.run("first", "gpu-a")
+    write_spec(node, b=["b", "card"])
+    assert node.taints() == {"gpu-b": ""}
