@@ -1,6 +1,7 @@
 """A GPU that a set selects with ``pci`` gives only its nodes for graphics and computing."""
 
 import contextlib
+import json
 import re
 from pathlib import Path
 from unittest import mock
@@ -110,3 +111,26 @@ def test_an_upgrade_and_a_rollback_disturb_no_pod(tmp_path, shares, added):
         node.start_driver()
         check_undisturbed()
         assert "/dev/i2c-0" in node.paths("a")
+
+
+@pytest.mark.parametrize(
+    ("gpu_shares", "cec_count"), [(5, 1), (1, 5)], ids=["shared GPU", "shared CEC"]
+)
+def test_an_upgrade_keeps_a_set_in_the_plugins_format_that_overlapped_the_gpu(
+    tmp_path, gpu_shares, cec_count
+):
+    cec = "cec-0000-00-01-0"
+    with all_nodes():
+        node = node_with_gpus(tmp_path, INTEL | {"shares": gpu_shares})
+        file = node.kernel.root / "sets.yaml"
+        group = {"count": cec_count, "paths": [{"path": "/dev/cec0"}]}
+        content = json.loads(file.read_text()) | {"devices": [{"name": "cec", "groups": [group]}]}
+        file.write_text(json.dumps(content))
+        node.see()
+        assert "/dev/cec0" in node.run("a", FIRST)
+        assert node.run("b", cec) == ["/dev/cec0"]
+
+    node.start_driver()
+
+    assert node.taints() == {FIRST: "", SECOND: "", cec: ""}
+    assert not node.pool.problems
