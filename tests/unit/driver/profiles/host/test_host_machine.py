@@ -70,7 +70,7 @@ class Claims:
     def __init__(self):
         self.items, self.lists = {}, 0
 
-    def get(self, path, max_weight=None):
+    def get(self, path, _max_weight=None):
         return self.request("GET", path)
 
     def request(self, _method, path):
