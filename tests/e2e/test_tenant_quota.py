@@ -40,12 +40,7 @@ def cluster(pytestconfig):
 
 
 def create(cluster, item):
-    """An object whose name begins with "labels" then gets as many of them as fit."""
-    path = PATHS[item["kind"]]
-    name = item["metadata"]["name"]
-    cluster.client.ok("POST", path, compact(item), headers={"Accept": METADATA})
-    if name.startswith("labels"):
-        large_objects.add_labels(cluster.client, f"{path}/{name}")
+    cluster.client.ok("POST", PATHS[item["kind"]], compact(item), headers={"Accept": METADATA})
 
 
 def with_a_share(body):
@@ -61,7 +56,7 @@ def user_of(name, claim_names):
 
 
 def largest_claims():
-    long_owner = large_objects.owner(name=WIDE + "x" * 700_000)
+    long_owner = large_objects.owner(name=WIDE + "x" * 1_400_000)
     for number in itertools.count():
         yield large_objects.claim_with_parameters(f"parameters-{number}")
         yield large_objects.claim(f"labels-{number}")
@@ -79,16 +74,17 @@ def largest_pods():
             yield body
 
 
-def fill_quota(cluster, objects):
-    """Returns how many objects the quota has admitted."""
-    for count, item in enumerate(objects):
-        try:
-            create(cluster, item)
-        except ApiError as error:
-            if "exceeded quota" not in str(error):
-                raise
-            return count
-    return pytest.fail("the objects have ended")
+def fill_quota(cluster, objects, count):
+    """Creates as many objects as the quota has room for. Those named "labels-…" then grow."""
+    created = list(itertools.islice(objects, count))
+    for item in created:
+        create(cluster, item)
+    with pytest.raises(ApiError, match="exceeded quota"):
+        create(cluster, next(objects))
+    for item in created:
+        name = item["metadata"]["name"]
+        if name.startswith("labels-"):
+            large_objects.add_labels(cluster.client, f"{PATHS[item['kind']]}/{name}")
 
 
 def serve_another_tenant(cluster, name):
@@ -149,8 +145,8 @@ def test_no_pod_of_ours_restarts_beside_a_namespace_that_has_filled_its_quota(cl
     events = "get", "events", "-n", TENANT, "--field-selector=involvedObject.name=refused"
     wait_for("the refusal", lambda: "limit of 6 MiB" in cluster.kubectl(*events), LONG)
 
-    assert fill_quota(cluster, largest_claims()) == 50 - 17
-    assert fill_quota(cluster, largest_pods()) == 50 - 2
+    fill_quota(cluster, largest_claims(), 50 - len(at_limit) - 1)
+    fill_quota(cluster, largest_pods(), 50 - 2)
 
     serve_another_tenant(cluster, "before")
     check_no_restart_within_limits(cluster)

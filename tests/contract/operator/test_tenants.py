@@ -21,8 +21,8 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="needs /proc"),
 ]
 
-#: Half of the chart's limit. The rest is for the cluster's ordinary objects.
-MEMORY_MIB = 350
+#: The chart's limit is 700. The rest is for the cluster's ordinary objects.
+MEMORY_MIB = 450
 ONLY_METADATA = {"Accept": METADATA}
 
 

@@ -93,6 +93,11 @@ def with_tolerations(name):
     return body
 
 
+def with_long_owner(name):
+    owner = large_objects.owner(name=large_objects.WIDE + "x" * 1_400_000)
+    return large_objects.claim(name, ownerReferences=[owner])
+
+
 def test_a_new_claim_that_is_too_large_is_refused_and_the_others_are_prepared(node):
     driver = node.start("--http-address=127.0.0.1:0", "--log-level=debug")
     large = node.allocated(large_objects.claim_with_parameters("large", entries=6), "plain-0")
@@ -219,11 +224,11 @@ def test_claims_that_have_grown_fit_into_the_memory_after_a_reboot_and_a_restart
 
 @needs_proc
 @pytest.mark.variation
-def test_a_driver_that_has_lost_a_device_lists_large_claims_within_its_memory(node):
+@pytest.mark.parametrize("build", [large_objects.claim_with_parameters, with_long_owner])
+def test_a_driver_that_has_lost_a_device_lists_large_claims_within_its_memory(node, build):
     node.register()
     for number in range(30):
-        body = large_objects.claim_with_parameters(f"c{number}")
-        node.cluster.client.ok("POST", PATH, compact(body))
+        node.cluster.client.ok("POST", PATH, compact(build(f"c{number}")))
 
     def published():
         slices = node.cluster.api("GET", "/apis/resource.k8s.io/v1/resourceslices")["items"]
