@@ -74,17 +74,28 @@ def largest_pods():
             yield body
 
 
-def fill_quota(cluster, objects, count):
-    """Creates as many objects as the quota has room for. Those named "labels-…" then grow."""
-    created = list(itertools.islice(objects, count))
-    for item in created:
+def create_largest(cluster, objects, count):
+    """Creates the objects. Those named "labels-…" then get as many labels as fit."""
+    for item in itertools.islice(objects, count):
         create(cluster, item)
-    with pytest.raises(ApiError, match="exceeded quota"):
-        create(cluster, next(objects))
-    for item in created:
         name = item["metadata"]["name"]
         if name.startswith("labels-"):
             large_objects.add_labels(cluster.client, f"{PATHS[item['kind']]}/{name}")
+
+
+def apply_full_quota(tenant):
+    """It comes last, because it counts a pod twice that etcd takes only without managedFields."""
+    page = (REPOSITORY / "SECURITY.md").read_text()
+    quota = yaml.safe_load(re.search(r"(?s)```yaml\n(.*?)```", page)[1])
+    tenant.apply(quota)
+
+    def used():
+        return tenant.get("quota", quota["metadata"]["name"])["status"].get("used")
+
+    wait_for("the quota is full", lambda: used() == quota["spec"]["hard"], LONG)
+    for item in (large_objects.claim("further"), large_objects.pod("further", [])):
+        with pytest.raises(ApiError, match="exceeded quota"):
+            create(tenant.cluster, item)
 
 
 def serve_another_tenant(cluster, name):
@@ -130,9 +141,6 @@ def test_no_pod_of_ours_restarts_beside_a_namespace_that_has_filled_its_quota(cl
     operator = {"mode": "evict", "explainPendingAfter": 30}
     helm.install(cluster, "--wait", driver=driver, operator=operator)
     tenant = Namespace(cluster, TENANT)
-    page = (REPOSITORY / "SECURITY.md").read_text()
-    tenant.apply(yaml.safe_load(re.search(r"(?s)```yaml\n(.*?)```", page)[1]))
-    wait_for("the quota counts", lambda: tenant.get("quota")["items"][0]["status"]["used"], 60)
 
     at_limit = [f"at-limit-{number}" for number in range(16)]
     for name in at_limit:
@@ -145,8 +153,9 @@ def test_no_pod_of_ours_restarts_beside_a_namespace_that_has_filled_its_quota(cl
     events = "get", "events", "-n", TENANT, "--field-selector=involvedObject.name=refused"
     wait_for("the refusal", lambda: "limit of 6 MiB" in cluster.kubectl(*events), LONG)
 
-    fill_quota(cluster, largest_claims(), 50 - len(at_limit) - 1)
-    fill_quota(cluster, largest_pods(), 50 - 2)
+    create_largest(cluster, largest_claims(), 50 - len(at_limit) - 1)
+    create_largest(cluster, largest_pods(), 50 - 2)
+    apply_full_quota(tenant)
 
     serve_another_tenant(cluster, "before")
     check_no_restart_within_limits(cluster)
