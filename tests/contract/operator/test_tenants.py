@@ -22,7 +22,7 @@ pytestmark = [
 ]
 
 #: The chart's limit is 700. The rest is for the cluster's ordinary objects.
-MEMORY_MIB = 450
+MEMORY_MIB = 350
 ONLY_METADATA = {"Accept": METADATA}
 
 

@@ -1,11 +1,10 @@
 """The operator and the driver read lists in pages of bounded weight."""
 
-import json
-
 import pytest
 
 from dra_core.wire import weights
 from dra_service.kube import page_sizes
+from dra_testing.large_objects import compact
 from dra_testing.sent_requests import RecordingClient
 
 PATH = "/apis/resource.k8s.io/v1/resourceclaims"
@@ -28,7 +27,7 @@ class Server(RecordingClient):
         end = len(self.items) if self.ignores_limit else begin + int(request.query["limit"])
         metadata = {"continue": str(end)} if end < len(self.items) else {}
         page = {"metadata": metadata, "items": self.items[begin:end]}
-        return json.dumps(page, separators=(",", ":")).encode(), 200, None
+        return compact(page), 200, None
 
     def list(self):
         """Returns the objects of each page."""
@@ -83,6 +82,13 @@ def test_the_page_size_recovers_once_the_heavy_objects_are_deleted():
     server.list()
 
     assert server.limits == [500, 500]
+
+
+def test_one_emoji_makes_a_page_of_text_shorter():
+    text = {"note": "x" * 50_000}
+
+    assert len(Server([text] * 4).list()) == 1
+    assert len(Server([text] * 4 + [{"note": "\U0001f600"}]).list()) > 1
 
 
 def test_a_server_that_ignores_the_limit_is_still_read():
