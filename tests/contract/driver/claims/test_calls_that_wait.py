@@ -179,8 +179,9 @@ def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next
         assert "the driver is stopping" in queued.result()
     assert driver.process.wait(60) == 0
     assert node.harness.calls()[2:] == [f"unprepare {slow[2]}"]
-    node.start()
-    wait_for("nothing is left", lambda: node.files() == set())
+    node.start().wait_for("unprepare left to the kubelet")
+    assert node.unprepare(ended) == ""
+    assert node.files() == set()
     assert node.harness.calls()[3:] == [f"unprepare {ended[2]}"]
 
 
