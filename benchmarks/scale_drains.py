@@ -10,7 +10,7 @@ from pathlib import Path
 
 from dra_core.control import maintenance
 from dra_operator.process.resources import CLAIMS
-from dra_testing import operator_harness, process_figures
+from dra_testing import process_figures
 from dra_testing.fault_proxy import Call, FaultProxy
 from dra_testing.load_harness import Harness, slice_body
 from dra_testing.operator_harness import GROUP, NAMESPACE, Operator
@@ -18,6 +18,7 @@ from dra_testing.troubled_operator import list_of
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
+from testcluster.repository import MANIFESTS
 
 #: How many drains begin together.
 BATCHES = (1, 50)
@@ -27,7 +28,7 @@ TIMEOUT = 900
 def measure(
     cluster: Cluster, harness: Harness, claims: int, folder: Path, progress: Progress
 ) -> list[list[str]]:
-    cluster.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+    cluster.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
     harness.make_namespaces()
     with progress.step(f"{claims:,} pods and claims"):
         harness.make(claims)

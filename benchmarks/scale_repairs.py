@@ -14,11 +14,12 @@ from gpu_fleet import GpuFleet
 
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
-from dra_testing import operator_harness, process_figures
+from dra_testing import process_figures
 from dra_testing.operator_harness import GROUP, Operator
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 FEW_NODES = 12
 NODES = 500
@@ -73,7 +74,7 @@ class Scenario:
         self._folder = folder
 
     def install(self) -> None:
-        manifests = operator_harness.MANIFESTS
+        manifests = MANIFESTS / "components/operator"
         names = ("namespace", "devicerepairpolicy", "devicerepair", "repair-admission", "rbac")
         parts = (manifests.with_name("operator-repair") / f"{name}.yaml" for name in names)
         self._cluster.apply(manifests / "devicemaintenance.yaml", *parts)

@@ -19,6 +19,7 @@ from dra_testing.operator_harness import Operator
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
+from testcluster.repository import MANIFESTS
 
 _CHANGES = 2_000
 _CHANGES_PER_SECOND = 100
@@ -67,7 +68,7 @@ def measure(served: Served, progress: Progress) -> Iterator[Figure]:
 def _install(served: Served) -> None:
     for name in (operator_harness.NAMESPACE, _REPAIR_NAMESPACE):
         served.api.ok("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
-    manifests = (operator_harness.MANIFESTS.parents[1] / "install.yaml").read_text()
+    manifests = (MANIFESTS / "install.yaml").read_text()
     for item in yaml.load_all(manifests, yaml.CSafeLoader):
         if item and item["kind"] == "CustomResourceDefinition":
             # A sandbox has them already.

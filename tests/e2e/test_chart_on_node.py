@@ -19,8 +19,9 @@ from testcluster.driver_image import ensure_driver_image
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running
 from testcluster.images import BUSYBOX
-from testcluster.installation import DAEMONSET, NAMESPACE, REPOSITORY
+from testcluster.installation import DAEMONSET, NAMESPACE
 from testcluster.polling import slowdown, wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = pytest.mark.node
 

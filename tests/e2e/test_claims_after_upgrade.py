@@ -5,13 +5,13 @@ import os
 
 import pytest
 
-from dra_docs import ROOT
 from dra_testing import earlier_release
 from dra_testing.driver_process import DriverProcess
 from dra_testing.pods import Namespace, claim, device_class, pod, request
 from dra_testing.slices import driver_kubeconfig
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
 
@@ -79,7 +79,7 @@ def test_a_claim_of_cpus_keeps_its_cpu(cluster, released, run_driver):
     pods = Namespace(cluster, "cpus")
     with run_driver(released, *command):
         start_pod(pods, "first", "cpus.example.com")
-    with run_driver(ROOT, *command):
+    with run_driver(REPOSITORY, *command):
         restart_container(pods, "first")
         cpus = pods.sh("first", "a", "grep Cpus_allowed_list /proc/1/status").split()[1]
         assert pods.allocated("c") == [f"cpu-{cpus}"]
@@ -103,7 +103,7 @@ def test_a_claim_of_a_gpu_keeps_its_files_and_its_metadata_is_labelled(
     for path in (metadata, *private):
         os.setxattr(path, LABEL, KUBELETS)
 
-    with run_driver(ROOT, *command):
+    with run_driver(REPOSITORY, *command):
         wait_for("the label", lambda: b":container_ro_file_t:" in os.getxattr(metadata, LABEL))
         restart_container(pods, "first")
         assert pods.sh("first", "a", read) == before

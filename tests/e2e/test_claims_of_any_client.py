@@ -19,8 +19,9 @@ from dra_testing.operator_harness import GROUP, Operator
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
-from testcluster.installation import NAMESPACE, REPOSITORY
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = pytest.mark.node
 

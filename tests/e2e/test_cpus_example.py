@@ -5,12 +5,12 @@ import sys
 
 import pytest
 
-from dra_docs import ROOT
 from dra_driver.linux.sysfs import parse_ranges
 from dra_testing.driver_process import DriverProcess
 from dra_testing.pods import Namespace, claim, device_class, pod, request
 from dra_testing.slices import driver_kubeconfig
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
 
@@ -28,7 +28,7 @@ def driver(cluster_node, tmp_path):
         f"--option=nri-socket={cluster_node.layout.nri_socket}",
         f"--option=cpu-manager-state={node.kubelet_root / 'cpu_manager_state'}",
     ]
-    environment = {"PYTHONPATH": str(ROOT / "examples/cpus")}
+    environment = {"PYTHONPATH": str(REPOSITORY / "examples/cpus")}
     program = (sys.executable, "-m", "cpus_driver")
     with DriverProcess(arguments, tmp_path / "driver.log", environment, program) as running:
         running.wait_for("pool published", timeout=60.0)

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing import attaching_harness, operator_harness
+from dra_testing import attaching_harness
 from dra_testing.attaching_harness import FabricProcess
 from dra_testing.driver_process import DriverProcess
 from dra_testing.operator_harness import GROUP, Operator
@@ -20,12 +20,13 @@ from dra_testing.pods import Namespace, device_class, pod, request, template
 from dra_testing.slices import driver_kubeconfig
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.node
 
 DRIVER = "fabric.example.com"
 PUBLISHER = "dragoman-publisher"
-_COMPONENTS = operator_harness.MANIFESTS.parent
+_COMPONENTS = MANIFESTS / "components"
 
 
 @pytest.fixture

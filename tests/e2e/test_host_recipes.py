@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_docs import ROOT
 from dra_testing.device_plugin import DevicePlugin
 from dra_testing.host_tree import HostTree
 from dra_testing.loop_device import LOOP, plug
@@ -19,10 +18,11 @@ from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1500)]
 
-PAGE = (ROOT / "docs/use/host-recipes.md").read_text()
+PAGE = (REPOSITORY / "docs/use/host-recipes.md").read_text()
 I915 = "gpu.intel.com/i915"
 
 

@@ -21,8 +21,8 @@ from dra_testing.pods import Namespace, claim, device_class, pod, request
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.polling import slowdown, wait_for
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).resolve().parents[2]
 NAMESPACE = "image-test"
 DRIVER = "image.example.com"
 LOCKED_DOWN = {
@@ -133,7 +133,7 @@ def container(name: str, **fields: Any) -> dict[str, Any]:
 
 def as_operator() -> dict[str, Any]:
     """The security context that the operator's manifest asks for."""
-    text = (ROOT / "manifests" / "components" / "operator" / "deployment.yaml").read_text()
+    text = (REPOSITORY / "manifests" / "components" / "operator" / "deployment.yaml").read_text()
     spec = yaml.safe_load(text)["spec"]["template"]["spec"]
     (only,) = spec["containers"]
     return {**spec["securityContext"], **only["securityContext"]}
@@ -317,7 +317,7 @@ def test_labels_and_size(
 @pytest.mark.node
 def test_a_built_image_is_found_again(archive: Path) -> None:
     program = [sys.executable, "-m", "dra_image", "build"]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT / "tools")}
+    environment = {**os.environ, "PYTHONPATH": str(REPOSITORY / "tools")}
     done = subprocess.run(program, env=environment, capture_output=True, text=True, check=True)
     assert done.stdout == f"{archive}\n"
     assert done.stderr == "", "nothing was built"
@@ -357,7 +357,7 @@ def driver_account() -> list[dict[str, Any]]:
 
     Without the right to write Events into namespace default, which the driver can do without.
     """
-    text = (ROOT / "manifests" / "base" / "driver-rbac.yaml").read_text()
+    text = (REPOSITORY / "manifests" / "base" / "driver-rbac.yaml").read_text()
     text = text.replace("dragoman-system", NAMESPACE).replace("dragoman-driver", "image-driver")
     objects = yaml.safe_load_all(text)
     return [one for one in objects if one["metadata"].get("namespace") != "default"]

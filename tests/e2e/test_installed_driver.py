@@ -20,6 +20,7 @@ from testcluster import installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import ensure_driver_image
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.node
 
@@ -127,7 +128,7 @@ def test_the_driver_registers_with_a_reinstalled_kubelet_in_a_container(
 @pytest.mark.parametrize("name", ["two-pods", "shared-claim", "selector"])
 def test_examples_print_what_their_readme_says(installed: Installed, name: str) -> None:
     cluster = installed.cluster
-    readme = (installation.MANIFESTS / "examples" / name / "README.md").read_text()
+    readme = (MANIFESTS / "examples" / name / "README.md").read_text()
     expected = re.search(r"```output\n(.+?)```", readme, re.DOTALL)
     assert expected is not None
     commands = re.findall(r"^    kubectl (logs .+)$", readme, re.MULTILINE)

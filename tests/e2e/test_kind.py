@@ -24,8 +24,9 @@ from dra_testing.examples import Example
 from dra_testing.kind_machine import Kind, add_wheels
 from dra_testing.pods import Namespace, claim, pod, request, template
 from testcluster import fixtures
-from testcluster.installation import DAEMONSET, MANIFESTS, NAMESPACE, OPERATOR, REPOSITORY
+from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, REPOSITORY
 
 # The first test also builds the images if they are not cached.
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]

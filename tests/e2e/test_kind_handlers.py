@@ -4,13 +4,14 @@ import json
 
 import pytest
 
-from dra_docs import ROOT, sessions
+from dra_docs import sessions
 from dra_testing import kind_machine
 from dra_testing.kopf_replica import HANDLER
 from dra_testing.pods import Namespace, claim, pod, request
 from testcluster import helm
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(2400)]
 
@@ -37,7 +38,7 @@ def cluster():
 
 
 def follow(cluster, section, file):
-    steps = sessions.steps(ROOT / "docs/build/kopf.md")
+    steps = sessions.steps(REPOSITORY / "docs/build/kopf.md")
     commands = "\n".join(step.command for step in steps if step.section == section)
     cluster.run("bash", "-ec", commands.replace("my_handlers.py", str(file)))
 

@@ -8,8 +8,9 @@ import dra_core
 from dra_testing import kind_machine
 from dra_testing.earlier_release import RELEASES, unpack_or_skip
 from dra_testing.pods import Namespace, claim, pod, request
-from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR, REPOSITORY
+from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(2400)]
 

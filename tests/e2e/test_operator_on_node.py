@@ -24,6 +24,7 @@ from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.installation import OPERATOR
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.node
 
@@ -270,7 +271,7 @@ def test_it_runs_without_privileges(
     installed: Installation, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """According to the API server and to the kernel."""
-    text = (installation.MANIFESTS / "components" / "operator" / "deployment.yaml").read_text()
+    text = (MANIFESTS / "components" / "operator" / "deployment.yaml").read_text()
     shipped = yaml.safe_load(text)["spec"]["template"]["spec"]
     nobody = "\t".join(["65532"] * 4)  # real, effective, saved, of the file system
     privileges = {

@@ -5,7 +5,6 @@ import shlex
 
 import pytest
 
-from dra_docs import ROOT
 from dra_image import archive
 from dra_testing.pods import Namespace, claim, pod, request
 from testcluster import helm
@@ -13,10 +12,11 @@ from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running
 from testcluster.installation import DAEMONSET, NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
 
-PAGE = (ROOT / "docs/build/binding.md").read_text().replace("REGISTRY", "localhost")
+PAGE = (REPOSITORY / "docs/build/binding.md").read_text().replace("REGISTRY", "localhost")
 #: How the block of each file begins.
 FILES = {
     "my_attacher.py": "# my_attacher.py",

@@ -4,7 +4,6 @@ import contextlib
 import json
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 import yaml
@@ -15,11 +14,12 @@ from dra_testing import operator_harness, pods
 from dra_testing.command_line import dra
 from dra_testing.earlier_release import unpack_or_skip
 from dra_testing.nvidia_world import RECIPES
-from dra_testing.operator_harness import MANIFESTS, REPAIR_FLAGS, Operator
+from dra_testing.operator_harness import REPAIR_FLAGS, Operator
 from testcluster import fixtures, installation, packages
 from testcluster.driver_image import ensure_driver_image
-from testcluster.installation import DAEMONSET, NAMESPACE, REPOSITORY
+from testcluster.installation import DAEMONSET, NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, REPOSITORY, TEST_DATA
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
 
@@ -134,7 +134,7 @@ def add_driver_root(node):
     programs = node.root / "home/kubernetes/bin/nvidia/bin"
     for folder in (programs, node.root / "bin", node.root / "sys", node.gpus / "clients"):
         folder.mkdir(parents=True)
-    shutil.copy(Path(__file__).parents[1] / "data" / "nvidia-smi", programs)
+    shutil.copy(TEST_DATA / "nvidia-smi", programs)
     shutil.copy(packages.program("busybox"), node.root / "bin" / "busybox")
     for name in ("ls", "rm", "grep", "wc", "cat"):
         (node.root / "bin" / name).symlink_to("busybox")
@@ -180,7 +180,7 @@ def node(pytestconfig):
         operator_harness.install_repair(cluster)
         cluster.api("DELETE", f"/api/v1/nodes/{operator_harness.NODE}")
         tolerations = RECIPES / "components" / "monitor-claims" / "admission.yaml"
-        cluster.apply(MANIFESTS / "priorityclass.yaml", tolerations)
+        cluster.apply(MANIFESTS / "components/operator/priorityclass.yaml", tolerations)
         level = "pod-security.kubernetes.io/enforce=privileged"
         cluster.kubectl("label", "namespace", "dragoman-repair", level, "--overwrite")
         made = Node(cluster)

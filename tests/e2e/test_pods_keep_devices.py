@@ -13,6 +13,7 @@ from dra_testing.slices import driver_kubeconfig, slices_of
 from dra_testing.suites import on_version
 from testcluster import fixtures
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.node
 
@@ -133,7 +134,7 @@ def test_a_drain_waits_until_a_pod_without_a_grace_period_is_unprepared(cluster,
         return cluster.api("GET", f"{PATH}/fans").get("status", {}).get("phase")
 
     names = ("namespace", "rbac", "admission", "devicemaintenance")
-    cluster.apply(*(operator_harness.MANIFESTS / f"{name}.yaml" for name in names))
+    cluster.apply(*(MANIFESTS / f"components/operator/{name}.yaml" for name in names))
     card.start_pod("abrupt", "own", terminationGracePeriodSeconds=0)
     card.namespace.running("abrupt", timeout=LONG)
     card.busy.touch()

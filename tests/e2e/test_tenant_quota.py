@@ -15,8 +15,9 @@ from testcluster.api import METADATA
 from testcluster.driver_image import ensure_driver_image
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
-from testcluster.installation import NAMESPACE, REPOSITORY
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = pytest.mark.node
 

@@ -16,8 +16,9 @@ from dra_testing.pods import CLAIM_NOT_READABLE_YET, Namespace, pod, request, te
 from testcluster import helm, installation, paths
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running
-from testcluster.installation import NAMESPACE, REPOSITORY
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_docs import ROOT, sessions
+from dra_docs import sessions
 from dra_testing import pods
 from dra_testing.guest import kubernetes_node
 from dra_testing.guest.image import Image
@@ -17,9 +17,10 @@ from dra_testing.guest.qemu import Guest
 from testcluster import driver_image, fixtures, helm, network
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
-MANUAL = ROOT / "docs/use/host-devices.md"
-CPUS_EXAMPLE = ROOT / "examples/cpus"
+MANUAL = REPOSITORY / "docs/use/host-devices.md"
+CPUS_EXAMPLE = REPOSITORY / "examples/cpus"
 ADAPTERS = ("meter", "relay")
 SETS = {"line": {"usb": [{"vendor": "0403", "product": "6001"}], "alias": "/dev/line"}}
 GPU_DRIVER = {

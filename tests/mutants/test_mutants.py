@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 
 from dra_testing import gate
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).resolve().parents[2]
 _WORD = re.compile(r"'([^']*)'")
 
 
@@ -35,7 +35,7 @@ each_mutant = pytest.mark.parametrize("mutant", load(), ids=lambda mutant: mutan
 @each_mutant
 def test_it_applies(mutant):
     file, text = mutated(mutant)
-    assert text != (ROOT / file).read_text()
+    assert text != (REPOSITORY / file).read_text()
     assert [test for test in mutant["tests"] if not gate.is_defined(f"tests/{test}")] == []
 
 
@@ -62,18 +62,18 @@ def mutated(mutant: dict[str, Any]) -> tuple[Path, str]:
     place, (old, _, new) = mutant["place"], mutant["change"].partition(" => ")
     module, in_python, definition = place.partition(":")
     if not in_python:
-        text = (ROOT / place).read_text()
+        text = (REPOSITORY / place).read_text()
         if text.count(old) != 1:
             raise LookupError(f"{place} has {old!r} {text.count(old)} times")
         return Path(place), text.replace(old, new)
     path = f"*/{module.replace('.', '/')}"
-    for file in (*ROOT.glob(f"{path}.py"), *ROOT.glob(f"{path}/__init__.py")):
+    for file in (*REPOSITORY.glob(f"{path}.py"), *REPOSITORY.glob(f"{path}/__init__.py")):
         text = file.read_text()
         scope: Any = ast.parse(text)
         for name in definition.split("."):
             scope = next((s for s in getattr(scope, "body", ()) if _name(s) == name), None)
         if scope is not None:
-            return file.relative_to(ROOT), _replaced(text, scope, old, new)
+            return file.relative_to(REPOSITORY), _replaced(text, scope, old, new)
     raise LookupError(f"there is no {place}")
 
 
@@ -123,7 +123,7 @@ def _tried(mutant: dict[str, Any]) -> Iterator[tuple[str, subprocess.CompletedPr
     with tempfile.TemporaryDirectory(prefix="mut") as name:
         copy = Path(name) / "tree"
         ignored = shutil.ignore_patterns(".git", ".venv", "dist", "__pycache__", ".*_cache")
-        shutil.copytree(ROOT, copy, ignore=ignored)
+        shutil.copytree(REPOSITORY, copy, ignore=ignored)
         (copy / file).write_text(text)
         for test in mutant["tests"]:
             yield test, _run(copy, test, mutant.get("factor", 1))

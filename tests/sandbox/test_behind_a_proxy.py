@@ -8,10 +8,11 @@ import threading
 
 import pytest
 
-from dra_docs import ROOT, sessions
+from dra_docs import sessions
 from dra_testing import pods
 from dra_testing.command_line import dra
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 
 @pytest.fixture
@@ -49,7 +50,7 @@ def test_the_tests_of_a_new_driver_pass(selection, environment, tmp_path):
 
 @pytest.mark.variation
 def test_the_handler_of_the_readme_labels_a_claim(environment, dra_sandbox, tmp_path):
-    steps = sessions.steps(ROOT / "README.md")
+    steps = sessions.steps(REPOSITORY / "README.md")
     save = next(step for step in steps if step.section == "Add a kopf handler")
     subprocess.run(["sh", "-c", save.command], cwd=tmp_path, check=True)
     environment["KUBECONFIG"] = str(dra_sandbox.kubeconfig)

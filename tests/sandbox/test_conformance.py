@@ -10,7 +10,6 @@ from dataclasses import replace
 
 import pytest
 
-from dra_docs import ROOT
 from dra_driver import api
 from dra_sandbox.checks import slices, suite, traces
 from dra_sandbox.checks.outcomes import Result
@@ -22,6 +21,7 @@ from dra_testing.driver_harness import GO_DRIVER, VENDOR_PROGRAM
 from testcluster import build
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
 DRIVER = sys.executable, "-m", "dra_driver"
 PUBLISHER = *DRIVER, "--profile=ports", "--no-node", "--no-leader-election"
@@ -319,5 +319,5 @@ def test_a_slice_that_the_api_server_refuses_is_named():
 
 
 def test_the_page_has_each_check():
-    page = (ROOT / "docs/reference/conformance-checks.md").read_text()
+    page = (REPOSITORY / "docs/reference/conformance-checks.md").read_text()
     assert [check for check in suite.CHECKS if f"| `{check}` |" not in page] == []

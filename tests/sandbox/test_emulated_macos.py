@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from dra_cli.app import main as dra
-from dra_docs import ROOT
+from testcluster.repository import REPOSITORY
 
 WITH_A_MOUNT = """
 from dra_driver import api
@@ -43,7 +43,7 @@ def on_macos(tmp_path):
     temporary = tmp_path / "var/folders/zz/zyxvpxvq6csfxvn_n0000000000000/T"
     temporary.mkdir(parents=True)
     variables = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
-    variables |= {"TMPDIR": str(temporary), "PYTHONPATH": str(ROOT / "tests/support/macos")}
+    variables |= {"TMPDIR": str(temporary), "PYTHONPATH": str(REPOSITORY / "tests/support/macos")}
 
     def run(*words, folder=tmp_path, status=0, **more):
         command = [sys.executable, "-m", *words]

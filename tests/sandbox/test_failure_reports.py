@@ -4,11 +4,11 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from dra_sandbox import log_excerpts
+from testcluster.repository import REPOSITORY
 
 DRIVER = """
 from dra_driver import api
@@ -64,7 +64,7 @@ def test_a_failed_test_shows_one_traceback_and_a_count(tmp_path):
     (tmp_path / "broken.py").write_text(DRIVER)
     (tmp_path / "test_broken.py").write_text(TEST)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
-    tests = Path(__file__).parents[1]
+    tests = REPOSITORY / "tests"
     folders = (tmp_path, tests / "support", tests / "cluster")
     environment["PYTHONPATH"] = os.pathsep.join(map(str, folders))
     command = [sys.executable, "-m", "pytest", "-q", "test_broken.py"]

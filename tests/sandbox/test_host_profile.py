@@ -21,13 +21,14 @@ from dra_testing.host_driver import OnTree
 from dra_testing.host_kernel import Kernel
 from testcluster.api import Api
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY, TEST_DATA
 
 NODE = "node-1"
 WITHOUT_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 PODS = "/api/v1/namespaces/default/pods"
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
-VENDORS = Path(__file__).parents[1] / "data" / "vendors"
+VENDORS = TEST_DATA / "vendors"
 
 
 class Line:
@@ -196,7 +197,7 @@ def test_pods_leave_an_unplugged_device_and_it_returns_clean(machine: Machine) -
 def test_the_stick_of_the_page_reaches_its_pod_which_leaves_when_another_gets_its_number(
     short_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (Path(__file__).parents[2] / "docs/use/host-devices.md").read_text()
+    page = (REPOSITORY / "docs/use/host-devices.md").read_text()
     files = dict(re.findall(r"```yaml\n# (\S+)\n(.*?)```", page, re.DOTALL))
     (short_path / "pod.yaml").write_text(files["pod.yaml"])
     stick = yaml.safe_load(files["sets.yaml"])["sets"]["stick"]

@@ -14,7 +14,6 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -28,8 +27,9 @@ from dra_testing.driver_process import DriverProcess
 from dra_testing.operator_harness import GROUP, pod_spec
 from testcluster.api import Api
 from testcluster.polling import wait_for
+from testcluster.repository import TEST_DATA
 
-PROGRAMS = Path(__file__).parents[1] / "data" / "programs-1037c30"
+PROGRAMS = TEST_DATA / "programs-1037c30"
 CLAIMS, PODS = f"{GROUP}/namespaces/default/resourceclaims", "/api/v1/namespaces/default/pods"
 
 

@@ -2,13 +2,13 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from testcluster import kubeconfig
+from testcluster.repository import MANIFESTS
 
-EXAMPLES = Path(__file__).parents[2] / "manifests" / "examples"
+EXAMPLES = MANIFESTS / "examples"
 #: Libraries choose their ways by the platform when they are imported, so they come first.
 PROGRAM = """
 import os, signal, socket, sys

@@ -13,6 +13,7 @@ from dra_cli.app import main as dra
 from dra_core.errors import InvalidValue
 from dra_sandbox import sandbox
 from dra_sandbox.sandbox import Sandbox, SandboxFailed, folder_of
+from testcluster.repository import REPOSITORY
 
 
 def test_a_second_start_leaves_the_running_sandbox_alone(
@@ -96,6 +97,6 @@ def test_a_start_that_fails_silently_says_how(script, reason, short_path, monkey
 )
 def test_its_definitions_are_those_of_the_manifests(name) -> None:
     """It is a copy, since some checkouts turn a symbolic link into a file with its path."""
-    root = Path(__file__).parents[2]
+    root = REPOSITORY
     shipped = root / "manifests/chart/files" / name
     assert (root / "sandbox/dra_sandbox" / name).read_text() == shipped.read_text()

@@ -12,9 +12,9 @@ from . import helm, start
 from .driver_image import ensure_driver_image
 from .errors import ClusterError
 from .images import BUSYBOX
-from .installation import MANIFESTS
 from .progress import Progress
 from .record import Options
+from .repository import MANIFESTS
 
 OPTIONS = Options(name="demo", node=True, controllers="*,-device-taint-eviction-controller")
 

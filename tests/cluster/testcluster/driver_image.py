@@ -12,10 +12,10 @@ from pathlib import Path
 from . import packages
 from .errors import BuildFailed, Unavailable
 from .progress import Progress
+from .repository import REPOSITORY
 
 IMAGE = "localhost/dragoman:dev"
 
-ROOT = Path(__file__).resolve().parents[3]
 #: The Python version of the Debian that :func:`pack_debian` packs.
 SUITE_PYTHON = "3.11"
 _UNAVAILABLE = 3
@@ -42,7 +42,8 @@ def collect_wheels() -> None:
 
 def default_base() -> str:
     """The Dockerfile's default base image."""
-    return re.findall(r"^ARG BASE_IMAGE=(\S+)", (ROOT / "Dockerfile").read_text(), re.MULTILINE)[0]
+    dockerfile = (REPOSITORY / "Dockerfile").read_text()
+    return re.findall(r"^ARG BASE_IMAGE=(\S+)", dockerfile, re.MULTILINE)[0]
 
 
 def _tool(*arguments: str) -> Path:
@@ -51,7 +52,7 @@ def _tool(*arguments: str) -> Path:
     packages.ensure(wanted, Progress())
     with subprocess.Popen(
         [sys.executable, "-m", "dra_image", *arguments],
-        env={**os.environ, "PYTHONPATH": str(ROOT / "tools")},
+        env={**os.environ, "PYTHONPATH": str(REPOSITORY / "tools")},
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,

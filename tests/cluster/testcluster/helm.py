@@ -12,8 +12,9 @@ from . import build
 from .cluster import Cluster
 from .driver_image import IMAGE
 from .errors import ClusterError
-from .installation import MANIFESTS, NAMESPACE
+from .installation import NAMESPACE
 from .progress import Progress
+from .repository import MANIFESTS
 
 CHART = str(MANIFESTS / "chart")
 

@@ -13,9 +13,8 @@ from pathlib import Path
 from .cluster import Cluster
 from .driver_image import IMAGE
 from .images import BUSYBOX
+from .repository import MANIFESTS
 
-REPOSITORY = Path(__file__).resolve().parents[3]
-MANIFESTS = REPOSITORY / "manifests"
 NAMESPACE = "dragoman-system"
 DAEMONSET = "dragoman-driver"
 OPERATOR = "dragoman-operator"

@@ -12,8 +12,9 @@ from pathlib import Path
 
 from . import build, docker_engine, driver_image, helm, kind_images, packages
 from .progress import Progress
+from .repository import REPOSITORY
 
-CONFIGURATION = driver_image.ROOT / "manifests" / "kind" / "cluster.yaml"
+CONFIGURATION = REPOSITORY / "manifests" / "kind" / "cluster.yaml"
 
 
 @contextmanager
@@ -56,7 +57,7 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
 def _add_pip_to_base(engine: docker_engine.Engine) -> None:
     """Our Debian stands in for Docker's image of Python, which has pip. There is no index here."""
     context = engine.run / "base"
-    (pip,) = (driver_image.ROOT / "requirements" / "wheels").glob("pip-*.whl")
+    (pip,) = (REPOSITORY / "requirements" / "wheels").glob("pip-*.whl")
     shutil.unpack_archive(pip, context / "usr/lib/python3/dist-packages", "zip")
     (context / "etc").mkdir()
     (context / "etc" / "pip.conf").write_text("[global]\nno-index = true\n")

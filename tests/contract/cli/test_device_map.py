@@ -16,8 +16,9 @@ import pytest
 from testcluster import packages
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
+from testcluster.repository import TEST_DATA
 
-VENDORS = Path(__file__).parents[2] / "data" / "vendors"
+VENDORS = TEST_DATA / "vendors"
 HOSTILE = "</script><img src=x onerror=document.title='broken'><!-- $HASH \u2028 &lt;"
 #: Without them, the browser tries to reach services of its vendor.
 OFFLINE = ("--no-first-run", "--disable-background-networking", "--disable-component-update")

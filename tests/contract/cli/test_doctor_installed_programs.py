@@ -2,7 +2,6 @@
 
 import contextlib
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 import yaml
@@ -10,8 +9,9 @@ import yaml
 from dra_testing import command_line
 from dra_testing.fault_proxy import FaultProxy
 from testcluster import kubeconfig
+from testcluster.repository import MANIFESTS
 
-MANIFEST = Path(__file__).parents[3] / "manifests/components/operator/deployment.yaml"
+MANIFEST = MANIFESTS / "components/operator/deployment.yaml"
 HOST = "host.dragoman.internal"
 LONG_AGO = "2020-01-01T00:00:00.000000Z"
 

@@ -20,7 +20,7 @@ import yaml
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
 from dra_sandbox.sandbox import NodeFolders, Sandbox
-from dra_testing import command_line, operator_harness
+from dra_testing import command_line
 from dra_testing.command_line import resource
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
@@ -29,6 +29,7 @@ from testcluster.api import Api
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 NODE = "node-1"
 BUS = "resource.kubernetes.io/pciBusID"
@@ -172,7 +173,7 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
     volumes = [{"name": f"v{n}", "hostPath": {"path": path}} for n, path in enumerate(paths)]
     spec = pod_spec() | {"nodeName": harness.node(), "volumes": volumes}
     harness.create(resource("Pod", "plugin", spec, "v1", status={"phase": "Running"}))
-    control_plane.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+    control_plane.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
     wait_for("the CRD is served", lambda: harness.found(maintenance.PATH), forgiving=(ApiError,))
     spec = {"devices": [{"driver": harness.driver}], "dryRun": True}
     harness.create(

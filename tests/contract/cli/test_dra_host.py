@@ -9,9 +9,9 @@ import yaml
 
 from dra_cli import app
 from testcluster.cluster import Cluster
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).parents[3]
-PLUGINS = ROOT / "tests/data/driver/generic-device-plugin.yaml"
+PLUGINS = REPOSITORY / "tests/data/driver/generic-device-plugin.yaml"
 #: Configurations of generic-device-plugin, each a document.
 _, *CONFIGURATIONS = PLUGINS.read_text().split("---  # ")
 CLASSES = "/apis/resource.k8s.io/v1/deviceclasses"
@@ -58,7 +58,7 @@ def test_it_lists_devices_of_cdi_specs(tmp_path: Path, capsys: pytest.CaptureFix
 def test_the_manifests_have_the_classes_of_the_default_sets(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    shipped = (ROOT / "manifests/components/host/deviceclasses.yaml").read_text()
+    shipped = (REPOSITORY / "manifests/components/host/deviceclasses.yaml").read_text()
     status, output, _ = printed(capsys, "classes")
     assert status == 0
     assert [*yaml.safe_load_all(shipped)] == [*yaml.safe_load_all(output)]

@@ -15,8 +15,8 @@ import pytest
 
 from dra_testing import process_figures
 from dra_testing.command_line import run as dra
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).parents[3]
 GIB = 2**30
 
 
@@ -36,7 +36,7 @@ spec: {}
 
 def test_the_manifests_of_this_project_are_clean() -> None:
     gates = "--feature-gates=DRADerivedAttributes=true"  # for one of the examples
-    done = dra("lint", "-f", str(ROOT / "manifests"), gates, "--strict")
+    done = dra("lint", "-f", str(REPOSITORY / "manifests"), gates, "--strict")
     assert (done.stdout, done.returncode) == ("", 0)
     assert "0 errors, 0 warnings" in done.stderr
 
@@ -135,7 +135,9 @@ def test_each_finding_names_file_line_and_namespace(tmp_path: Path) -> None:
 
 
 def test_there_are_warnings_for_fields_that_the_server_drops() -> None:
-    data = json.loads((ROOT / "tests" / "data" / "wire" / "objects" / "slice.json").read_text())
+    data = json.loads(
+        (REPOSITORY / "tests" / "data" / "wire" / "objects" / "slice.json").read_text()
+    )
     newest = lint(json.dumps(data), "-o", "json")
     older = lint(json.dumps(data), "-o", "json", "--kubernetes-version=1.36")
 

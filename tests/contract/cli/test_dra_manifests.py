@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from dra_cli.app import main as dra
-from dra_docs import ROOT, links
+from dra_docs import links
 from dra_testing import installed_package
+from testcluster.repository import REPOSITORY
 
 
 def content(folder):
@@ -27,7 +28,7 @@ def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, mon
     monkeypatch.chdir(tmp_path)
     assert not dra(["manifests"])
     folder = tmp_path / "dragoman"
-    assert content(folder / "manifests") == content(ROOT / "manifests")
+    assert content(folder / "manifests") == content(REPOSITORY / "manifests")
     assert not list(folder.rglob("__pycache__"))
     assert (folder / "driver/dra_driver/profiles/gpu.py").is_file()
     targets = ("kind-up", "kind-demo", "install", "wheels", "image", "demo")

@@ -18,9 +18,9 @@ import yaml
 from dra_cli.app import main as dra
 from dra_cli.outputs import install_origin
 from dra_core import __version__
-from dra_docs import ROOT
 from dra_testing import pods
 from testcluster import helm
+from testcluster.repository import REPOSITORY
 
 #: The generated driver with shared devices, and with faults. ``test_conformance.py`` has more.
 VARIANTS = """
@@ -208,12 +208,11 @@ def test_it_refuses_and_writes_nothing(arguments, error, tmp_path, monkeypatch, 
 
 @pytest.mark.variation
 def test_the_project_and_the_driver_of_the_readme_pass_mypy(project):
-    readme = (ROOT / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
+    readme = (REPOSITORY / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
     (project / "readme.py").write_text(readme)
     rooms = ("core", "driver", "protos", "sandbox", "service")  # mypy follows no editable install
-    settings = (
-        f'mypy_path = "{":".join(str(ROOT / room) for room in rooms)}"\nfollow_imports = "silent"\n'
-    )
+    folders = ":".join(str(REPOSITORY / room) for room in rooms)
+    settings = f'mypy_path = "{folders}"\nfollow_imports = "silent"\n'
     file = project / "pyproject.toml"
     file.write_text(file.read_text().replace("[tool.mypy]\n", f"[tool.mypy]\n{settings}"))
     done = run(project, "mypy", "--allow-untyped-defs", ".")

@@ -17,8 +17,9 @@ from dra_testing.scheduling_harness import Harness, from_template, pod_spec
 from testcluster.cluster import Cluster
 from testcluster.errors import ClusterError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
-ROLE = Path(__file__).parents[3] / "manifests" / "overlays" / "explain"
+ROLE = MANIFESTS / "overlays/explain"
 SURGE = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
 
 

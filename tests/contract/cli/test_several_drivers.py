@@ -14,12 +14,13 @@ from dra_sandbox.sandbox import Sandbox
 from dra_testing.command_line import doctor
 from dra_testing.driver_harness import GO_DRIVER
 from dra_testing.driver_process import DriverProcess
-from dra_testing.mistakes import DATA, Mistake
+from dra_testing.mistakes import Mistake
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster import build, fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
+from testcluster.repository import TEST_DATA
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.timeout(900)]
 
@@ -90,6 +91,6 @@ def test_with_the_slices_of_vendors(make_control_plane: fixtures.Factory) -> Non
     cluster = make_control_plane(controllers="*,-node-lifecycle-controller")
     harness = Harness(cluster.api)
     for vendor in ("nvidia", "amd", "intel", "sriov"):
-        for item in Mistake({}, (DATA / "vendors" / f"{vendor}.yaml",)).cluster(vendor):
+        for item in Mistake({}, (TEST_DATA / "vendors" / f"{vendor}.yaml",)).cluster(vendor):
             harness.create(item)
     assert len(check_free_devices(cluster, harness)) == 4

@@ -14,7 +14,6 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -25,11 +24,12 @@ from dra_testing.soak import FACTOR, cases
 from dra_testing.used_clusters import Team
 from testcluster.errors import NotFound
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.soak
 
 SEED = os.environ["DRAGOMAN_SEED"] if FACTOR > 1 else "1"
-ROLE = Path(__file__).parents[3] / "manifests" / "overlays" / "explain"
+ROLE = MANIFESTS / "overlays/explain"
 TEAMS = 10
 #: A stuck update has no state of its own. It counts as stuck after so many seconds without change.
 QUIET = 3

@@ -19,8 +19,8 @@ from dra_core.schema import types
 from dra_core.wire import model_codecs
 from dra_core.wire.codec import Record
 from dra_testing import supported_fields
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).parents[3]
 USE = """
 import json, sys
 from dra_core import wire
@@ -43,14 +43,14 @@ json.dump([
 
 
 def test_the_generated_files_are_up_to_date() -> None:
-    generator = runpy.run_path(str(ROOT / "core/generate_schema.py"))
+    generator = runpy.run_path(str(REPOSITORY / "core/generate_schema.py"))
     assert generator["MODULE"].read_text() == generator["source"](), "run `make schema`"
     assert supported_fields.PAGE.read_text() == supported_fields.page(), "run `make schema`"
 
 
 @pytest.mark.variation
 def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> None:
-    core = shutil.copytree(ROOT / "core", tmp_path / "core")
+    core = shutil.copytree(REPOSITORY / "core", tmp_path / "core")
     document = yaml.safe_load((core / "recorded/1.38.yaml").read_text())
     document["gates"]["DRAColors"] = "off"
     color = {"type": "string", "omit": "empty", "gate": "DRAColors"}
@@ -58,7 +58,7 @@ def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> Non
     (core / "recorded/1.39.yaml").write_text(yaml.safe_dump(document))
     subprocess.run([sys.executable, core / "generate_schema.py"], check=True)
 
-    environment = os.environ | {"PYTHONPATH": f"{core}:{ROOT / 'tests/support'}"}
+    environment = os.environ | {"PYTHONPATH": f"{core}:{REPOSITORY / 'tests/support'}"}
     assert json.loads(subprocess.check_output([sys.executable, "-c", USE], env=environment)) == [
         {"color": "red"},
         [{}, {}, {"color": "red"}],

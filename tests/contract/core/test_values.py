@@ -29,15 +29,15 @@ from dra_core.errors import InvalidQuantity, InvalidVersion
 from dra_core.quantity import Quantity
 from dra_core.semver import SemVer
 from dra_testing.soak import FACTOR
+from testcluster.repository import REPOSITORY
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 APIMACHINERY = "0.37.2"
-ROOT = Path(__file__).resolve().parents[3]
-GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "values"
-QUESTIONS = ROOT / "tests" / "data" / "values" / "questions.jsonl"
-ANSWERS = ROOT / "tests" / "data" / "values" / f"answers-{APIMACHINERY}.jsonl"
+GO_PROGRAM = REPOSITORY / "tests/contract/go/values"
+QUESTIONS = REPOSITORY / "tests" / "data" / "values" / "questions.jsonl"
+ANSWERS = REPOSITORY / "tests" / "data" / "values" / f"answers-{APIMACHINERY}.jsonl"
 
 Question = dict[str, Any]
 Answer = dict[str, Any]

@@ -27,14 +27,14 @@ from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, DriverHarness, ru
 from dra_testing.driver_process import PROGRAM, DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
 Start = Callable[..., DriverProcess]
 
-ROOT = Path(__file__).resolve().parents[3]
-GOLDEN = ROOT / "tests" / "data" / "driver" / "refusals.json"
+GOLDEN = REPOSITORY / "tests" / "data" / "driver" / "refusals.json"
 FLAGS = {
     "--admission-policy",
     "--boot-id-file",
@@ -339,7 +339,7 @@ def test_settings_without_a_value_in_the_file_have_their_defaults(
 
 
 def test_without_its_extra_the_program_names_the_package_to_install() -> None:
-    path = os.pathsep.join(str(ROOT / part) for part in ("core", "driver", "protos"))
+    path = os.pathsep.join(str(REPOSITORY / part) for part in ("core", "driver", "protos"))
     environment = {"PYTHONPATH": path, "PATH": os.environ["PATH"]}
     done = subprocess.run(
         [sys.executable, "-S", "-m", "dra_driver", "--node-name=n1"],

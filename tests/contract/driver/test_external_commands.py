@@ -22,13 +22,13 @@ from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHar
 from dra_testing.driver_process import DriverProcess
 from dra_testing.vendor_driver import SECRET
 from testcluster.polling import slowdown, wait_for
+from testcluster.repository import REPOSITORY
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
 Claim = tuple[str, str, str]
 
-ROOT = Path(__file__).resolve().parents[3]
 AT_A_TIME = 16
 CALLS = 2_000
 #: Calls for each claim before the resources are counted.
@@ -173,7 +173,7 @@ def test_fork_handlers_of_grpc_are_off() -> None:
 
 @pytest.mark.variation
 def test_the_code_forks_only_with_subprocess() -> None:
-    sources = [p for part in ("core", "driver") for p in (ROOT / part).rglob("*.py")]
+    sources = [p for part in ("core", "driver") for p in (REPOSITORY / part).rglob("*.py")]
     assert len(sources) > 10
     assert [f for path in sources for f in forks(ast.parse(path.read_text()), path)] == []
 

@@ -9,11 +9,11 @@ import pytest
 
 from dra_cli.app import main as dra
 from dra_cli.outputs import source_files
-from dra_docs import ROOT
 from dra_testing import rules
 from testcluster import build
+from testcluster.repository import REPOSITORY
 
-EXAMPLES = ROOT / "examples"
+EXAMPLES = REPOSITORY / "examples"
 each_example = pytest.mark.parametrize("name", ["cpus", "network", "scratch"])
 #: The files of a new project that its author rewrites.
 REWRITTEN = {"README.md", "driver.py", "example.yaml", "test_driver.py", "values.yaml"}

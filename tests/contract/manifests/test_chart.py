@@ -20,12 +20,13 @@ from testcluster import helm
 from testcluster.driver_image import IMAGE
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running
-from testcluster.installation import MANIFESTS, NAMESPACE
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, TEST_DATA
 
 pytestmark = pytest.mark.control_plane
 
-RELEASED = Path(__file__).parents[2] / "data" / "releases" / "143b76f" / "manifests"
+RELEASED = TEST_DATA / "releases/143b76f/manifests"
 HOST = "host.dragoman.internal"
 ON = {"enabled": True}
 ZIGBEE = {"usb": [{"vendor": "0403", "product": "1e10"}], "env": {"PORT": "on"}, "shares": 10000}

@@ -19,10 +19,10 @@ import yaml
 
 from dra_testing.kind_programs import FakePrograms, pods
 from testcluster import versions
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).resolve().parents[3]
-CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
-GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
+CONFIG = REPOSITORY / "manifests" / "kind" / "cluster.yaml"
+GO_PROGRAM = REPOSITORY / "tests/contract/go/kind"
 EXISTS = "[[ $2 != clusters ]] || echo dragoman"
 PROVIDER = "KIND_EXPERIMENTAL_PROVIDER"
 DRIVERS = ("cores", "cpu", "demo", "fabric", "net", "overhead")
@@ -328,8 +328,8 @@ def test_the_image_of_a_remote_builder_reaches_the_nodes(programs):
 
 def test_each_build_argument_has_a_default():
     """podman warns if it has none. With BuildKit, an empty one hides the base image's value."""
-    template = ROOT / "cli/dra_cli/outputs/driver_project/Dockerfile.in"
-    for file in (ROOT / "Dockerfile", template, *ROOT.glob("examples/*/Dockerfile")):
+    template = REPOSITORY / "cli/dra_cli/outputs/driver_project/Dockerfile.in"
+    for file in (REPOSITORY / "Dockerfile", template, *REPOSITORY.glob("examples/*/Dockerfile")):
         assert not re.findall(r"(?m)^ARG \w+=?$", file.read_text()), file
 
 

@@ -5,7 +5,7 @@ import yaml
 
 from dra_testing.kind_programs import FakePrograms, pods
 from testcluster import helm
-from testcluster.installation import MANIFESTS
+from testcluster.repository import MANIFESTS
 
 RUNNING = pods("NEW on-control-plane|control-plane|true|0||", "NEW on-worker|worker|true|0||")
 CLUSTER = """

@@ -17,8 +17,9 @@ from grafana_foundation_sdk.models.dashboard import Dashboard
 from dra_driver.process.metrics import Metrics as DriverMetrics
 from dra_operator.process.metrics import Metrics
 from dra_testing.promtool import find_promtool
+from testcluster.repository import MANIFESTS, REPOSITORY
 
-FOLDER = Path(__file__).parents[3] / "manifests" / "components" / "monitoring"
+FOLDER = MANIFESTS / "components/monitoring"
 DRIVER_MONITOR = FOLDER.with_name("monitoring-drivers") / "podmonitor.yaml"
 DASHBOARD = json.loads((FOLDER / "dashboard.json").read_text())
 RULES = yaml.safe_load((FOLDER / "alerts.yaml").read_text())["spec"]
@@ -71,7 +72,7 @@ def test_every_metric_is_exported() -> None:
 
 def test_every_alert_has_a_runbook_with_its_severity() -> None:
     path = "docs/operate/runbooks.md"
-    page = FOLDER.parents[2] / path
+    page = REPOSITORY / path
     runbooks = dict(re.findall(r"^### (\w+)\n\n((?:.+\n)+)", page.read_text(), re.MULTILINE))
     assert runbooks.keys() == ALERTS.keys()
     for name, alert in ALERTS.items():
@@ -88,7 +89,7 @@ def test_every_alert_has_a_runbook_with_its_severity() -> None:
 def test_a_monitor_in_the_operators_namespace_finds_the_drivers(file: str) -> None:
     of_operator = yaml.safe_load((FOLDER / "podmonitor.yaml").read_text())
     monitor = yaml.safe_load(DRIVER_MONITOR.read_text())
-    workload = next(yaml.safe_load_all((FOLDER.parents[1] / file).read_text()))
+    workload = next(yaml.safe_load_all((MANIFESTS / file).read_text()))
     pod = workload["spec"]["template"]
     assert monitor["metadata"]["namespace"] == of_operator["metadata"]["namespace"]
     assert workload["metadata"]["namespace"] in monitor["spec"]["namespaceSelector"]["matchNames"]

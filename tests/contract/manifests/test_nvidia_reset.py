@@ -3,14 +3,14 @@
 import json
 import os
 import subprocess
-from pathlib import Path
 
 import pytest
 import yaml
 
 from dra_testing.nvidia_world import RECIPES
+from testcluster.repository import TEST_DATA
 
-SMI = Path(__file__).parents[2] / "data" / "nvidia-smi"
+SMI = TEST_DATA / "nvidia-smi"
 LAYOUT = "19 0 1g.10gb\n19 6 1g.10gb\n9 2 1g.10gb\n"
 
 

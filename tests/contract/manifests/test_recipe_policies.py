@@ -7,13 +7,13 @@ import subprocess
 import pytest
 import yaml
 
-from dra_docs import ROOT
 from dra_operator.repair.prometheus import Alert
 from dra_testing.fleet_world import FleetWorld
 from dra_testing.nvidia_world import RECIPES
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
 POLICIES = ["nvidia-taints", "nvidia-alerts"]
 
@@ -77,7 +77,7 @@ def test_a_missing_metric_is_in_the_status_and_keeps_no_card_out(names_the_card)
 @pytest.mark.go
 @pytest.mark.parametrize("recipe", POLICIES)
 def test_the_overlay_of_the_page_asks_for_one_reboot_of_a_node_with_gpu_lost(recipe, tmp_path):
-    page = (ROOT / "docs/operate/repair-nvidia.md").read_text()
+    page = (REPOSITORY / "docs/operate/repair-nvidia.md").read_text()
     (overlay,) = re.findall(r"```yaml\n(resources:.*?)```", page, re.DOTALL)
     shutil.copytree(RECIPES, tmp_path / "dragoman" / "manifests" / "repair")
     (tmp_path / "mine").mkdir()

@@ -15,8 +15,8 @@ from dra_core.repair import device_repair
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
-from testcluster.installation import MANIFESTS, REPOSITORY
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, REPOSITORY
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.timeout(600)]
 

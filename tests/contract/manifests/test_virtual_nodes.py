@@ -10,8 +10,9 @@ from dra_testing import earlier_release
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
-from testcluster.installation import MANIFESTS, NAMESPACE, REPOSITORY
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, REPOSITORY
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.timeout(600)]
 

@@ -36,6 +36,7 @@ from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, TEST_DATA
 
 pytestmark = pytest.mark.control_plane
 
@@ -178,7 +179,7 @@ def test_the_operator_says_that_it_may_not_delete_pods(harness: EvictionHarness)
     harness.budget(1, app="web")
     wait_for("the budget allows nothing", lambda: harness.allowed_disruptions() == 0)
     harness.rule("r", device="dev-0")
-    file = operator_harness.MANIFESTS.with_name("operator-deleting") / "rbac.yaml"
+    file = MANIFESTS / "components/operator-deleting/rbac.yaml"
     with harness.operator(*LIMITED, "--delete-after=0") as operator:
         assert "operator-deleting" in operator.wait_for("--delete-after has no effect")["reason"]
         assert "delete pods" in operator.conditions()["MissingPermissions"][1]
@@ -604,7 +605,7 @@ def test_an_operator_without_attachers_deletes_expired_taints(harness: EvictionH
 @pytest.mark.sandbox
 @pytest.mark.variation
 def test_an_expired_taint_of_1037c30_is_deleted(harness: EvictionHarness) -> None:
-    file = Path(__file__).parents[2] / "data/releases/1037c30/operator/hold-rule.json"
+    file = TEST_DATA / "releases/1037c30/operator/hold-rule.json"
     stored = json.loads(file.read_text())
     name = stored["metadata"]["name"]
     harness.cluster.api("POST", harness.rules, stored | {"metadata": {"name": name}})
@@ -622,7 +623,7 @@ def test_uninstalling_removes_the_rules_that_the_operator_had_no_time_to_delete(
         own = (rule for rule in rules if rule["name"].startswith("dragoman-"))
         return [[owner["uid"] for owner in rule.get("ownerReferences", ())] for rule in own]
 
-    harness.cluster.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+    harness.cluster.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
     crd = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/"
     crd += "devicemaintenances.dragoman.internal"
     api = ApiClient.connect(harness.kubeconfig())

@@ -15,8 +15,9 @@ import pytest
 from dra_testing.api_server_134 import ApiServer134
 from dra_testing.operator_harness import Operator
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
-ARCHITECTURE = Path(__file__).parents[3] / "docs" / "architecture.md"
+ARCHITECTURE = REPOSITORY / "docs/architecture.md"
 POD = {
     "metadata": {"namespace": "ns", "name": "a", "uid": "a", "resourceVersion": "1"},
     "spec": {"resourceClaims": [{"name": "x", "resourceClaimName": "missing"}]},

@@ -6,7 +6,7 @@ import pytest
 
 from dra_core.control import maintenance
 from dra_operator.cache.kopf_settings import FINALIZER
-from dra_testing import attaching_harness, large_objects, operator_harness
+from dra_testing import attaching_harness, large_objects
 from dra_testing.attaching_harness import AttachingHarness, FabricProcess
 from dra_testing.large_objects import WIDE, compact, peak_mib
 from dra_testing.operator_harness import DRIVER, NODE, EvictionHarness
@@ -14,6 +14,7 @@ from testcluster import fixtures
 from testcluster.api import METADATA
 from testcluster.errors import ApiError
 from testcluster.polling import slowdown, wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = [
     pytest.mark.control_plane,
@@ -33,7 +34,7 @@ def cluster(pytestconfig):
     )
     with fixtures.running(pytestconfig, controllers=f"*,{off}") as made:
         attaching_harness.install(made)
-        made.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+        made.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
         wait_for("the CRD", lambda: made.api("GET", maintenance.PATH), forgiving=(ApiError,))
         yield made
 

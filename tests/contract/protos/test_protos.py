@@ -19,16 +19,17 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from google.protobuf import descriptor_pb2, json_format
 
+from testcluster.repository import REPOSITORY
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from types import ModuleType
 
-ROOT = Path(__file__).resolve().parents[3]
-GENERATE = ROOT / "protos" / "generate.py"
-STUBS = ROOT / "protos" / "dra_protos"
-GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "protos"
+GENERATE = REPOSITORY / "protos" / "generate.py"
+STUBS = REPOSITORY / "protos" / "dra_protos"
+GO_PROGRAM = REPOSITORY / "tests/contract/go/protos"
 KUBELET = "0.37.2"
-GOLDEN = ROOT / "tests" / "data" / "protos" / f"upstream-{KUBELET}.json"
+GOLDEN = REPOSITORY / "tests" / "data" / "protos" / f"upstream-{KUBELET}.json"
 
 PACKAGES = {
     "pluginregistration_v1": "pluginregistration",

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from dra_core.control import maintenance
-from dra_testing import operator_harness
 from dra_testing.embedded_api import kubelet, serve
 from testcluster import build, kubeconfig
 from testcluster.api import Api
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
+from testcluster.repository import MANIFESTS
 
 Run = Callable[..., str]
 
@@ -208,7 +208,7 @@ def test_drain_evicts(kubectl: Run, api: Api, pod: str) -> None:
 
 
 def test_custom_resources(kubectl: Run, api: Api) -> None:
-    definition = str(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+    definition = str(MANIFESTS / "components/operator/devicemaintenance.yaml")
     kubectl("apply", "-f", definition)
     kubectl("wait", "--for=condition=Established", "-f", definition)
     item = {**maintenance.KIND, "metadata": {"name": "m"}}

@@ -6,7 +6,6 @@ With DRAGOMAN_CAPTURE=1, the first test records them anew.
 import base64
 import json
 import os
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -20,8 +19,9 @@ from dra_service.kube.api_errors import api_error
 from dra_service.kube.claim_status import DRIVER, OPERATOR, UpdateForbidden
 from dra_service.kube.client import ApiClient
 from dra_testing.driver_harness import GPU, Claims, Result
+from testcluster.repository import TEST_DATA
 
-RECORDED = Path(__file__).parents[2] / "data" / "driver" / "claim-that-refuses-patches.json"
+RECORDED = TEST_DATA / "driver/claim-that-refuses-patches.json"
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 OURS = {"driver": GPU, "pool": "node", "device": "gpu-0"}

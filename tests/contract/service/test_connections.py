@@ -35,8 +35,9 @@ from dra_testing.fault_proxy import JsonHandler
 from testcluster import build, versions
 from testcluster.pki import Authority
 from testcluster.progress import Progress
+from testcluster.repository import TEST_DATA
 
-CASES = yaml.safe_load((Path(__file__).parents[2] / "data" / "connections.yaml").read_text())
+CASES = yaml.safe_load((TEST_DATA / "connections.yaml").read_text())
 PLUGIN = """#!/bin/sh
 echo run >> "$(dirname "$0")/runs"
 case $1 in

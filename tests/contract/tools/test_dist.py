@@ -8,7 +8,6 @@ import shlex
 import subprocess
 import sys
 import tarfile
-from pathlib import Path
 
 import pytest
 import yaml
@@ -16,10 +15,10 @@ import yaml
 from dra_image.steps import architecture
 from dra_image.wheels import LISTS, collect_wheels
 from testcluster import helm
+from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.go, pytest.mark.timeout(900)]
 
-ROOT = Path(__file__).resolve().parents[3]
 #: Not the version of the chart's files, to show that everything takes it from the package.
 VERSION, SEMANTIC = "1.2.3rc1", "1.2.3-rc1"
 IMAGE = "ghcr.io/some-owner/dragoman"
@@ -44,7 +43,7 @@ def make_dist(source, *settings, status=0):
 def source(tmp_path_factory):
     """The sdist of this checkout as a git repository, with another version."""
     folder = tmp_path_factory.mktemp("source")
-    run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", folder, cwd=ROOT)
+    run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", folder, cwd=REPOSITORY)
     run("tar", "-xf", *folder.glob("*.tar.gz"), cwd=folder)
     (source,) = folder.glob("*/")
     (source / "PKG-INFO").unlink()  # hatchling would take the version from it
@@ -75,9 +74,9 @@ def index(tmp_path_factory):
 
 
 def test_the_sdist_has_every_file_of_the_repository(source):
-    if not (ROOT / ".git").exists():
+    if not (REPOSITORY / ".git").exists():
         pytest.skip("needs a git repository")
-    tracked = run("git", "ls-files", cwd=ROOT).splitlines()
+    tracked = run("git", "ls-files", cwd=REPOSITORY).splitlines()
     assert [name for name in tracked if not (source / name).exists()] == []
 
 
@@ -105,7 +104,7 @@ def test_chart_and_install_yaml_name_the_image_of_the_repository(dist):
         found = yaml.safe_load_all((folder / "install.yaml").read_text())
         return sorted((one["kind"], one["metadata"]["name"]) for one in found if one)
 
-    assert objects(dist) == objects(ROOT / "manifests")
+    assert objects(dist) == objects(REPOSITORY / "manifests")
 
 
 def test_the_sbom_lists_the_packages_of_the_image(dist, index):
@@ -113,7 +112,7 @@ def test_the_sbom_lists_the_packages_of_the_image(dist, index):
     assert sbom["metadata"]["component"] == {"type": "container", "name": IMAGE, "version": VERSION}
     listed = {(one["name"].replace("-", "_"), one["version"]) for one in sbom["components"]}
     wheels = {tuple(file.name.lower().split("-")[:2]) for file in index.iterdir()}
-    pins = (ROOT / LISTS[0]).read_text().replace("-", "_")
+    pins = (REPOSITORY / LISTS[0]).read_text().replace("-", "_")
     in_image = {wheel for wheel in wheels if f"\n{wheel[0]}==" in f"\n{pins}"}
     assert listed == {("dragoman", VERSION), *in_image}
 
@@ -160,4 +159,4 @@ def test_it_runs_the_demo_in_an_empty_environment(origin, dist, index, tmp_path,
 
 
 def test_actionlint_accepts_the_workflows():
-    run("make", "workflows", cwd=ROOT)
+    run("make", "workflows", cwd=REPOSITORY)

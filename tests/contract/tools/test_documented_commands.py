@@ -5,11 +5,12 @@ import subprocess
 
 import pytest
 
-from dra_docs import ROOT, sessions
+from dra_docs import sessions
 from dra_testing import pods
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
 PAGES = [
     "README.md",
@@ -43,7 +44,7 @@ NOT_RUN = {
 }
 #: Other pages extend the driver of the README.
 SAVE_MY_DRIVER = next(
-    s for s in sessions.steps(ROOT / "README.md") if s.section == "Write a driver"
+    s for s in sessions.steps(REPOSITORY / "README.md") if s.section == "Write a driver"
 )
 
 
@@ -58,13 +59,13 @@ def follow(steps, folder, programs=None):
 
 
 def sections_with_kubectl(page):
-    steps = sessions.steps(ROOT / page)
+    steps = sessions.steps(REPOSITORY / page)
     return {step.section for step in steps if "kubectl" in step.command}
 
 
 def steps_without_kubectl(page):
     skipped = sections_with_kubectl(page)
-    return [step for step in sessions.steps(ROOT / page) if step.section not in skipped]
+    return [step for step in sessions.steps(REPOSITORY / page) if step.section not in skipped]
 
 
 @pytest.mark.parametrize(
@@ -91,7 +92,7 @@ def kubectl():
 @pytest.mark.go
 @pytest.mark.parametrize("page", [page for page in [*PAGES, KOPF] if sections_with_kubectl(page)])
 def test_all_sections_with_kubectl(page, short_path, kubectl):
-    follow(list(sessions.steps(ROOT / page)), short_path, {"kubectl": kubectl})
+    follow(list(sessions.steps(REPOSITORY / page)), short_path, {"kubectl": kubectl})
 
 
 @pytest.mark.parametrize("text", ["$ echo a\nb", "$ echo a; echo b\na", "$ false", "$ make help"])
@@ -112,12 +113,12 @@ def test_kopf_handlers_stay_away_from_the_cluster_of_the_shell(dra_sandbox, shor
 
 
 def readme_section(title):
-    return [step for step in sessions.steps(ROOT / "README.md") if step.section == title]
+    return [step for step in sessions.steps(REPOSITORY / "README.md") if step.section == title]
 
 
 @pytest.mark.go
 def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(short_path, kubectl):
-    steps = [step for step in sessions.steps(ROOT / "README.md") if step.section]
+    steps = [step for step in sessions.steps(REPOSITORY / "README.md") if step.section]
     assert sum("sandbox up" in step.command for step in steps) == 1
     counted = sessions.Step("", "kubectl get pod my-pod -o jsonpath={.status}", '…"500m"…')
     steps.insert(-2, counted)
@@ -132,17 +133,17 @@ def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(sh
 
 @pytest.mark.variation
 def test_the_attacher_of_the_page_passes_its_test(short_path):
-    save_manifest = next(sessions.steps(ROOT / BINDING))
+    save_manifest = next(sessions.steps(REPOSITORY / BINDING))
     assert "3 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
 
 
 def test_the_readme_has_the_handler_that_helm_installs():
     saved = readme_section("Add a kopf handler")[0].command
-    assert saved in [step.command for step in sessions.steps(ROOT / KOPF)]
+    assert saved in [step.command for step in sessions.steps(REPOSITORY / KOPF)]
 
 
 def blocks(page, language):
-    return re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / page).read_text())
+    return re.findall(rf"(?s)```{language}\n(.*?)```", (REPOSITORY / page).read_text())
 
 
 @pytest.mark.parametrize("dra", ["missing", "failing"])
@@ -206,10 +207,10 @@ def test_the_request_policy_of_the_page_gives_the_amounts_that_it_names(dra_sand
 
 def test_the_claims_of_the_page_on_requests_are_those_of_the_examples_that_it_runs():
     shown = blocks(REQUESTS, "yaml")[1:]
-    applied = re.findall(r"kubectl apply -k (\S+)", (ROOT / REQUESTS).read_text())
+    applied = re.findall(r"kubectl apply -k (\S+)", (REPOSITORY / REQUESTS).read_text())
     assert len(shown) == 6
     for claim, example in zip(shown, applied, strict=True):
-        assert claim in (ROOT / example / "example.yaml").read_text().split("---\n")
+        assert claim in (REPOSITORY / example / "example.yaml").read_text().split("---\n")
 
 
 def test_the_readme_reaches_no_other_cluster_if_kind_has_not_started():
@@ -223,7 +224,7 @@ def test_the_readme_reaches_no_other_cluster_if_kind_has_not_started():
 def test_without_dra_a_tutorial_does_not_reach_the_cluster_of_the_shell(page, short_path):
     with sessions.shell(short_path) as shell:
         shell.run("export KUBECONFIG=production PATH=/missing")
-        for step in sessions.steps(ROOT / page):
+        for step in sessions.steps(REPOSITORY / page):
             if "kubectl" in step.command:
                 break
             if "activate" not in step.command:  # the step that readers forget

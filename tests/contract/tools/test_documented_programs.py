@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from dra_docs import ROOT
+from testcluster.repository import REPOSITORY
 
 BINDING = "docs/build/binding.md"
 DRIVERS = {
@@ -19,7 +19,7 @@ DRIVERS = {
 
 
 def save(page, name, folder):
-    (code,) = re.findall(rf"(?s)```python\n(# {name}\n.*?)```", (ROOT / page).read_text())
+    (code,) = re.findall(rf"(?s)```python\n(# {name}\n.*?)```", (REPOSITORY / page).read_text())
     (folder / name).write_text(code)
 
 

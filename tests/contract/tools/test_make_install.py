@@ -5,14 +5,13 @@ import re
 import shutil
 import subprocess
 import threading
-from pathlib import Path
 
 import pytest
 
 import dra_core
 from testcluster import kubeconfig
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).resolve().parents[3]
 REGISTRY = "REGISTRY=registry.example.com:5000/team"
 IMAGE = "registry.example.com:5000/team/dragoman"
 STATUS = "cluster-autoscaler-status"
@@ -41,7 +40,7 @@ def install(tmp_path):
             (tmp_path / name).chmod(0o755)
         done = subprocess.run(
             ["make", "install", *settings],
-            cwd=ROOT,
+            cwd=REPOSITORY,
             env={"PATH": f"{tmp_path}:/usr/bin:/bin"},
             capture_output=True,
             text=True,

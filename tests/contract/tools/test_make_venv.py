@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from testcluster.repository import REPOSITORY
+
 pytestmark = pytest.mark.variation
 
-ROOT = Path(__file__).resolve().parents[3]
 PYTHON = Path(sys.base_prefix) / "bin" / "python3"
 #: Like Debian's python3 without the package python3-venv, which leaves an incomplete environment.
 WITHOUT_ENSUREPIP = f"""#!/bin/sh
@@ -51,7 +52,7 @@ def project(tmp_path: Path) -> Path:
     (tmp_path / "requirements" / "dev.txt").write_text("")
     (tmp_path / "requirements" / "run.txt").write_text("")
     (tmp_path / "requirements" / "pip.txt").write_text("")
-    (tmp_path / "tools").symlink_to(ROOT / "tools")
+    (tmp_path / "tools").symlink_to(REPOSITORY / "tools")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     (tmp_path / "backend.py").write_text(BACKEND)
     return tmp_path
@@ -60,7 +61,7 @@ def project(tmp_path: Path) -> Path:
 def make_venv(
     project: Path, python: Path, target: str = "venv"
 ) -> subprocess.CompletedProcess[str]:
-    command = ["make", "-f", str(ROOT / "Makefile"), target, f"PYTHON={python}"]
+    command = ["make", "-f", str(REPOSITORY / "Makefile"), target, f"PYTHON={python}"]
     environment = {**os.environ, "PIP_NO_INDEX": "1"}
     return subprocess.run(
         command, cwd=project, env=environment, capture_output=True, text=True, check=False
@@ -129,7 +130,7 @@ def test_a_missing_wheel_gives_one_line_whose_advice_works(project: Path) -> Non
 
 @pytest.mark.parametrize("pages", ["README.md", "docs/*/*.md"])
 def test_the_documented_pip_commands_need_no_release(pages: str) -> None:
-    text = "".join(page.read_text() for page in ROOT.glob(pages))
+    text = "".join(page.read_text() for page in REPOSITORY.glob(pages))
     text = text.replace("pip install SOURCE", "pip install .")
     # With -e, a page installs the project that `dra new-driver` has written.
     wanted = re.findall(r"pip install (?!-e |pytest\b)'?([^'`\s]+)", text)
@@ -138,6 +139,6 @@ def test_the_documented_pip_commands_need_no_release(pages: str) -> None:
     assert wanted
     for name in wanted:
         done = subprocess.run(
-            [*command, name], cwd=ROOT, capture_output=True, text=True, check=False
+            [*command, name], cwd=REPOSITORY, capture_output=True, text=True, check=False
         )
         assert "Would install dragoman" in done.stdout, done.stderr

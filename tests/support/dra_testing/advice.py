@@ -11,8 +11,8 @@ from pathlib import Path
 from dra_testing.command_line import dra
 from dra_testing.pods import Namespace, pod
 from testcluster import helm
-from testcluster.installation import REPOSITORY
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
 #: Seconds. The kubelet retries a pod after up to 90.
 TIMEOUT = 150.0

@@ -20,6 +20,7 @@ from dra_testing.operator_harness import GROUP, NamespaceHarness, Operator
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 from testcluster.sandbox import SandboxCluster
 
 DRIVER, OTHER = "fabric.example.com", "other.example.com"
@@ -27,7 +28,7 @@ READY, FAILED = "fabric.example.com/Attached", "fabric.example.com/AttachFailed"
 NODES = ("node-a", "node-b")
 #: Seconds: bindingTimeout of the scheduler, and --attach-deadline of the operator.
 TIMEOUT, DEADLINE = 30, 20
-_COMPONENT = operator_harness.MANIFESTS.parent / "operator-attaching"
+_COMPONENT = MANIFESTS / "components" / "operator-attaching"
 
 
 def install(cluster: Cluster) -> None:

@@ -28,7 +28,6 @@ import random
 import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
-from pathlib import Path
 from typing import Any
 
 from dra_testing.cel_costly import estimated_exactly, near_limit, running_exactly
@@ -37,9 +36,10 @@ from dra_testing.cel_expressions import Sample, derived, selectors
 from dra_testing.cel_hostile import edges, pairs
 from dra_testing.cel_oracle import Oracle
 from dra_testing.cel_report import kind_of
+from testcluster.repository import TEST_DATA
 
 JSON = dict[str, Any]
-FOLDER = Path(__file__).resolve().parents[2] / "data" / "cel"
+FOLDER = TEST_DATA / "cel"
 SEED = 1037
 LONGEST = 1200
 """Characters of an expression; the deeply nested ones are made when they are needed."""

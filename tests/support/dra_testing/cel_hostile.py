@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator
-from pathlib import Path
+
+from testcluster.repository import TEST_DATA
 
 DOMAIN = "gpu.example.com"
 _DEVICE = f'device.attributes["{DOMAIN}"]'
@@ -132,7 +133,7 @@ def _costly() -> Iterator[str]:
 
 
 #: Short ones at the edges of values, functions and syntax, one a line.
-EDGES = Path(__file__).resolve().parents[2] / "data" / "cel" / "edges.txt"
+EDGES = TEST_DATA / "cel/edges.txt"
 #: More of them, with characters that a text file had better not have.
 _ODD_EDGES = [
     "true\t&&\ttrue\x0d",

@@ -18,8 +18,9 @@ from pathlib import Path
 from typing import Any
 
 from dra_testing.cel_oracle import Oracle
+from testcluster.repository import TEST_DATA
 
-FOLDER = Path(__file__).resolve().parents[2] / "data" / "cel"
+FOLDER = TEST_DATA / "cel"
 OBJECTS = FOLDER / "objects.json"
 DECLARATIONS = FOLDER / "declarations.json"
 DEVICE = {

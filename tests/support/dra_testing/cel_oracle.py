@@ -22,8 +22,9 @@ import pytest
 from testcluster import build
 from testcluster.errors import ClusterError, Unavailable
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
-SOURCE = Path(__file__).resolve().parents[2] / "oracle"
+SOURCE = REPOSITORY / "tests/oracle"
 #: The version of k8s.io/dynamic-resource-allocation that answers.
 VERSION = "0.37.2"
 

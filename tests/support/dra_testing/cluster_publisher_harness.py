@@ -17,8 +17,9 @@ from dra_testing.slices import Watcher, driver_kubeconfig, make_node, slices_of
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
-MANIFESTS = Path(__file__).parents[3] / "manifests" / "components" / "cluster-publisher"
+COMPONENT = MANIFESTS / "components/cluster-publisher"
 #: The driver of the shipped policy and role.
 DRIVER = "ports.example.com"
 ACCOUNT = "dragoman-cluster-publisher"
@@ -32,7 +33,7 @@ _numbers = itertools.count(1)
 
 def install(cluster: Cluster) -> None:
     """Namespace, service account, rights and policy."""
-    cluster.apply(*(MANIFESTS / f for f in ("namespace.yaml", "rbac.yaml", "admission.yaml")))
+    cluster.apply(*(COMPONENT / f for f in ("namespace.yaml", "rbac.yaml", "admission.yaml")))
 
 
 def slice_of(driver: str = DRIVER, *, pool: str = "p", **spec: Any) -> JSON:

@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from dra_cli import app
+from testcluster.repository import TEST_DATA
 
-CASES = Path(__file__).parents[2] / "data" / "cli"
+CASES = TEST_DATA / "cli"
 VENDORS = CASES.with_name("vendors")
 
 

@@ -21,15 +21,16 @@ from dra_testing.driver_process import PROGRAM, plain_environment
 from dra_testing.kubelet import Kubelet
 from testcluster import build, kubeconfig
 from testcluster.cluster import Cluster
+from testcluster.repository import REPOSITORY
 
 GPU = "gpu.example.com"
 VENDOR = "vendor.example.com"
-SUPPORT = Path(__file__).resolve().parents[1]
+SUPPORT = REPOSITORY / "tests/support"
 #: A driver on upstream's ``kubeletplugin``, with the same flags for its node as ours.
 GO_DRIVER = build.Target(
     "prepare-reference",
     takes="about a minute",
-    folder=SUPPORT.parents[1] / "benchmarks" / "prepare_reference",
+    folder=REPOSITORY / "benchmarks" / "prepare_reference",
 )
 #: The program of :mod:`dra_testing.vendor_driver`.
 VENDOR_PROGRAM: dict[str, Any] = {

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[3]
+from testcluster.repository import REPOSITORY
+
 #: The commit of each release, oldest first. The first four are known by their commits alone.
 RELEASES = {
     "1037c30": "1037c30",
@@ -37,7 +38,7 @@ _RUN = (
 
 def unpack(folder):
     """Returns the root of the earlier source tree, which is written into ``folder``."""
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", COMMIT, *_SOURCES])
+    archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", COMMIT, *_SOURCES])
     subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
     subprocess.run([sys.executable, "-m", "compileall", "-q", folder], check=True)
     return Path(folder)
@@ -47,7 +48,7 @@ def is_in_history(commit):
     if not shutil.which("git"):
         return False
     command = ["git", "cat-file", "-e", commit]
-    return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
+    return subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=False).returncode == 0
 
 
 def unpack_or_skip(release, folder):
@@ -55,7 +56,9 @@ def unpack_or_skip(release, folder):
     commit = RELEASES.get(release, release)
     if not is_in_history(commit):
         pytest.skip(f"needs commit {commit} in the history; run git fetch --unshallow")
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True)
+    archive = subprocess.run(
+        ["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=True
+    )
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
 
 

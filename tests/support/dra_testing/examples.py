@@ -16,8 +16,9 @@ from dra_driver import api
 from dra_sandbox.cluster import Cluster
 from dra_testing import pods
 from dra_testing.driver_process import DriverProcess
+from testcluster.repository import MANIFESTS
 
-FOLDER = Path(__file__).resolve().parents[3] / "manifests" / "examples"
+FOLDER = MANIFESTS / "examples"
 GATES = ["DRANodeAllocatableResources", "DRADerivedAttributes", "DRAListTypeAttributes"]
 #: The scheduler chooses which pod gets which GPU.
 _ANY_ORDER = {"two-pods"}

@@ -4,7 +4,7 @@ import functools
 import re
 
 from dra_testing import suites
-from testcluster.installation import REPOSITORY
+from testcluster.repository import REPOSITORY
 
 
 @functools.cache

@@ -15,10 +15,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from dra_driver.profiles.host.machine import Machine
+from testcluster.repository import TEST_DATA
 
 _FILE_FIELDS = 10
 USB = "/devices/pci0000:00/0000:00:14.0/usb1"
-CAPTURES = Path(__file__).parents[2] / "data" / "host"
+CAPTURES = TEST_DATA / "host"
 
 
 def status(path: Path) -> os.stat_result:

@@ -6,7 +6,7 @@ import sysconfig
 import venv
 from pathlib import Path
 
-from dra_docs import ROOT
+from testcluster.repository import REPOSITORY
 
 
 def _run(*command, cwd=None):
@@ -15,7 +15,7 @@ def _run(*command, cwd=None):
 
 
 def _build(target: str, folder: Path) -> Path:
-    _run(sys.executable, "-m", "hatchling", "build", "-t", target, "-d", folder, cwd=ROOT)
+    _run(sys.executable, "-m", "hatchling", "build", "-t", target, "-d", folder, cwd=REPOSITORY)
     (built,) = folder.iterdir()
     return built
 

@@ -15,8 +15,9 @@ import pytest
 
 from testcluster import fixtures, kind
 from testcluster.errors import Unavailable
-from testcluster.installation import DAEMONSET, NAMESPACE, REPOSITORY
+from testcluster.installation import DAEMONSET, NAMESPACE
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
 GPUS = 8
 

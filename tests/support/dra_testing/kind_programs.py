@@ -5,7 +5,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from testcluster.installation import MANIFESTS
+from testcluster.repository import MANIFESTS
 
 NODES = ("control-plane", "worker")
 # The only other programs in PATH.

@@ -5,7 +5,6 @@ import json
 import re
 import socket
 import sys
-from pathlib import Path
 
 from dra_testing import operator_harness
 from dra_testing.driver_process import DriverProcess
@@ -13,8 +12,9 @@ from dra_testing.operator_harness import NAMESPACE, EvictionHarness
 from dra_testing.troubled_operator import LONG
 from testcluster import fixtures
 from testcluster.polling import wait_for
+from testcluster.repository import REPOSITORY
 
-PAGE = (Path(__file__).parents[3] / "docs/build/kopf.md").read_text()
+PAGE = (REPOSITORY / "docs/build/kopf.md").read_text()
 HANDLER = re.search(r"```python\n(# my_handlers.py\n.*?)```", PAGE, re.DOTALL)[1]
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/dragoman-operator"
 KOPF_RUN = sys.executable, "-m", "kopf", "run"

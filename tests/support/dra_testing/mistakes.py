@@ -13,8 +13,8 @@ import yaml
 
 from dra_cli.inputs.documents import load
 from dra_core.allocation.reasons import Code, Finding
+from testcluster.repository import TEST_DATA
 
-DATA = Path(__file__).parents[2] / "data"
 _CLASSES = {"cpu": "dra.cpu", "sriov": "sriovnetwork.k8snetworkplumbingwg.io"}
 _CLASSES |= {"amd": "gpu.amd.com", "intel": "gpu.intel.com", "tpu": "tpu.google.com"}
 V1 = "resource.k8s.io/v1"
@@ -82,10 +82,13 @@ class Mistake:
 
 
 def mistakes() -> dict[str, Mistake]:
-    table = yaml.safe_load((DATA / "mistakes.yaml").read_text())
+    table = yaml.safe_load((TEST_DATA / "mistakes.yaml").read_text())
     return {
         f"{file}: {row['mistake']}": Mistake(
-            row, tuple(DATA / "vendors" / name for name in [file, *filter(None, [row.get("also")])])
+            row,
+            tuple(
+                TEST_DATA / "vendors" / name for name in [file, *filter(None, [row.get("also")])]
+            ),
         )
         for file, rows in table.items()
         for row in rows

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import yaml
 
 from dra_cli.inputs import api_types
+from testcluster.repository import TEST_DATA
 
-_DATA = Path(__file__).parents[2] / "data" / "mutations"
+_DATA = TEST_DATA / "mutations"
 #: Objects as a cluster has them, and manifests to apply to it.
 CLUSTER = list(yaml.safe_load_all((_DATA / "cluster.yaml").read_text()))
 WORKLOADS = list(yaml.safe_load_all((_DATA / "workloads.yaml").read_text()))

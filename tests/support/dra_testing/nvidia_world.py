@@ -5,15 +5,15 @@ of the node. The world knows which hardware is ``broken``, whatever its taint sa
 """
 
 import functools
-from pathlib import Path
 
 import yaml
 
 from dra_operator.repair.prometheus import Alert, Answer
 from dra_testing.card_world import DRIVER, CardWorld
 from dra_testing.repair_world import SPEC, copied
+from testcluster.repository import MANIFESTS
 
-RECIPES = Path(__file__).parents[3] / "manifests" / "repair"
+RECIPES = MANIFESTS / "repair"
 #: NVIDIA's catalog advises to ignore these Xids, or to restart the application.
 NO_FAULT_OF_THE_CARD = (
     *(14, 37, 38, 43, 44, 63, 66, 67, 92, 93, 106, 107, 108, 121, 137, 141, 152, 153, 157),

@@ -20,8 +20,9 @@ from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
-MANIFESTS = Path(__file__).parents[3] / "manifests" / "components" / "operator"
+COMPONENT = MANIFESTS / "components/operator"
 DRIVER = "evict.example.com"
 NODE = "evict-node"
 NAMESPACE = "dragoman-operator"
@@ -34,7 +35,7 @@ _numbers = itertools.count(1)
 
 def install(cluster: Cluster) -> None:
     """Create the service account, its permissions and a node."""
-    cluster.apply(*(MANIFESTS / f for f in ("namespace.yaml", "rbac.yaml", "admission.yaml")))
+    cluster.apply(*(COMPONENT / f for f in ("namespace.yaml", "rbac.yaml", "admission.yaml")))
     cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": NODE}})
 
 
@@ -83,8 +84,8 @@ class Operator(DriverProcess):
 def install_repair(cluster):
     install(cluster)
     names = ("namespace", "devicerepairpolicy", "devicerepair", "repair-admission", "rbac")
-    parts = (MANIFESTS.with_name("operator-repair") / f"{name}.yaml" for name in names)
-    cluster.apply(MANIFESTS / "devicemaintenance.yaml", *parts)
+    parts = (MANIFESTS / "components/operator-repair" / f"{name}.yaml" for name in names)
+    cluster.apply(COMPONENT / "devicemaintenance.yaml", *parts)
     paths = repair_policy.PATH, device_repair.PATH
     wait_for("the CRDs", lambda: [cluster.api("GET", p) for p in paths], forgiving=(ApiError,))
 

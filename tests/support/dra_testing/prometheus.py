@@ -5,15 +5,15 @@ import json
 import socket
 import subprocess
 import urllib.request
-from pathlib import Path
 from urllib.parse import urlencode
 
 import yaml
 
 from dra_testing.promtool import find_program
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
-MONITORING = Path(__file__).parents[3] / "manifests/components/monitoring"
+MONITORING = MANIFESTS / "components/monitoring"
 
 
 def shipped_rules():

@@ -22,15 +22,16 @@ from pathlib import Path
 import click
 
 from dra_cli import app
-from dra_docs import ROOT, surface
+from dra_docs import surface
 from dra_testing import embedded_api
-from dra_testing.mistakes import DATA, mistakes
+from dra_testing.mistakes import mistakes
 from testcluster import kubeconfig
+from testcluster.repository import REPOSITORY, TEST_DATA
 
 Surface = dict[str, set[str]]
 Entries = Iterator[tuple[str, Collection[str]]]
 
-RECORD = DATA / "public-surface.txt"
+RECORD = TEST_DATA / "public-surface.txt"
 #: JSON objects whose keys are data.
 _MAPS = {"attributes", "capacity", "droppedFields", "featureGates"}
 
@@ -174,7 +175,7 @@ def _keys(value: object, prefix: str = "") -> Iterator[str]:
 
 def _json() -> Entries:
     """Runs each command that prints JSON, with inputs that bring out all keys."""
-    devices = DATA / "vendors" / "nvidia.yaml"
+    devices = TEST_DATA / "vendors" / "nvidia.yaml"
     with tempfile.TemporaryDirectory() as folder, embedded_api.serve() as api:
         file = Path(folder, "input.json")
         server = f"--kubeconfig={kubeconfig.write(Path(folder, 'kubeconfig'), api.url)}"
@@ -209,12 +210,12 @@ def _explained(finding: dict) -> Entries:
 
 
 def _installed() -> Entries:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     yield "package extras", project["optional-dependencies"]
     yield "package scripts", project["scripts"]
     yield from ((f"package {group}", names) for group, names in project["entry-points"].items())
     for folder in ("overlays", "components"):
-        files = (ROOT / "manifests" / folder).glob("*/kustomization.yaml")
+        files = (REPOSITORY / "manifests" / folder).glob("*/kustomization.yaml")
         yield f"manifests {folder}", [file.parent.name for file in files]
     for spec in (definition["spec"] for definition in surface.custom_resources()):
         names = spec["names"]

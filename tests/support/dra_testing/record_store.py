@@ -3,14 +3,14 @@
 import functools
 import pickle
 import re
-from pathlib import Path
 
 import yaml
 
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.repair.device_repair import DeviceRepair
+from testcluster.repository import MANIFESTS
 
-FILES = Path(__file__).parents[3] / "manifests" / "chart" / "files"
+FILES = MANIFESTS / "chart/files"
 TYPES = {"object": dict, "array": list, "string": str, "integer": int, "boolean": bool}
 
 

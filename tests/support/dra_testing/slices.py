@@ -16,9 +16,10 @@ from dra_service.kube.watch import list_all, watch
 from testcluster import errors
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 _PATH = f"/apis/{wire.API_VERSION}/resourceslices"
-_ROLE = Path(__file__).parents[3] / "manifests" / "base" / "driver-rbac.yaml"
+_ROLE = MANIFESTS / "base/driver-rbac.yaml"
 _NAMESPACE = _ROLE.with_name("namespace.yaml")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 from dra_core.schema import types
@@ -11,8 +10,9 @@ from dra_core.schema.servers import GATES, Server
 from dra_core.schema.shapes import Field, ListOf, MapOf, Struct
 from dra_core.validation import version_134
 from dra_core.wire import versions
+from testcluster.repository import REPOSITORY
 
-PAGE: Final = Path(__file__).resolve().parents[3] / "docs/reference/supported-fields.md"
+PAGE: Final = REPOSITORY / "docs/reference/supported-fields.md"
 _KEPT_BY_134: Final = {*version_134.NEVER_DROPPED}
 INTRO: Final = """\
 # Supported fields

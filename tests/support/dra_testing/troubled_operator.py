@@ -11,6 +11,7 @@ from dra_testing.fault_proxy import FaultProxy
 from dra_testing.operator_harness import DRIVER, EvictionHarness
 from testcluster import fixtures
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 LONG = 120.0
 BUSY = {"status": 429, "headers": {"Retry-After": "1"}}
@@ -22,7 +23,7 @@ def control_plane(config):
     controllers = "*,-device-taint-eviction-controller"
     with fixtures.running(config, controllers=controllers, without=("kube-scheduler",)) as cluster:
         operator_harness.install_repair(cluster)
-        cluster.apply(operator_harness.MANIFESTS.with_name("operator-attaching") / "rbac.yaml")
+        cluster.apply(MANIFESTS / "components/operator-attaching/rbac.yaml")
         path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/dragoman-operator-attaching"
         role = json.dumps(cluster.api("GET", path))
         cluster.api("PUT", path, json.loads(role.replace("fabric.example.com", DRIVER)))

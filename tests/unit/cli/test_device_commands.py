@@ -1,7 +1,6 @@
 """The commands that name devices, on an API server without operator and controllers."""
 
 import contextlib
-from pathlib import Path
 
 import pytest
 import yaml
@@ -16,9 +15,10 @@ from dra_service.kube.client import ApiClient
 from dra_testing.command_line import dra, resource_slice
 from dra_testing.fault_proxy import FaultProxy
 from testcluster import kubeconfig
+from testcluster.repository import MANIFESTS
 
 RESOURCES = "/apis/resource.k8s.io/v1"
-CRD = Path(__file__).parents[3] / "manifests/components/operator/devicemaintenance.yaml"
+CRD = MANIFESTS / "components/operator/devicemaintenance.yaml"
 GPU, NIC = "gpu.example.com", "nic.example.com"
 
 

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from dra_testing.command_line import CASES, dra, resource, resource_slice, write
+from testcluster.repository import REPOSITORY
 
 OWN = "dragoman.internal/v1alpha1"
 
@@ -247,7 +248,7 @@ def test_lines_in_every_form_of_file(form):
 
 
 def test_the_hook_for_pre_commit():
-    (hook,) = yaml.safe_load((CASES.parents[2] / ".pre-commit-hooks.yaml").read_text())
+    (hook,) = yaml.safe_load((REPOSITORY / ".pre-commit-hooks.yaml").read_text())
     files(deploy_a=[claim()], workflows_ci=["on: push"])
     assert dra(*hook["entry"].split()[1:]).status == 0
     files(deploy_a=[claim(cuont=1)])

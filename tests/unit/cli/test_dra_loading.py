@@ -6,7 +6,6 @@ import random
 import subprocess
 import sys
 import tracemalloc
-from pathlib import Path
 
 import pytest
 import yaml
@@ -21,8 +20,8 @@ from dra_driver.profiles.host import sets
 from dra_service.manifests import yaml_values
 from dra_testing.command_line import dra
 from dra_testing.soak import cases
+from testcluster.repository import REPOSITORY
 
-ROOT = Path(__file__).resolve().parents[3]
 CLASS = "apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: gpu}\nspec: {}\n"
 HEAVY = (
     "celpy",
@@ -243,7 +242,7 @@ def test_the_quick_reader_of_yaml_agrees_with_the_loader(monkeypatch):
     choose, count = random.Random(0).choice, cases(1000, 3000)
     texts = [f"p: &{choose('ad')} {{a: 1, b: 2}}\nq: {random_yaml(choose)}\n" for _ in range(count)]
     texts += ["a: &a {x: 1, z: 2}\nb: &b {z: 3}\nc: {k: 0, <<: [*b, *a], x: 4}", "a: 1\n...\n*a"]
-    texts += [file.read_text() for file in sorted(ROOT.glob("manifests/examples/*/*.yaml"))]
+    texts += [file.read_text() for file in sorted(REPOSITORY.glob("manifests/examples/*/*.yaml"))]
     quick = read()
     monkeypatch.setattr(yaml_values, "_from_events", unusual)
     assert quick == read()

@@ -12,8 +12,9 @@ import yaml
 
 from dra_cli.app import main
 from dra_core.allocation.explaining.request_trials import similar_classes
+from testcluster.repository import TEST_DATA
 
-DATA = Path(__file__).parents[2] / "data" / "explain"
+DATA = TEST_DATA / "explain"
 
 #: What the answer says, and what it must not say.
 ANSWERS: dict[str, tuple[list[str], list[str]]] = {

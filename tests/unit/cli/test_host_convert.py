@@ -1,7 +1,6 @@
 """``dra host convert``: the printed sets find the devices, under the resource names of before."""
 
 import textwrap
-from pathlib import Path
 
 import pytest
 import yaml
@@ -9,12 +8,9 @@ import yaml
 from dra_cli import app
 from dra_testing.host_driver import Host
 from dra_testing.host_tree import HostTree
+from testcluster.repository import TEST_DATA
 
-_, *PLUGINS = (
-    (Path(__file__).parents[2] / "data/driver/generic-device-plugin.yaml")
-    .read_text()
-    .split("---  # ")
-)
+_, *PLUGINS = (TEST_DATA / "driver/generic-device-plugin.yaml").read_text().split("---  # ")
 
 
 @pytest.fixture

@@ -7,11 +7,12 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from dra_testing.pieces import Stream, single_bytes
+from testcluster.repository import REPOSITORY
 
 
 @pytest.fixture
 def nri(monkeypatch):
-    monkeypatch.syspath_prepend(Path(__file__).parents[3] / "examples" / "cpus")
+    monkeypatch.syspath_prepend(REPOSITORY / "examples/cpus")
     module = importlib.import_module("cpus_driver.nri")
     monkeypatch.setattr(module, "socket", MagicMock())
     return module

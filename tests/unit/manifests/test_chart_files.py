@@ -1,13 +1,10 @@
 """What can be checked of the chart without Helm."""
 
-from pathlib import Path
-
 import pytest
 import yaml
 
 import dra_core
-
-MANIFESTS = Path(__file__).parents[3] / "manifests"
+from testcluster.repository import MANIFESTS
 
 
 @pytest.mark.parametrize("name", sorted(p.name for p in MANIFESTS.glob("chart/files/*")))

@@ -13,7 +13,8 @@ from dra_core.repair.repair_progress import STORED_FIELDS
 from dra_core.repair.repair_states import Phase, Reason
 from dra_operator.repair.record_status import Ending
 from dra_testing.command_line import dra, resource
-from dra_testing.record_store import FILES, schema_of
+from dra_testing.record_store import schema_of
+from testcluster.repository import REPOSITORY
 
 POLICY = schema_of("devicerepairpolicy")
 
@@ -39,7 +40,7 @@ def test_the_stored_keys_of_a_repair_are_those_of_the_crd():
 
 
 def test_what_is_derived_from_the_crds_is_up_to_date():
-    generator = runpy.run_path(str(FILES.parents[2] / "core/generate_crd_fields.py"))
+    generator = runpy.run_path(str(REPOSITORY / "core/generate_crd_fields.py"))
     outdated = [path for path, text in generator["files"]().items() if path.read_text() != text]
     assert not outdated, "run make manifests"
 
@@ -55,13 +56,13 @@ def test_what_is_derived_from_the_crds_is_up_to_date():
     ],
 )
 def test_a_description_that_differs_from_the_default_is_refused(path, kind, description):
-    generator = runpy.run_path(str(FILES.parents[2] / "core/generate_crd_fields.py"))
+    generator = runpy.run_path(str(REPOSITORY / "core/generate_crd_fields.py"))
     with pytest.raises(ValueError, match=f"{path}: its description"):
         generator["_field"](path, {"type": kind, "description": description})
 
 
 def test_the_default_of_a_field_that_does_not_exist_is_refused():
-    generator = runpy.run_path(str(FILES.parents[2] / "core/generate_crd_fields.py"))
+    generator = runpy.run_path(str(REPOSITORY / "core/generate_crd_fields.py"))
     generator["DEFAULTS"]["POLICY.drain.renamed"] = 1
     with pytest.raises(ValueError, match="no CRD has this field"):
         generator["files"]()
@@ -100,5 +101,5 @@ def test_a_policy_that_no_schema_has_checked_is_refused_in_plain_words():
 
 
 def test_the_page_explains_each_reason():
-    page = (FILES.parents[2] / "docs/reference/repair-rules.md").read_text()
+    page = (REPOSITORY / "docs/reference/repair-rules.md").read_text()
     assert [item for item in (*Reason, *Ending) if f"`{item.value}`" not in page] == []

@@ -10,11 +10,11 @@ import pytest
 from kubernetes import client
 from urllib3.exceptions import MaxRetryError
 
-from dra_docs import ROOT
 from dra_service.kube import official_client
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
 from dra_testing.fault_proxy import JsonHandler
+from testcluster.repository import REPOSITORY
 
 
 class Echo(JsonHandler):
@@ -85,7 +85,7 @@ def server_with_old_ca(tmp_path, monkeypatch):
 
 @pytest.mark.variation
 def test_the_manuals_client_accepts_an_old_ca_and_no_other(server_with_old_ca, tmp_path):
-    page = (ROOT / "docs/build/kopf.md").read_text()
+    page = (REPOSITORY / "docs/build/kopf.md").read_text()
     documented = {}
     exec(re.search(r"(?s)```python\n(import ssl\n.*?)```", page)[1], documented)  # noqa: S102
 

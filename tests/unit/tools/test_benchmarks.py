@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from testcluster.installation import REPOSITORY
+from testcluster.repository import REPOSITORY
 
 IMPORT_EACH = """
 import pathlib, runpy

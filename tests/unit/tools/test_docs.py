@@ -7,8 +7,9 @@ import pytest
 
 import dra_core
 from dra_core import errors
-from dra_docs import ROOT, links, reference
+from dra_docs import links, reference
 from dra_driver import api
+from testcluster.repository import REPOSITORY
 
 FOLDERS = "benchmarks cli core docs driver manifests operator sandbox service tests tools .github"
 SUFFIXES = {".md", ".py", ".yaml", ".html", ".json", ".sh", ".mk", ".toml", ""}
@@ -29,19 +30,24 @@ def test_the_api_for_drivers_exports_each_error_that_its_reference_names():
 
 
 def test_links_and_mentions_of_pages_lead_somewhere():
-    files = [*ROOT.iterdir(), *(f for name in FOLDERS.split() for f in (ROOT / name).rglob("*"))]
-    files += [ROOT / "examples/README.md", *ROOT.glob("examples/*/README.md")]
+    files = [
+        *REPOSITORY.iterdir(),
+        *(f for name in FOLDERS.split() for f in (REPOSITORY / name).rglob("*")),
+    ]
+    files += [REPOSITORY / "examples/README.md", *REPOSITORY.glob("examples/*/README.md")]
     # Test data is what other versions wrote.
     ours = [f for f in files if f.suffix in SUFFIXES and f.is_file() and "data" not in f.parts[-4:]]
-    assert ROOT / "README.md" in ours
+    assert REPOSITORY / "README.md" in ours
     ours.remove(Path(__file__).resolve())
-    assert [f"{f.relative_to(ROOT)}: {link}" for f in ours for link in links.broken(f, ROOT)] == []
+    assert [
+        f"{f.relative_to(REPOSITORY)}: {link}" for f in ours for link in links.broken(f, REPOSITORY)
+    ] == []
 
 
 def test_examples_stop_programs_by_process_id():
     """In a dash script, killing a job fails, and its program keeps running."""
-    pages = [ROOT / "README.md", *ROOT.glob("examples/*/README.md")]
-    pages += [*ROOT.glob("docs/**/*.md"), *ROOT.glob("manifests/**/*.md")]
+    pages = [REPOSITORY / "README.md", *REPOSITORY.glob("examples/*/README.md")]
+    pages += [*REPOSITORY.glob("docs/**/*.md"), *REPOSITORY.glob("manifests/**/*.md")]
     assert [page for page in pages if re.search(r"\bkill (-\w+ )?%", page.read_text())] == []
 
 
@@ -55,7 +61,7 @@ def test_the_pages_that_released_messages_and_alerts_name_stay():
     }
     paths = [f"docs/{part}/{name}.md" for part, names in pages.items() for name in names.split()]
     paths += ["docs/operate/runbooks.md", "docs/operate/troubleshooting.md"]
-    assert [path for path in paths if not (ROOT / path).exists()] == []
+    assert [path for path in paths if not (REPOSITORY / path).exists()] == []
 
 
 @pytest.mark.parametrize(
@@ -76,7 +82,7 @@ def test_a_broken_link_is_found(tmp_path, name, text, broken):
 
 @pytest.mark.parametrize("name", ["", "start", "use", "operate", "build", "reference", "adr"])
 def test_the_index_of_a_folder_has_every_page(name):
-    folder = ROOT / "docs" / name
+    folder = REPOSITORY / "docs" / name
     listed = {folder / target for target in links.targets(folder / "README.md")}
     assert {*folder.glob("*.md"), *folder.glob("*/README.md")} - listed == {folder / "README.md"}
 
@@ -84,7 +90,7 @@ def test_the_index_of_a_folder_has_every_page(name):
 def test_a_page_has_one_name():
     entries = [
         (name, index.parent / target)
-        for index in (ROOT / "docs").rglob("README.md")
+        for index in (REPOSITORY / "docs").rglob("README.md")
         for name, target in re.findall(r"(?m)^\| \[(.*?)\]\((.*?)\)", index.read_text())
     ]
     assert len(entries) > 50
@@ -92,12 +98,12 @@ def test_a_page_has_one_name():
 
 
 def test_the_changelog_has_this_version():
-    assert f"\n## {dra_core.__version__}\n" in (ROOT / "CHANGELOG.md").read_text()
+    assert f"\n## {dra_core.__version__}\n" in (REPOSITORY / "CHANGELOG.md").read_text()
 
 
 def test_only_the_upgrade_notes_name_a_commit():
     commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7}(?![\w-])")
-    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    pages = [*REPOSITORY.glob("*.md"), *(REPOSITORY / "docs").rglob("*.md")]
     names = [page.name for page in pages if commit.search(page.read_text())]
     assert names == ["earlier-releases.md"]
 

@@ -5,7 +5,7 @@ import re
 import subprocess
 import sys
 
-from testcluster.installation import REPOSITORY
+from testcluster.repository import REPOSITORY
 
 MAKEFILE = """
 lint:

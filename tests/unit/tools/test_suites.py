@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from dra_testing import gate, pods, rules, suites
-from testcluster.installation import REPOSITORY
+from testcluster.repository import REPOSITORY
 
 TESTS = """
 import pytest

@@ -10,7 +10,6 @@ import os
 import random
 import secrets
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 import pytest
@@ -23,10 +22,11 @@ from dra_testing.cel_oracle import JSON, Oracle
 from dra_testing.cel_trees import agree, parsed, reference
 from dra_testing.cel_wrong import damaged
 from dra_testing.soak import FACTOR
+from testcluster.repository import TEST_DATA
 
 pytestmark = [pytest.mark.go, pytest.mark.soak]
 
-CASES: Final = Path(__file__).resolve().parents[3] / "data" / "cel" / "cases.json"
+CASES: Final = TEST_DATA / "cel/cases.json"
 COUNT: Final = 1_000 * FACTOR
 SEED: Final = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,11 +15,12 @@ from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire.versions import VERSIONS
 from dra_testing.suites import on_version
 from dra_testing.verdicts import ApiServer, path_of
+from testcluster.repository import TEST_DATA
 
 pytestmark = pytest.mark.control_plane
 
 JSON = dict[str, Any]
-EXAMPLES = Path(__file__).parents[3] / "data" / "wire" / "objects"
+EXAMPLES = TEST_DATA / "wire/objects"
 #: What pods and workloads say about claims, with names that are nearly right.
 CLAIMS = [{"name": "a", "source": {}, "resourceClaimTemplate": "t"}]
 CONTAINER = {"name": "c", "image": "i", "resources": {"claims": [{"nam": "a"}], "claim": []}}

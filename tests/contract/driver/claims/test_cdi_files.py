@@ -15,8 +15,9 @@ from dra_testing.prepared_claims import Node
 from testcluster import build
 from testcluster.cluster import Cluster
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
-READER = build.Target("cdi", takes="some seconds", folder=Path(__file__).parents[2] / "go" / "cdi")
+READER = build.Target("cdi", takes="some seconds", folder=REPOSITORY / "tests/contract/go/cdi")
 
 
 @pytest.mark.control_plane

@@ -31,11 +31,12 @@ from dra_testing.kubelet import channel
 from dra_testing.prepared_claims import Node
 from dra_testing.soak import FACTOR
 from testcluster.cluster import Cluster
+from testcluster.repository import TEST_DATA
 
 pytestmark = pytest.mark.variation
 
 DRIVER = DriverName("vendor.example.com")
-RECORD = Path(__file__).parents[3] / "data" / "driver" / "claim-record-1.json"
+RECORD = TEST_DATA / "driver/claim-record-1.json"
 COUNT = 500 * FACTOR
 SEED = os.environ.get("DRAGOMAN_SEED") or str(random.SystemRandom().randrange(10**6))
 #: Contents that have nothing to do with the file.

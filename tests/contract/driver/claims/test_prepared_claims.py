@@ -21,13 +21,14 @@ from dra_testing.prepared_claims import Node, rewrite
 from dra_testing.slices import driver_kubeconfig, make_node
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
+from testcluster.repository import TEST_DATA
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
 pytestmark = pytest.mark.sandbox
 
-DATA = Path(__file__).parents[3] / "data" / "driver"
+DATA = TEST_DATA / "driver"
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import shutil
-from pathlib import Path
 
 import pytest
 
@@ -13,6 +12,7 @@ from dra_cli import app
 from dra_testing.driver_harness import VENDOR, Result
 from dra_testing.prepared_claims import Node
 from testcluster.polling import wait_for
+from testcluster.repository import TEST_DATA
 
 pytestmark = [pytest.mark.sandbox, pytest.mark.variation]
 
@@ -24,7 +24,7 @@ def node(short_path, control_plane, start_driver):
     made.claims.delete_all()
 
 
-RELEASES = Path(__file__).parents[3] / "data" / "releases"
+RELEASES = TEST_DATA / "releases"
 OPTIONS = "--option=card=yes", "--option=count=3", "--option=shared=2Gi"
 
 

@@ -25,10 +25,10 @@ from dra_testing.publishing_harness import SLICES, devices, names, numbered
 from dra_testing.suites import on_version
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.control_plane
 
-MANIFESTS = Path(__file__).parents[4] / "manifests"
 LEASES = cluster_publisher_harness.LEASE.rpartition("/")[0]
 ZONE = {"key": "topology.kubernetes.io/zone", "operator": "In", "values": ["a"]}
 SELECTOR = {"nodeSelectorTerms": [{"matchExpressions": [ZONE]}]}

@@ -5,18 +5,17 @@ import sys
 
 import pytest
 
-from dra_docs import ROOT
 from dra_sandbox.sandbox import Sandbox
 from dra_testing import attaching_harness, operator_harness, pods
 from dra_testing.attaching_harness import DRIVER, NODES, FabricProcess
 from dra_testing.operator_harness import GROUP
 from testcluster.fixtures import unique_name
-from testcluster.installation import MANIFESTS
 from testcluster.polling import slowdown, wait_for
+from testcluster.repository import MANIFESTS, REPOSITORY
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.timeout(900)]
 
-PAGE = (ROOT / "docs/build/binding.md").read_text()
+PAGE = (REPOSITORY / "docs/build/binding.md").read_text()
 
 
 @pytest.fixture

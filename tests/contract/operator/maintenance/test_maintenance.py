@@ -32,6 +32,7 @@ from testcluster import fixtures, helm
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS, REPOSITORY, TEST_DATA
 
 pytestmark = pytest.mark.control_plane
 
@@ -39,7 +40,7 @@ JSON = dict[str, Any]
 GPUS = 20
 #: Seconds. The garbage collector of Kubernetes looks for new resources twice a minute.
 LONG = 120.0
-RELEASED = Path(__file__).parents[3] / "data" / "releases" / "143b76f" / "operator"
+RELEASED = TEST_DATA / "releases/143b76f/operator"
 
 
 @contextlib.contextmanager
@@ -247,7 +248,7 @@ def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) ->
 @pytest.fixture
 def deleting(cluster: Cluster) -> Iterator[None]:
     """The operator may delete pods."""
-    file = operator_harness.MANIFESTS.with_name("operator-deleting") / "rbac.yaml"
+    file = MANIFESTS / "components/operator-deleting/rbac.yaml"
     cluster.apply(file)
     yield
     for plural in ("clusterrolebindings", "clusterroles"):
@@ -812,7 +813,7 @@ def test_uninstalling_during_a_drain_leaves_no_rule(pytestconfig, tmp_path):
         admin.maintain("m", {"node": "node-1"})
         admin.wait_status("m", phase="Draining")
         wait_until_garbage_is_collected(cluster)
-        overlay = operator_harness.MANIFESTS.parents[1] / "overlays" / "operator"
+        overlay = MANIFESTS / "overlays" / "operator"
         cluster.kubectl("delete", "--ignore-not-found", "-k", str(overlay))
         wait_for("the rules are deleted", lambda: not admin.tainted(), LONG)
         assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
@@ -929,7 +930,7 @@ def test_an_interrupted_drain_says_that_it_goes_on(admin: Admin) -> None:
 
 
 def test_a_job_without_retries_gets_a_warning_and_the_job_of_the_manual_survives(admin):
-    page = (Path(__file__).parents[4] / "docs/operate/autoscalers-and-batch.md").read_text()
+    page = (REPOSITORY / "docs/operate/autoscalers-and-batch.md").read_text()
     manifest = re.search(r"```yaml\n(apiVersion: batch/v1.*?)```", page, re.DOTALL)[1]
     jobs = f"/apis/batch/v1/namespaces/{admin.name}/jobs"
     admin.template("single-gpu", admin.request())

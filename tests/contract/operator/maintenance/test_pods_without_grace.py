@@ -7,6 +7,7 @@ from dra_testing import operator_harness
 from dra_testing.operator_harness import DRIVER, EvictionHarness, Operator
 from testcluster import fixtures
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
 
@@ -16,7 +17,7 @@ def cluster(pytestconfig, tmp_path_factory):
     options = {"controllers": "*,-device-taint-eviction-controller", "without": ("kube-scheduler",)}
     with fixtures.running(pytestconfig, **options) as made:
         operator_harness.install(made)
-        made.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+        made.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
         log = tmp_path_factory.mktemp("operator") / "log"
         with Operator(made, log, "--mode=evict", "--pool-share=1") as operator:
             operator.wait_ready()

@@ -12,10 +12,11 @@ from dra_testing import operator_harness, pods
 from dra_testing.card_world import DRIVER, XID, Card
 from dra_testing.command_line import dra, resource_slice
 from dra_testing.nvidia_world import RECIPES
-from dra_testing.operator_harness import MANIFESTS, USER
+from dra_testing.operator_harness import USER
 from dra_testing.scheduling_harness import RESOURCES
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.control_plane
 
@@ -28,7 +29,7 @@ LONG = 120.0
 def cluster(pytestconfig, tmp_path_factory):
     folder = tmp_path_factory.mktemp("repairs")
     with operator_harness.repairing(pytestconfig, folder, "--request-reboots") as (made, _):
-        reboots = MANIFESTS.with_name("operator-reboots")
+        reboots = MANIFESTS / "components/operator-reboots"
         made.apply(reboots / "rbac.yaml", reboots / "reboot-admission.yaml")
         spec = {"schedulerName": "none", "containers": [{"name": "c", "image": "none"}]}
         template = {"metadata": {"name": "check"}, "template": {"spec": spec}}
@@ -122,7 +123,7 @@ def test_start_has_a_role_of_its_own(cluster):
         return dra("repair", "start", "r/gpu-0", "--test-only", f"--kubeconfig={kubeconfig}")
 
     for name in ("explain", "repair-start"):
-        cluster.kubectl("apply", "-k", str(MANIFESTS.parents[1] / "overlays" / name))
+        cluster.kubectl("apply", "-k", str(MANIFESTS / "overlays" / name))
         cluster.kubectl(
             "create", "clusterrolebinding", name, f"--user={name}", f"--clusterrole=dra-{name}"
         )

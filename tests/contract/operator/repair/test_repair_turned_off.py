@@ -7,10 +7,11 @@ from dra_core.repair import repair_policy
 from dra_testing import operator_harness
 from dra_testing.audit import Audit
 from dra_testing.ending_pods import ending_pods_without_grace
-from dra_testing.operator_harness import MANIFESTS, REPAIR_FLAGS, USER
+from dra_testing.operator_harness import REPAIR_FLAGS, USER
 from testcluster import fixtures
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
+from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.control_plane
 
@@ -49,7 +50,7 @@ def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, t
         wait_for("the budget would allow it", team.allowed_disruptions)
 
         # As operator.repair.enabled=false does it: the role and the flag go.
-        cluster.kubectl("delete", "-f", str(MANIFESTS.with_name("operator-repair") / "rbac.yaml"))
+        cluster.kubectl("delete", "-f", str(MANIFESTS / "components/operator-repair/rbac.yaml"))
         by_hand = {"metadata": {"name": "by-hand"}, "spec": {"devices": [{"device": "gpu-1"}]}}
         cluster.api("POST", maintenance.PATH, maintenance.KIND | by_hand)
         flags = "--mode=observe", "--no-leader-election"

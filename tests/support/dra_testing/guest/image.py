@@ -12,6 +12,7 @@ from dra_testing.guest import debian
 from testcluster import packages
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
+from testcluster.repository import REPOSITORY
 
 #: The guest is in the network of Services, so it reaches the API server without kube-proxy.
 NETWORK = "10.96.0.0/24"
@@ -22,7 +23,7 @@ _PROGRAMS = {
     "busybox-static": "busybox",
     "e2fsprogs": "mke2fs",
 }
-_SUPPORT = Path(__file__).parents[2]
+_SUPPORT = REPOSITORY / "tests/support"
 #: Our services need these when they start. udev loads the other drivers.
 _MODULES = ("virtio_net", "9pnet_virtio")
 _UNUSED_UNITS = ("getty.target", "timers.target", "e2scrub_reap.service", "ldconfig.service")

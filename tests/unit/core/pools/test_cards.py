@@ -1,15 +1,14 @@
 """Which devices are one card."""
 
-from pathlib import Path
-
 import pytest
 import yaml
 
 from dra_core.pools.cards import cards
 from dra_operator.cache.pools import devices_of
 from dra_testing.command_line import dra, resource_slice, write
+from testcluster.repository import TEST_DATA
 
-DATA = Path(__file__).parents[3] / "data" / "cards"
+DATA = TEST_DATA / "cards"
 AT = "resource.kubernetes.io/pciBusID"
 HOST = {"set": "disks", "port": "", AT: "0000:00:17.0"}
 

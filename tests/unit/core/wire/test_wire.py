@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,6 +18,7 @@ from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_core.wire import model_codecs
 from dra_core.wire.codec import Field, ListOf, MapOf
 from dra_testing.wire_parts import unknown_parts
+from testcluster.repository import TEST_DATA
 
 DEVICE = Device(
     DeviceName("gpu-0"),
@@ -68,7 +68,7 @@ def test_a_slice_round_trips() -> None:
     owner = {"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": "u"}
     data = wire.slice_to_json(published, DriverName("gpu.example.com"), NodeName("n1"), owner)
     assert wire.published_slice(json.loads(json.dumps(data))) == published
-    golden = Path(__file__).parents[3] / "data" / "wire" / "slice.json"
+    golden = TEST_DATA / "wire/slice.json"
     assert data == json.loads(golden.read_text())
 
 
@@ -126,7 +126,7 @@ def test_a_claim_that_cannot_be_read_is_named() -> None:
         wire.claim_from_json(claim({"allocation": {"devices": {"results": [{"request": "r"}]}}}))
 
 
-OBJECTS = Path(__file__).parents[3] / "data" / "wire" / "objects"
+OBJECTS = TEST_DATA / "wire/objects"
 
 
 @pytest.mark.parametrize("name", sorted(p.name for p in OBJECTS.glob("*.json")))

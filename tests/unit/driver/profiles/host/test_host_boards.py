@@ -11,6 +11,7 @@ from dra_testing.host_driver import DRIVER, NODE, Host
 from dra_testing.host_kernel import GPU, NPU
 from dra_testing.host_node import Node
 from dra_testing.host_tree import CAPTURES, HostTree
+from testcluster.repository import REPOSITORY
 
 pytestmark = pytest.mark.variation
 
@@ -226,7 +227,7 @@ def test_an_upgrade_with_the_reboot_goes_by_the_published_drivers(tmp_path, pres
 
 
 def use_recipe(node, title):
-    page = (Path(__file__).parents[5] / "docs/use/host-recipes.md").read_text()
+    page = (REPOSITORY / "docs/use/host-recipes.md").read_text()
     text = re.search(rf"## {title}\n.*?```yaml\n(.*?)```", page, re.DOTALL)[1]
     (node.kernel.root / "sets.yaml").write_text(text)
     node.see()

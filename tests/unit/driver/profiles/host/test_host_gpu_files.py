@@ -3,15 +3,15 @@
 import contextlib
 import json
 import re
-from pathlib import Path
 from unittest import mock
 
 import pytest
 import yaml
 
 from dra_testing.host_node import Node
+from testcluster.repository import REPOSITORY
 
-RECIPES = Path(__file__).parents[5] / "docs/use/host-recipes.md"
+RECIPES = REPOSITORY / "docs/use/host-recipes.md"
 FIRST, SECOND = "gpu-0000-00-01-0", "gpu-0000-00-02-0"
 INTEL = {"pci": [{"vendor": "8086", "driver": "i915"}]}
 #: The subsystem of each further node that a real GPU can have.

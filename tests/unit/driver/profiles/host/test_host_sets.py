@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
@@ -12,6 +11,7 @@ from dra_core.model.claims import ClaimReference
 from dra_driver.profiles.host import sets
 from dra_testing.host_driver import Host
 from dra_testing.host_tree import HostTree
+from testcluster.repository import REPOSITORY
 
 
 @pytest.fixture
@@ -279,7 +279,7 @@ def test_pci_functions_give_their_nodes_or_their_vfio_group(host):
 
 
 def test_the_recipes_are_valid():
-    page = (Path(__file__).parents[5] / "docs/use/host-recipes.md").read_text()
+    page = (REPOSITORY / "docs/use/host-recipes.md").read_text()
     recipes = [sets.parse(text) for text in re.findall(r"```yaml\n(sets:.*?)```", page, re.DOTALL)]
     assert len(recipes) >= 7
     assert not [found.problems for found in recipes if found.problems]
@@ -326,10 +326,7 @@ def test_a_container_cannot_get_two_shares_of_a_device_and_the_docs_say_so(host)
     host.tree.virtual("fuse")
     host.configure("devices: [{name: fuse, groups: [{count: 10, paths: [{path: /dev/fuse}]}]}]")
     assert host.names() == ["fuse"]
-    assert (
-        "`devic.es/fuse: 2`"
-        in (Path(__file__).parents[5] / "docs/use/device-plugins.md").read_text()
-    )
+    assert "`devic.es/fuse: 2`" in (REPOSITORY / "docs/use/device-plugins.md").read_text()
 
 
 @pytest.mark.parametrize(
