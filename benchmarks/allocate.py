@@ -13,15 +13,17 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
+
+from printed_table import table  # noqa: E402
 
 from dra_core.allocation.allocator.search import Answer, allocate  # noqa: E402
 from dra_core.allocation.explaining import scheduler_timeout  # noqa: E402
 from dra_core.cluster.snapshot import ClusterSnapshot  # noqa: E402
 from dra_core.wire import claim_from_json  # noqa: E402
-from dra_testing.cel_oracle import Oracle  # noqa: E402
-from dra_testing.hard_claims import HARD, ORDINARY  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
-from dra_testing.random_clusters import question  # noqa: E402
+from dra_testing.cel.go_oracle import Oracle  # noqa: E402
+from dra_testing.differential.random_clusters import question  # noqa: E402
+from dra_testing.objects.hard_claims import HARD, ORDINARY  # noqa: E402
 
 #: Seconds: the scheduler's limit for one node, and our goal for hard claims.
 TIMEOUT, GOAL = 10.0, 1.0

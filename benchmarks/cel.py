@@ -23,13 +23,16 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
+
+from printed_table import table  # noqa: E402
 
 from dra_cli.inputs.devices import from_data  # noqa: E402
 from dra_core.cel import Environment, ExpressionKind, compile_selector  # noqa: E402
 from dra_core.cel.evaluate.compiler import compile_expression  # noqa: E402
-from dra_testing import cel_oracle, process_figures  # noqa: E402
-from dra_testing.cel_compare import our_answer, verdict  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
+from dra_testing.cel import go_oracle  # noqa: E402
+from dra_testing.cel.comparison import our_answer, verdict  # noqa: E402
+from dra_testing.programs import process_figures  # noqa: E402
 
 DEVICES = 1000
 DOMAIN = "gpu.example.com"
@@ -224,7 +227,7 @@ def main(arguments: Sequence[str]) -> int:
             print(json.dumps(our_answer(json.loads(line))), flush=True)
         return 0
     rounds = 5
-    oracle = cel_oracle.Oracle.build().program
+    oracle = go_oracle.Oracle.build().program
     print(f"Python {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}")
     speed = selectors(oracle, rounds)
     head = ["selector", "matches", "Go/s", "ours/s", "ratio", "ours/s, converting each time"]

@@ -26,10 +26,11 @@ sys.path.append(str(ROOT / "benchmarks"))
 import gpu_cluster  # noqa: E402
 import served_clusters  # noqa: E402
 from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS, Size  # noqa: E402
+from printed_table import table  # noqa: E402
 from served_clusters import LARGE_KINDS, Parsing, Served  # noqa: E402
 
-from dra_testing import earlier_release, waiting_workloads  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
+from dra_testing.objects import waiting_workloads  # noqa: E402
+from dra_testing.programs import earlier_release  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 
 CLUSTERS = "100 100-mig 100-mig-real 1000 1000-mig"

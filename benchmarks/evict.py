@@ -27,12 +27,15 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
 
-from dra_testing import operator_harness, process_figures  # noqa: E402
-from dra_testing.audit import Audit  # noqa: E402
-from dra_testing.load_harness import DRIVER, Harness, Requests  # noqa: E402
-from dra_testing.operator_harness import GROUP, USER  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
+from printed_table import table  # noqa: E402
+
+from dra_testing.api.audit import Audit  # noqa: E402
+from dra_testing.operator import operator_process  # noqa: E402
+from dra_testing.operator.bulk_objects import DRIVER, Harness, Requests  # noqa: E402
+from dra_testing.operator.operator_process import GROUP, USER  # noqa: E402
+from dra_testing.programs import process_figures  # noqa: E402
 from testcluster import processes, start  # noqa: E402
 from testcluster.api import METADATA  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
@@ -105,7 +108,7 @@ class EvictorHarness:
         self._requests = Requests(cluster)
         self._command = list(cluster.record.commands[MANAGER])
         self._numbers = 0
-        operator_harness.install(cluster)
+        operator_process.install(cluster)
 
     def _manager(self, flags: Sequence[str], *, evictor: bool) -> None:
         """kube-controller-manager anew, with its evictor or without it."""
@@ -135,7 +138,7 @@ class EvictorHarness:
     @contextlib.contextmanager
     def _ours(self, *arguments: str) -> Iterator[int]:
         log = self._folder / f"ours-{self._numbers}"
-        with operator_harness.Operator(self._cluster, log, "--mode=evict", *arguments) as operator:
+        with operator_process.Operator(self._cluster, log, "--mode=evict", *arguments) as operator:
             operator.wait_ready()
             yield operator.pid
             if failed := [r for r in operator.records() if r.get("level") == "error"]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from dra_testing.load_harness import Requests
-from dra_testing.operator_harness import GROUP
+from dra_testing.operator.bulk_objects import Requests
+from dra_testing.operator.operator_process import GROUP
 
 DRIVER = "gpu.nvidia.com"
 XID = f"{DRIVER}/xid"

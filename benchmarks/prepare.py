@@ -26,14 +26,14 @@ sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")
 sys.path.append(str(ROOT / "benchmarks"))
 
 import prepare_pods  # noqa: E402
+from printed_table import table  # noqa: E402
 
 from dra_driver.claims import recovery_loop  # noqa: E402
-from dra_testing import earlier_release, process_figures  # noqa: E402
-from dra_testing.driver_harness import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
-from dra_testing.driver_process import DriverProcess  # noqa: E402
-from dra_testing.prepared_claims import Claim  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
-from dra_testing.slices import make_node  # noqa: E402
+from dra_testing.driver.node_folders import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
+from dra_testing.driver.prepared_claims import Claim  # noqa: E402
+from dra_testing.driver.slice_watcher import make_node  # noqa: E402
+from dra_testing.programs import earlier_release, process_figures  # noqa: E402
+from dra_testing.programs.program import DriverProcess  # noqa: E402
 from testcluster import build, node_setup, start, versions  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
 from testcluster.polling import wait_for  # noqa: E402

@@ -11,8 +11,8 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from dra_testing import pods
-from dra_testing.driver_process import DriverProcess
+from dra_testing.objects import pods
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.progress import Progress

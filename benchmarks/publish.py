@@ -27,10 +27,12 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
 
-from dra_testing import process_figures  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
-from dra_testing.slices import driver_kubeconfig, make_node  # noqa: E402
+from printed_table import table  # noqa: E402
+
+from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node  # noqa: E402
+from dra_testing.programs import process_figures  # noqa: E402
 from testcluster import build, start  # noqa: E402
 from testcluster.api import METADATA  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402

@@ -19,11 +19,13 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
+
+from printed_table import table  # noqa: E402
 
 from dra_sandbox import processes  # noqa: E402
 from dra_sandbox.sandbox import Sandbox  # noqa: E402
-from dra_testing import process_figures  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
+from dra_testing.programs import process_figures  # noqa: E402
 from testcluster.api import Api  # noqa: E402
 from testcluster.polling import wait_for  # noqa: E402
 

@@ -36,12 +36,13 @@ import scale_repairs  # noqa: E402
 import scale_start  # noqa: E402
 import served_clusters  # noqa: E402
 from gpu_fleet import GpuFleet  # noqa: E402
+from printed_table import table  # noqa: E402
 from scale_repairs import FEW_NODES, HISTORY, NODES, CordonCost, Scenario  # noqa: E402
 
-from dra_testing import operator_harness, process_figures  # noqa: E402
-from dra_testing.load_harness import DEVICES, Harness, Requests  # noqa: E402
-from dra_testing.operator_harness import Operator  # noqa: E402
-from dra_testing.printed_table import table  # noqa: E402
+from dra_testing.operator import operator_process  # noqa: E402
+from dra_testing.operator.bulk_objects import DEVICES, Harness, Requests  # noqa: E402
+from dra_testing.operator.operator_process import Operator  # noqa: E402
+from dra_testing.programs import process_figures  # noqa: E402
 from testcluster import start  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
 from testcluster.polling import wait_for  # noqa: E402
@@ -134,7 +135,7 @@ def control_plane(progress: Progress) -> Iterator[tuple[Cluster, Requests, Path]
     options = Options(f"scale{os.getpid()}", without=("kube-controller-manager", "kube-scheduler"))
     cluster = start.up(options, progress, owner=os.getpid())
     try:
-        operator_harness.install(cluster)
+        operator_process.install(cluster)
         with closing(Requests(cluster)) as requests, tempfile.TemporaryDirectory() as folder:
             yield cluster, requests, Path(folder)
     finally:

@@ -10,11 +10,11 @@ from pathlib import Path
 
 from dra_core.control import maintenance
 from dra_operator.process.resources import CLAIMS
-from dra_testing import process_figures
-from dra_testing.fault_proxy import Call, FaultProxy
-from dra_testing.load_harness import Harness, slice_body
-from dra_testing.operator_harness import GROUP, NAMESPACE, Operator
-from dra_testing.troubled_operator import list_of
+from dra_testing.api.fault_proxy import Call, FaultProxy
+from dra_testing.operator.bulk_objects import Harness, slice_body
+from dra_testing.operator.faulty_operator import list_of
+from dra_testing.operator.operator_process import GROUP, NAMESPACE, Operator
+from dra_testing.programs import process_figures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.progress import Progress

@@ -14,8 +14,8 @@ from gpu_fleet import GpuFleet
 
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
-from dra_testing import process_figures
-from dra_testing.operator_harness import GROUP, Operator
+from dra_testing.operator.operator_process import GROUP, Operator
+from dra_testing.programs import process_figures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for

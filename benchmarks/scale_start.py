@@ -14,8 +14,9 @@ from scale_repairs import metric, wait
 from served_clusters import Served, parse_time
 
 from dra_core.repair import repair_policy
-from dra_testing import operator_harness, process_figures
-from dra_testing.operator_harness import Operator
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import Operator
+from dra_testing.programs import process_figures
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
@@ -66,7 +67,7 @@ def measure(served: Served, progress: Progress) -> Iterator[Figure]:
 
 
 def _install(served: Served) -> None:
-    for name in (operator_harness.NAMESPACE, _REPAIR_NAMESPACE):
+    for name in (operator_process.NAMESPACE, _REPAIR_NAMESPACE):
         served.api.ok("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
     manifests = (MANIFESTS / "install.yaml").read_text()
     for item in yaml.load_all(manifests, yaml.CSafeLoader):

@@ -21,7 +21,7 @@ from gpu_fleet import JSON
 from replay_server import ReplayServer
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.load_harness import Requests
+from dra_testing.operator.bulk_objects import Requests
 from testcluster import start
 from testcluster.api import Api
 from testcluster.progress import Progress

@@ -30,9 +30,9 @@ from dra_core.repair.repair_progress import Repair  # noqa: E402
 from dra_core.repair.repair_waits import waits_for  # noqa: E402
 from dra_operator.repair.fleet import Fleet  # noqa: E402
 from dra_operator.repair.status import Plan  # noqa: E402
-from dra_testing.card_world import Card  # noqa: E402
-from dra_testing.fleet_world import DAY, HOUR  # noqa: E402
-from dra_testing.monitored_world import MonitoredWorld  # noqa: E402
+from dra_testing.repair.alert_simulation import MonitoredWorld  # noqa: E402
+from dra_testing.repair.card_simulation import Card  # noqa: E402
+from dra_testing.repair.fleet_simulation import DAY, HOUR  # noqa: E402
 
 GPUS = int(os.environ.get("GPUS") or 3200)
 CARDS = 8

@@ -11,11 +11,11 @@ pytest.register_assert_rewrite("dra_testing", "testcluster")
 
 pytest_plugins = [
     "testcluster.fixtures",
-    "dra_testing.rules",
-    "dra_testing.fixtures",
-    "dra_testing.safety_rules",
-    "dra_testing.cel_oracle",
-    "dra_testing.embedded_api",
+    "dra_testing.plugins.selection",
+    "dra_testing.driver.fixtures",
+    "dra_testing.plugins.safety_rules",
+    "dra_testing.cel.go_oracle",
+    "dra_testing.api.embedded_api",
 ]
 
 

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from dra_testing import advice
-from dra_testing.advice import TIMEOUT, Deployment, Doctor, shell, user_of
-from dra_testing.command_line import resource, resource_slice
-from dra_testing.driver_harness import GPU
-from dra_testing.pods import Namespace, claim, device_class, request, template
-from dra_testing.slices import slices_of
+from dra_testing.driver.node_folders import GPU
+from dra_testing.driver.slice_watcher import slices_of
+from dra_testing.e2e import advice
+from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, shell, user_of
+from dra_testing.objects.pods import Namespace, claim, device_class, request, template
+from dra_testing.programs.command_line import resource, resource_slice
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running
 from testcluster.polling import wait_for

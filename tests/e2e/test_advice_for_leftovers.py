@@ -10,12 +10,12 @@ from dra_core.control import maintenance
 from dra_core.repair import repair_policy
 from dra_core.wire.pods import has_condition
 from dra_sandbox import pytest_plugin
-from dra_testing import advice
-from dra_testing.advice import TIMEOUT, Doctor, user_of
-from dra_testing.command_line import dra, resource, resource_slice
-from dra_testing.driver_harness import GPU
-from dra_testing.operator_harness import REPAIR_FLAGS
-from dra_testing.pods import claim, device_class, pod, request
+from dra_testing.driver.node_folders import GPU
+from dra_testing.e2e import advice
+from dra_testing.e2e.advice import TIMEOUT, Doctor, user_of
+from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.operator.operator_process import REPAIR_FLAGS
+from dra_testing.programs.command_line import dra, resource, resource_slice
 from testcluster.api import Api
 from testcluster.polling import wait_for
 

@@ -11,9 +11,9 @@ import pytest
 
 import dra_core
 from dra_core.quantity import Quantity
-from dra_testing import library_driver
-from dra_testing.command_line import dra
-from dra_testing.pods import Namespace, claim, pod, request
+from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.programs.command_line import dra
+from dra_testing.sample_drivers import library_driver
 from testcluster import helm, installation
 from testcluster.driver_image import ensure_driver_image
 from testcluster.errors import ClusterError

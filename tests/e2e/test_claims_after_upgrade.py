@@ -5,10 +5,10 @@ import os
 
 import pytest
 
-from dra_testing import earlier_release
-from dra_testing.driver_process import DriverProcess
-from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.slices import driver_kubeconfig
+from dra_testing.driver.slice_watcher import driver_kubeconfig
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.programs import earlier_release
+from dra_testing.programs.program import DriverProcess
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY

@@ -11,11 +11,11 @@ import kubernetes
 import pytest
 import yaml
 
-from dra_testing import pods
-from dra_testing.command_line import dra
-from dra_testing.driver_harness import GPU, VENDOR, VENDOR_PROGRAM
-from dra_testing.driver_process import DriverProcess
-from dra_testing.operator_harness import GROUP, Operator
+from dra_testing.driver.node_folders import GPU, VENDOR, VENDOR_PROGRAM
+from dra_testing.objects import pods
+from dra_testing.operator.operator_process import GROUP, Operator
+from dra_testing.programs.command_line import dra
+from dra_testing.programs.program import DriverProcess
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
@@ -245,7 +245,7 @@ def test_an_upgrade_during_a_long_prepare_does_not_delay_the_pod(cluster, start_
     program = """
 import time
 from dra_driver import api
-from dra_testing.vendor_driver import VendorDriver
+from dra_testing.sample_drivers.vendor_driver import VendorDriver
 
 class Slow(VendorDriver):
     def prepare(self, claim, results):

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing.slices import declare_node_allocatable
+from dra_testing.driver.slice_watcher import declare_node_allocatable
 from testcluster import cgroups, network, paths, processes, record, start, teardown
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError, ClusterError

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from dra_testing import pod_cgroups
-from dra_testing.driver_process import DriverProcess
-from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.slices import driver_kubeconfig
+from dra_testing.driver.slice_watcher import driver_kubeconfig
+from dra_testing.e2e import pod_cgroups
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from dra_driver.linux.sysfs import parse_ranges
-from dra_testing.driver_process import DriverProcess
-from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.slices import driver_kubeconfig
+from dra_testing.driver.slice_watcher import driver_kubeconfig
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.programs.program import DriverProcess
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 

@@ -5,8 +5,8 @@ import sys
 import pytest
 
 from dra_sandbox.cluster import Cluster
-from dra_testing import examples, pod_cgroups
-from dra_testing.driver_process import DriverProcess
+from dra_testing.e2e import examples, pod_cgroups
+from dra_testing.programs.program import DriverProcess
 from testcluster.images import BUSYBOX
 from testcluster.polling import wait_for
 

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
-from dra_testing import attaching_harness
-from dra_testing.attaching_harness import FabricProcess
-from dra_testing.driver_process import DriverProcess
-from dra_testing.operator_harness import GROUP, Operator
-from dra_testing.pods import Namespace, device_class, pod, request, template
-from dra_testing.slices import driver_kubeconfig
+from dra_testing.driver.slice_watcher import driver_kubeconfig
+from dra_testing.objects.pods import Namespace, device_class, pod, request, template
+from dra_testing.operator import attaching_processes
+from dra_testing.operator.attaching_processes import FabricProcess
+from dra_testing.operator.operator_process import GROUP, Operator
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -85,7 +85,7 @@ def operator(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> It
     for file in files:
         cluster_node.kubectl("apply", "-f", str(_COMPONENTS / file))
     log = tmp_path / "operator.log"
-    with attaching_harness.operator(cluster_node, log, {DRIVER: fabric}) as made:
+    with attaching_processes.operator(cluster_node, log, {DRIVER: fabric}) as made:
         made.wait_ready()
         yield made
     for file in reversed(files):

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from dra_testing.driver_process import DriverProcess
-from dra_testing.pods import Namespace, claim, device_class, pod, request, template
-from dra_testing.slices import Watcher, driver_kubeconfig
+from dra_testing.driver.slice_watcher import Watcher, driver_kubeconfig
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request, template
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_testing.loop_device import LOOP, formatted, mounted, plug
-from dra_testing.pods import Namespace, claim, pod, request
-from dra_testing.soak import FACTOR
+from dra_testing.host.loop_device import LOOP, formatted, mounted, plug
+from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.plugins.soak import FACTOR
 from testcluster import helm
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_testing.device_plugin import DevicePlugin
-from dra_testing.host_tree import HostTree
-from dra_testing.loop_device import LOOP, plug
-from dra_testing.pods import Namespace, pod
+from dra_testing.host.device_plugin import DevicePlugin
+from dra_testing.host.host_tree import HostTree
+from dra_testing.host.loop_device import LOOP, plug
+from dra_testing.objects.pods import Namespace, pod
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running

@@ -11,7 +11,8 @@ import re
 import pytest
 
 from dra_driver.linux.sysfs import parse_ranges
-from dra_testing import installed_package, kind_machine
+from dra_testing.e2e import kind_machine
+from dra_testing.programs import installed_package
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]

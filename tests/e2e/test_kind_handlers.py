@@ -5,9 +5,9 @@ import json
 import pytest
 
 from dra_docs import sessions
-from dra_testing import kind_machine
-from dra_testing.kopf_replica import HANDLER
-from dra_testing.pods import Namespace, claim, pod, request
+from dra_testing.e2e import kind_machine
+from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.operator.kopf_replica import HANDLER
 from testcluster import helm
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for

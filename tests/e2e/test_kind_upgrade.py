@@ -5,9 +5,9 @@ import json
 import pytest
 
 import dra_core
-from dra_testing import kind_machine
-from dra_testing.earlier_release import RELEASES, unpack_or_skip
-from dra_testing.pods import Namespace, claim, pod, request
+from dra_testing.e2e import kind_machine
+from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.programs.earlier_release import RELEASES, unpack_or_skip
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY

@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from dra_testing.device_plugin import DevicePlugin
-from dra_testing.loop_device import LOOP, plug
-from dra_testing.pods import Namespace, pod
+from dra_testing.host.device_plugin import DevicePlugin
+from dra_testing.host.loop_device import LOOP, plug
+from dra_testing.objects.pods import Namespace, pod
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running

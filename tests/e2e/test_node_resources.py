@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
-from dra_testing import pod_cgroups
-from dra_testing.driver_harness import SUPPORT
-from dra_testing.driver_process import DriverProcess
-from dra_testing.pod_cgroups import Granted
-from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.slices import driver_kubeconfig
+from dra_testing.driver.node_folders import SUPPORT
+from dra_testing.driver.slice_watcher import driver_kubeconfig
+from dra_testing.e2e import pod_cgroups
+from dra_testing.e2e.pod_cgroups import Granted
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -95,7 +95,7 @@ def driver(
         arguments,
         folder / "driver.log",
         {"PYTHONPATH": path},
-        (sys.executable, "-m", "dra_testing.pools_driver"),
+        (sys.executable, "-m", "dra_testing.sample_drivers.pools_driver"),
     )
     driver.wait_for("registered with the kubelet", timeout=30.0)
     driver.wait_for("pool published", timeout=30.0)

@@ -10,11 +10,12 @@ import yaml
 
 from dra_core.quantity import Quantity
 from dra_core.repair import repair_policy
-from dra_testing import operator_harness, pods
-from dra_testing.command_line import dra
-from dra_testing.earlier_release import unpack_or_skip
-from dra_testing.nvidia_world import RECIPES
-from dra_testing.operator_harness import REPAIR_FLAGS, Operator
+from dra_testing.objects import pods
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import REPAIR_FLAGS, Operator
+from dra_testing.programs.command_line import dra
+from dra_testing.programs.earlier_release import unpack_or_skip
+from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import fixtures, installation, packages
 from testcluster.driver_image import ensure_driver_image
 from testcluster.installation import DAEMONSET, NAMESPACE
@@ -177,8 +178,8 @@ def fill(node):
 def node(pytestconfig):
     with fixtures.running(pytestconfig, node=True) as cluster:
         cluster.node.import_image(ensure_driver_image())
-        operator_harness.install_repair(cluster)
-        cluster.api("DELETE", f"/api/v1/nodes/{operator_harness.NODE}")
+        operator_process.install_repair(cluster)
+        cluster.api("DELETE", f"/api/v1/nodes/{operator_process.NODE}")
         tolerations = RECIPES / "components" / "monitor-claims" / "admission.yaml"
         cluster.apply(MANIFESTS / "components/operator/priorityclass.yaml", tolerations)
         level = "pod-security.kubernetes.io/enforce=privileged"

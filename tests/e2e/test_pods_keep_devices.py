@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from dra_core.control.maintenance import KIND, PATH
-from dra_testing import operator_harness
-from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM
-from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.slices import driver_kubeconfig, slices_of
-from dra_testing.suites import on_version
+from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
+from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.operator import operator_process
+from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -139,7 +139,7 @@ def test_a_drain_waits_until_a_pod_without_a_grace_period_is_unprepared(cluster,
     card.namespace.running("abrupt", timeout=LONG)
     card.busy.touch()
     flags = "--mode=observe", "--no-leader-election"
-    with operator_harness.Operator(cluster, tmp_path / "operator.log", *flags) as operator:
+    with operator_process.Operator(cluster, tmp_path / "operator.log", *flags) as operator:
         operator.wait_for("caches synced", timeout=LONG)
         spec = {"devices": [{"driver": VENDOR}]}
         cluster.api("POST", PATH, {**KIND, "metadata": {"name": "fans"}, "spec": spec})

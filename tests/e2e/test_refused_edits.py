@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from dra_sandbox.cluster import Cluster
-from dra_testing import refused_edits
+from dra_testing.sample_drivers import refused_edits
 
 pytestmark = pytest.mark.node
 
@@ -15,7 +15,7 @@ def test_a_node_runs_or_refuses_each_container(cluster_node, start_driver, short
     node = cluster_node.require_node()
     cluster = type("Real", (Cluster,), {"kubeconfig": cluster_node.kubeconfig})()
     driver = start_driver(
-        "--profile=dra_testing.refused_edits:Edits",
+        "--profile=dra_testing.sample_drivers.refused_edits:Edits",
         f"--option=folder={short_path}",
         f"--node-name={node.name}",
         f"--kubeconfig={cluster_node.kubeconfig}",

@@ -7,9 +7,9 @@ import sys
 import pytest
 
 from dra_core.repair.repair_policy import KIND
-from dra_testing.command_line import doctor
-from dra_testing.nvidia_world import RECIPES
-from dra_testing.pods import IMAGE, Namespace, pod, request, template
+from dra_testing.objects.pods import IMAGE, Namespace, pod, request, template
+from dra_testing.programs.command_line import doctor
+from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import fixtures, installation
 from testcluster.driver_image import ensure_driver_image
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR

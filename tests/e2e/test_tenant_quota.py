@@ -6,10 +6,10 @@ import re
 import pytest
 import yaml
 
-from dra_testing import large_objects
-from dra_testing.command_line import dra
-from dra_testing.large_objects import WIDE, compact
-from dra_testing.pods import Namespace, claim, pod, request
+from dra_testing.objects import large_objects
+from dra_testing.objects.large_objects import WIDE, compact
+from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.api import METADATA
 from testcluster.driver_image import ensure_driver_image

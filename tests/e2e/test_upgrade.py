@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_testing.earlier_release import unpack_or_skip
-from dra_testing.pods import CLAIM_NOT_READABLE_YET, Namespace, pod, request, template
+from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, Namespace, pod, request, template
+from dra_testing.programs.earlier_release import unpack_or_skip
 from testcluster import helm, installation, paths
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from dra_testing import pod_cgroups
-from dra_testing.driver_process import DriverProcess
-from dra_testing.loop_device import LOOP, plug
-from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.suites import on_version
+from dra_testing.e2e import pod_cgroups
+from dra_testing.host.loop_device import LOOP, plug
+from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs.program import DriverProcess
 from testcluster import fixtures, installation, start, versions
 from testcluster.driver_image import ensure_driver_image
 from testcluster.installation import OPERATOR

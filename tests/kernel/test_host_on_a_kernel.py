@@ -12,11 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from dra_testing import embedded_api, pods
+from dra_testing.api import embedded_api
 from dra_testing.guest.gadgets import GADGETS
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import ADAPTERS, DEVICES, Guest
-from dra_testing.host_tree import CAPTURES
+from dra_testing.host.host_tree import CAPTURES
+from dra_testing.objects import pods
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 

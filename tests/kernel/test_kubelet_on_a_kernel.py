@@ -10,10 +10,10 @@ import pytest
 import yaml
 
 from dra_docs import sessions
-from dra_testing import pods
 from dra_testing.guest import kubernetes_node
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import Guest
+from dra_testing.objects import pods
 from testcluster import driver_image, fixtures, helm, network
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing import gate
+from dra_testing.plugins import premerge
 from testcluster.repository import REPOSITORY
 
 _WORD = re.compile(r"'([^']*)'")
@@ -36,13 +36,13 @@ each_mutant = pytest.mark.parametrize("mutant", load(), ids=lambda mutant: mutan
 def test_it_applies(mutant):
     file, text = mutated(mutant)
     assert text != (REPOSITORY / file).read_text()
-    assert [test for test in mutant["tests"] if not gate.is_defined(f"tests/{test}")] == []
+    assert [test for test in mutant["tests"] if not premerge.is_defined(f"tests/{test}")] == []
 
 
 @each_mutant
 def test_the_gate_runs_one_of_its_tests(mutant):
     tests = [f"tests/{test}" for test in mutant["tests"]]
-    assert any(map(gate.has, tests)), f"add one of {tests} to a list in tests/gate"
+    assert any(map(premerge.has, tests)), f"add one of {tests} to a list in tests/gate"
 
 
 @pytest.mark.large
@@ -143,7 +143,7 @@ def _run(copy: Path, test: str, factor: int) -> subprocess.CompletedProcess[str]
             "-p",
             "no:cacheprovider",
             "-p",
-            "no:dra_testing.rules",  # it would skip a test that needs a real cluster
+            "no:dra_testing.plugins.selection",  # it would skip a test that needs a real cluster
             f"tests/{test}",
         ],
         cwd=copy,

@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from dra_testing import cel_golden, cel_report
-from dra_testing.cel_devices import FULL, a_device
-from dra_testing.cel_expressions import derived, selectors
-from dra_testing.cel_oracle import SOURCE, VERSION, Oracle
-from dra_testing.cel_tables import LIBRARIES
+from dra_testing.cel import answer_counts, golden_answers
+from dra_testing.cel.go_oracle import SOURCE, VERSION, Oracle
+from dra_testing.cel.random_devices import FULL, a_device
+from dra_testing.cel.random_expressions import derived, selectors
+from dra_testing.cel.template_tables import LIBRARIES
 
 pytestmark = pytest.mark.go
 
 
 def test_the_shared_cases_are_answered_as_written(oracle: Oracle) -> None:
-    assert cel_golden.shared_cases(oracle) == []
+    assert golden_answers.shared_cases(oracle) == []
 
 
 def test_the_oracle_is_built_from_the_version_that_it_names() -> None:
@@ -29,13 +29,13 @@ def test_the_oracle_is_built_from_the_version_that_it_names() -> None:
 
 @pytest.mark.parametrize("name", ["selectors-1", "derived", "edges", "environments"])
 def test_committed_answers_are_those_of_the_oracle(name: str, oracle: Oracle) -> None:
-    lines = cel_golden.lines((cel_golden.FOLDER / f"{name}.jsonl").read_text("utf-8"))
+    lines = golden_answers.lines((golden_answers.FOLDER / f"{name}.jsonl").read_text("utf-8"))
     asked: list[dict[str, Any]] = [
         {key: line[key] for key in ("id", "kind", "expression", "device", "env") if key in line}
         for line in lines
     ]
-    devices = cel_golden.devices(random.Random(cel_golden.SEED))
-    answers = cel_golden.answered(oracle, asked, devices)
+    devices = golden_answers.devices(random.Random(golden_answers.SEED))
+    answers = golden_answers.answered(oracle, asked, devices)
     for line, answer in zip(lines, answers, strict=True):
         line.pop("costs", None)
         answer.pop("costs", None)
@@ -73,14 +73,14 @@ def test_random_expressions_are_of_every_kind_and_about_every_library(oracle: Or
     seed = int(os.environ.get("DRAGOMAN_SEED") or random.randrange(2**32))
     rng = random.Random(seed)
     devices = [a_device(rng) for _ in range(10)]
-    mix = cel_report.mix(oracle, selectors(rng, devices, 3000))
+    mix = answer_counts.mix(oracle, selectors(rng, devices, 3000))
     print(f"seed {seed}: {mix.text()}")
     assert mix.share("value") >= 0.5
     assert 0.08 <= mix.share("compileError") <= 0.25
     assert 0.08 <= mix.share("evalError") <= 0.25
     assert not mix.kinds["error"], seed
     assert all(mix.libraries[name] >= 0.03 * mix.count for name in LIBRARIES)
-    more = cel_report.mix(oracle, derived(rng, devices, 600))
+    more = answer_counts.mix(oracle, derived(rng, devices, 600))
     print(more.text())
     assert more.share("value") >= 0.5
     assert {"string", "int", "bool", "version", "strings", "ints", "bools", "versions"} <= set(

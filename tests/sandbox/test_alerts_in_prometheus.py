@@ -13,10 +13,12 @@ import pytest
 
 from dra_core.control.maintenance import KIND
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import command_line, library_driver, pods, prometheus
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.library_driver import DRIVER
-from dra_testing.operator_harness import pod_spec
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects import pods
+from dra_testing.operator.operator_process import pod_spec
+from dra_testing.programs import command_line, prometheus
+from dra_testing.sample_drivers import library_driver
+from dra_testing.sample_drivers.library_driver import DRIVER
 from testcluster.polling import slowdown, wait_for
 
 # A test waits for three alerts in turn, and on a busy machine each wait stretches to 200 seconds.

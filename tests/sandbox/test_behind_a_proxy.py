@@ -9,8 +9,8 @@ import threading
 import pytest
 
 from dra_docs import sessions
-from dra_testing import pods
-from dra_testing.command_line import dra
+from dra_testing.objects import pods
+from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 

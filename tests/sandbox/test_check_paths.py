@@ -5,8 +5,8 @@ import os
 import pytest
 
 from dra_sandbox.sandbox import PathWarning, Sandbox
-from dra_testing import refused_edits
-from dra_testing.refused_edits import Edits, objects
+from dra_testing.sample_drivers import refused_edits
+from dra_testing.sample_drivers.refused_edits import Edits, objects
 
 
 @pytest.mark.dra_sandbox(check_paths=True)

@@ -15,9 +15,9 @@ from dra_sandbox.checks import slices, suite, traces
 from dra_sandbox.checks.outcomes import Result
 from dra_sandbox.checks.trial import Settings, Trial
 from dra_sandbox.sandbox import Sandbox, remove
-from dra_testing import planted_bugs
-from dra_testing.command_line import dra, resource
-from dra_testing.driver_harness import GO_DRIVER, VENDOR_PROGRAM
+from dra_testing.driver.node_folders import GO_DRIVER, VENDOR_PROGRAM
+from dra_testing.programs.command_line import dra, resource
+from dra_testing.sample_drivers import planted_bugs
 from testcluster import build
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
@@ -27,7 +27,7 @@ DRIVER = sys.executable, "-m", "dra_driver"
 PUBLISHER = *DRIVER, "--profile=ports", "--no-node", "--no-leader-election"
 #: With it, ``reboot`` also runs on a machine that allows no mount namespace.
 BOOT_ID = "--boot-id-file={boot_id_file}"
-CARDS = *DRIVER, BOOT_ID, "--profile=dra_testing.planted_bugs:Cards"
+CARDS = *DRIVER, BOOT_ID, "--profile=dra_testing.sample_drivers.planted_bugs:Cards"
 EXCLUSIVE = "prepare gives the exclusive devices card-0 and card-1"
 #: The class in ``planted_bugs``, the check that finds its bug, and the start of the message.
 BUGS = [

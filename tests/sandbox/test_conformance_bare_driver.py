@@ -15,8 +15,8 @@ from dra_sandbox.checks import suite
 from dra_sandbox.checks.outcomes import Result
 from dra_sandbox.checks.trial import Settings, Trial
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import bare_driver
-from dra_testing.command_line import dra
+from dra_testing.programs.command_line import dra
+from dra_testing.sample_drivers import bare_driver
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from dra_testing.command_line import dra
+from dra_testing.programs.command_line import dra
 
 DRIVER = """
 import threading, time

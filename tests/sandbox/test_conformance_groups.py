@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from dra_testing.command_line import dra
-from dra_testing.driver_harness import VENDOR_PROGRAM
+from dra_testing.driver.node_folders import VENDOR_PROGRAM
+from dra_testing.programs.command_line import dra
 
 pytestmark = pytest.mark.variation
 
@@ -21,7 +21,12 @@ def run(tmp_path, monkeypatch):
     def outcomes(variant, fields, *checks):
         (tmp_path / "variant").write_text(variant)
         flags = "-o=json", f"--request={fields}", f"--only={','.join(checks)}"
-        driver = sys.executable, "-m", "dra_driver", "--profile=dra_testing.planted_bugs:Cards"
+        driver = (
+            sys.executable,
+            "-m",
+            "dra_driver",
+            "--profile=dra_testing.sample_drivers.planted_bugs:Cards",
+        )
         done = dra("conformance", *flags, "--", *driver, f"--option=folder={tmp_path}")
         assert done.status < 2, done.err
         return {c["check"]: f"{c['outcome']} {c['message']}".strip() for c in done.json()["checks"]}

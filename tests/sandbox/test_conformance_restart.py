@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from dra_testing.command_line import dra
-from dra_testing.driver_harness import VENDOR_PROGRAM
+from dra_testing.driver.node_folders import VENDOR_PROGRAM
+from dra_testing.programs.command_line import dra
 
 pytestmark = [
     pytest.mark.variation,
@@ -53,7 +53,7 @@ def slots(tmp_path_factory, monkeypatch):
     ],
 )
 def test_only_a_certain_wipe_fails(driver, hardware, outcome, message):
-    profile = f"--profile=dra_testing.restarting_drivers:{driver}"
+    profile = f"--profile=dra_testing.sample_drivers.restarting_drivers:{driver}"
     flags = "--only=restart", "-o=json", f"--hardware={hardware}"
     done = dra("conformance", *flags, "--", sys.executable, "-m", "dra_driver", profile)
     assert done.status < 2, done.err
@@ -64,7 +64,7 @@ def test_only_a_certain_wipe_fails(driver, hardware, outcome, message):
 VENDORS_TEST = """
 import os
 from dra_sandbox.conformance import Conformance
-from dra_testing.restarting_drivers import Daemon
+from dra_testing.sample_drivers.restarting_drivers import Daemon
 
 class TestDaemon(Conformance):
     PROFILE = Daemon

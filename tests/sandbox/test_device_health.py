@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import pods
+from dra_testing.objects import pods
 from testcluster.api import Api
 from testcluster.polling import wait_for
 

@@ -11,8 +11,8 @@ import pytest
 
 from dra_sandbox import pytest_plugin
 from dra_sandbox.sandbox import SandboxFailed
-from dra_testing import full_driver
-from dra_testing.driver_harness import run_to_end
+from dra_testing.driver.node_folders import run_to_end
+from dra_testing.sample_drivers import full_driver
 
 NODE, LOG = "node-1", "full_driver-driver-node-1"
 SCRIPT = Path(full_driver.__file__)

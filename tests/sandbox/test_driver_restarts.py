@@ -6,7 +6,7 @@ import time
 import pytest
 
 from dra_sandbox.sandbox import SandboxFailed
-from dra_testing.pods import ONE_DEVICE
+from dra_testing.objects.pods import ONE_DEVICE
 
 pytestmark = pytest.mark.variation
 

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from dra_sandbox import pytest_plugin
-from dra_testing import examples
-from dra_testing.driver_process import DriverProcess
+from dra_testing.e2e import examples
+from dra_testing.programs.program import DriverProcess
 
 pytestmark = pytest.mark.dra_sandbox(evict=True, feature_gates=dict.fromkeys(examples.GATES, True))
 

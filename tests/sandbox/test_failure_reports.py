@@ -30,7 +30,7 @@ class Broken:
 """
 TEST = """
 from broken import Broken
-from dra_testing import pods
+from dra_testing.objects import pods
 
 def test_it(dra_sandbox):
     dra_sandbox.run_driver("node-1", Broken)

@@ -7,10 +7,10 @@ import tempfile
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import pods
-from dra_testing.command_line import dra, resource_slice
-from dra_testing.host_driver import DRIVER, OnTree
-from dra_testing.host_tree import HostTree
+from dra_testing.host.host_driver import DRIVER, OnTree
+from dra_testing.host.host_tree import HostTree
+from dra_testing.objects import pods
+from dra_testing.programs.command_line import dra, resource_slice
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation

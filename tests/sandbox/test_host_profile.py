@@ -16,9 +16,9 @@ import pytest
 import yaml
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import pods
-from dra_testing.host_driver import OnTree
-from dra_testing.host_kernel import Kernel
+from dra_testing.host.host_driver import OnTree
+from dra_testing.host.host_kernel import Kernel
+from dra_testing.objects import pods
 from testcluster.api import Api
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY, TEST_DATA

@@ -7,9 +7,9 @@ import tempfile
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import pods
-from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM
-from dra_testing.vendor_driver import VendorDriver
+from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
+from dra_testing.objects import pods
+from dra_testing.sample_drivers.vendor_driver import VendorDriver
 from testcluster.api import Api
 from testcluster.polling import wait_for
 

@@ -10,8 +10,8 @@ from dra_core.errors import StorageError
 from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_sandbox.sandbox import Sandbox, remove
 from dra_service.process.folders import describe, remove_tree
-from dra_testing.command_line import dra
-from dra_testing.pods import ONE_DEVICE
+from dra_testing.objects.pods import ONE_DEVICE
+from dra_testing.programs.command_line import dra
 
 pytestmark = pytest.mark.variation
 

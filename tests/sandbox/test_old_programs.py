@@ -22,9 +22,9 @@ from dra_operator import api as operator_api
 from dra_operator import deprecated
 from dra_operator.process import config
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import pods
-from dra_testing.driver_process import DriverProcess
-from dra_testing.operator_harness import GROUP, pod_spec
+from dra_testing.objects import pods
+from dra_testing.operator.operator_process import GROUP, pod_spec
+from dra_testing.programs.program import DriverProcess
 from testcluster.api import Api
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA

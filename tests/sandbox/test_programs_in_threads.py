@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.driver_harness import DriverHarness
+from dra_testing.driver.node_folders import DriverHarness
 from testcluster.api import Api
 from testcluster.polling import wait_for
 

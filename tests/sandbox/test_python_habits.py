@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from dra_sandbox import pytest_plugin
-from dra_testing import pods
-from dra_testing.driver_process import DriverProcess
-from dra_testing.operator_harness import pod_spec
+from dra_testing.objects import pods
+from dra_testing.operator.operator_process import pod_spec
+from dra_testing.programs.program import DriverProcess
 
 #: It uses only what 0.3.0 has, and relies on how that release converts two of its options.
 DRIVER = """

@@ -6,8 +6,8 @@ import pytest
 
 from dra_cli import app
 from dra_sandbox import pytest_plugin
-from dra_testing import pods
-from dra_testing.driver_harness import VENDOR_PROGRAM
+from dra_testing.driver.node_folders import VENDOR_PROGRAM
+from dra_testing.objects import pods
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation
@@ -33,7 +33,7 @@ def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_pat
             *(f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"),
             *("--profile=pools", f"--option=pools={tmp_path / name}", "--rescan-interval=1"),
             *("--http-address=127.0.0.1:0", "--log-level=debug"),
-            program=(*VENDOR_PROGRAM["program"][:2], "dra_testing.pools_driver"),
+            program=(*VENDOR_PROGRAM["program"][:2], "dra_testing.sample_drivers.pools_driver"),
             environment=VENDOR_PROGRAM["environment"],
         )
         driver.wait_for("serving")

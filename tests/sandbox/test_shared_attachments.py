@@ -4,9 +4,9 @@ import sys
 
 import pytest
 
-from dra_testing import pods
-from dra_testing.attaching_harness import DRIVER, FabricProcess
-from dra_testing.operator_harness import GROUP, pod_spec
+from dra_testing.objects import pods
+from dra_testing.operator.attaching_processes import DRIVER, FabricProcess
+from dra_testing.operator.operator_process import GROUP, pod_spec
 from testcluster.api import Api
 from testcluster.polling import wait_for
 

@@ -4,8 +4,8 @@ import pytest
 
 from dra_sandbox import pytest_plugin
 from dra_sandbox.sandbox import SandboxFailed
-from dra_testing import pods
-from dra_testing.command_line import resource_slice
+from dra_testing.objects import pods
+from dra_testing.programs.command_line import resource_slice
 
 pytestmark = pytest.mark.variation
 

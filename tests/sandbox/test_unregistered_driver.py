@@ -9,9 +9,9 @@ import pytest
 
 from dra_driver.kubelet.registration_wait import RegistrationWait
 from dra_sandbox import pytest_plugin
-from dra_testing import pods
-from dra_testing.command_line import dra
-from dra_testing.kubelet import Kubelet
+from dra_testing.driver.kubelet import Kubelet
+from dra_testing.objects import pods
+from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
 DRIVER = "gpu.example.com"

@@ -4,9 +4,9 @@ import sys
 
 import pytest
 
-from dra_testing.command_line import dra
-from dra_testing.driver_harness import VENDOR_PROGRAM
-from dra_testing.pods import ONE_DEVICE
+from dra_testing.driver.node_folders import VENDOR_PROGRAM
+from dra_testing.objects.pods import ONE_DEVICE
+from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.variation
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.variation
 ON_A_FULL_DISK = """
 import sys
 from dra_driver import api
-from dra_testing.troubled_driver import refuse_new_files
+from dra_testing.sample_drivers.faulty_driver import refuse_new_files
 
 sys.addaudithook(refuse_new_files)
 raise SystemExit(api.main())

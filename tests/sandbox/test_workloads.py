@@ -7,10 +7,10 @@ import subprocess
 import pytest
 
 from dra_sandbox.client import AsyncApiClient
-from dra_testing import scheduling_harness
-from dra_testing.command_line import dra
-from dra_testing.embedded_api import serve
-from dra_testing.small_clusters import pod_spec, workload
+from dra_testing.api import scheduling_harness
+from dra_testing.api.embedded_api import serve
+from dra_testing.objects.small_clusters import pod_spec, workload
+from dra_testing.programs.command_line import dra
 from testcluster import build, helm, kubeconfig
 from testcluster.errors import ApiError, NotFound, Unavailable
 from testcluster.polling import wait_for

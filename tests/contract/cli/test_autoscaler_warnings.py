@@ -6,8 +6,8 @@ from importlib.resources import files
 import pytest
 import yaml
 
-from dra_testing.command_line import dra, resource_slice
-from dra_testing.fault_proxy import FaultProxy
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.programs.command_line import dra, resource_slice
 from testcluster import kubeconfig
 
 CONFIG_MAPS = "/api/v1/namespaces/kube-system/configmaps"

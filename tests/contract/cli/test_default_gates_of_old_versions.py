@@ -8,11 +8,11 @@ import pytest
 import yaml
 
 from dra_cli import app
-from dra_testing import embedded_api
-from dra_testing.command_line import doctor
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.pods import claim, request
-from dra_testing.suites import on_version
+from dra_testing.api import embedded_api
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects.pods import claim, request
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs.command_line import doctor
 from testcluster import kubeconfig
 from testcluster.fixtures import running
 from testcluster.polling import wait_for

@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 import pytest
 
 from dra_core import times
-from dra_testing import command_line
-from dra_testing.scheduling_harness import RESOURCES, Harness
+from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.programs import command_line
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 
-from dra_testing import command_line
-from dra_testing.fault_proxy import FaultProxy
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.programs import command_line
 from testcluster import kubeconfig
 from testcluster.repository import MANIFESTS
 

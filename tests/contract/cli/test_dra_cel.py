@@ -17,10 +17,10 @@ from typing import Any, Self
 
 import pytest
 
-from dra_testing import cel_golden, cel_hostile
-from dra_testing.cel_compare import verdict
-from dra_testing.command_line import run as dra
-from dra_testing.process_figures import processor
+from dra_testing.cel import golden_answers, hostile_expressions
+from dra_testing.cel.comparison import verdict
+from dra_testing.programs.command_line import run as dra
+from dra_testing.programs.process_figures import processor
 
 JSON = dict[str, Any]
 GIB = 2**30
@@ -611,7 +611,7 @@ class TestBatch:
 
     @pytest.mark.variation
     def test_the_204_cases(self, tmp_path: Path) -> None:
-        data = json.loads((cel_golden.FOLDER / "cases.json").read_text())
+        data = json.loads((golden_answers.FOLDER / "cases.json").read_text())
         file = tmp_path / "questions.jsonl"
         questions = [{**c, "device": data["devices"][c["device"]]} for c in data["cases"]]
         file.write_text("".join(json.dumps(question) + "\n" for question in questions))
@@ -624,7 +624,9 @@ class TestBatch:
             assert verdict(answer) == verdict(case["expect"]), case
             if "compileError" not in answer:
                 assert answer["outputType"] == case["outputType"], case
-                assert answer["cost"] == case["cost"] or case["id"] in cel_golden.RANDOM_ORDER, case
+                assert (
+                    answer["cost"] == case["cost"] or case["id"] in golden_answers.RANDOM_ORDER
+                ), case
 
     @pytest.mark.variation
     def test_a_bad_line_never_ends_it(self) -> None:
@@ -850,10 +852,10 @@ class TestHostile:
 
 def expressions() -> Iterator[tuple[str, str]]:
     """Those that cel-go is asked as well, and some that it should not be asked."""
-    for name, text in cel_hostile.hostile():
+    for name, text in hostile_expressions.hostile():
         if not name.startswith(("edge", "pair")):
             yield name, text
-    for number, text in enumerate(cel_hostile.NOT_ASKED):
+    for number, text in enumerate(hostile_expressions.NOT_ASKED):
         yield f"not-asked-{number}", text
     yield "format", '"%0900000d".format([1]).size() > 0'
     yield "sort", "lists.range(900000).map(x, string(x)).sort().size() > 0"

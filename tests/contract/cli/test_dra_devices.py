@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 
-from dra_testing import command_line, operator_harness
-from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.api.fault_proxy import FaultProxy, administrator
+from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.operator import operator_process
+from dra_testing.programs import command_line
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -243,7 +244,7 @@ def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path:
 
     flags = ("--mode=observe", "--no-leader-election")
     account = control_plane.kubeconfig
-    with operator_harness.Operator(None, tmp_path / "log", *flags, account=account) as operator:
+    with operator_process.Operator(None, tmp_path / "log", *flags, account=account) as operator:
 
         def exported(metric: str, labels: str) -> dict[str, int]:
             """The values of a metric by the one label that is not in ``labels``."""

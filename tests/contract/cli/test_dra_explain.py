@@ -16,9 +16,9 @@ import pytest
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.progress import explain_pod
-from dra_testing import command_line
-from dra_testing.mistakes import Mistake, mistakes, suggested
-from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.objects.mistakes import Mistake, mistakes, suggested
+from dra_testing.programs import command_line
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

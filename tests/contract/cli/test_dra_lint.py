@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from dra_testing import process_figures
-from dra_testing.command_line import run as dra
+from dra_testing.programs import process_figures
+from dra_testing.programs.command_line import run as dra
 from testcluster.repository import REPOSITORY
 
 GIB = 2**30

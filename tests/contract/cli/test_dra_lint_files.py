@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing import command_line
+from dra_testing.programs import command_line
 
 BAD_NAME = """\
 apiVersion: resource.k8s.io/v1

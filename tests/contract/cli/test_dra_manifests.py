@@ -11,7 +11,7 @@ import pytest
 
 from dra_cli.app import main as dra
 from dra_docs import links
-from dra_testing import installed_package
+from dra_testing.programs import installed_package
 from testcluster.repository import REPOSITORY
 
 

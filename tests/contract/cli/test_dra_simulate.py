@@ -12,10 +12,10 @@ import pytest
 
 from dra_cli.app import main
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import pods
-from dra_testing.command_line import write
-from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
-from dra_testing.slices import declare_node_allocatable
+from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.driver.slice_watcher import declare_node_allocatable
+from dra_testing.objects import pods
+from dra_testing.programs.command_line import write
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
 from testcluster.polling import wait_for

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_cli import app
-from dra_testing.command_line import dra, write
-from dra_testing.driver_process import DriverProcess
-from dra_testing.prepared_claims import Claim, Node
+from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.programs.command_line import dra, write
+from dra_testing.programs.program import DriverProcess
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:

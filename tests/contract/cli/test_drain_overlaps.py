@@ -6,7 +6,7 @@ from importlib.resources import files
 import pytest
 import yaml
 
-from dra_testing.command_line import dra, resource_slice
+from dra_testing.programs.command_line import dra, resource_slice
 from testcluster import kubeconfig
 
 HOST = "host.dragoman.internal"

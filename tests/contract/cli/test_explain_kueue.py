@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
-from dra_testing.command_line import dra
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.kueue import INCOMPLETE, NO_QUOTA, gated_pod, kueue_workload
-from dra_testing.small_clusters import event
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects.kueue import INCOMPLETE, NO_QUOTA, gated_pod, kueue_workload
+from dra_testing.objects.small_clusters import event
+from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
 
 SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}

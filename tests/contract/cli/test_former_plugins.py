@@ -3,7 +3,7 @@
 import pytest
 
 from dra_cli import app
-from dra_testing.command_line import doctor
+from dra_testing.programs.command_line import doctor
 from testcluster import kubeconfig
 from testcluster.api import Api
 

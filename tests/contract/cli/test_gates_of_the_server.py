@@ -2,10 +2,10 @@
 
 import pytest
 
-from dra_testing import embedded_api
-from dra_testing.command_line import dra, write
-from dra_testing.pods import request
-from dra_testing.small_clusters import node, template, workload
+from dra_testing.api import embedded_api
+from dra_testing.objects.pods import request
+from dra_testing.objects.small_clusters import node, template, workload
+from dra_testing.programs.command_line import dra, write
 from testcluster import kubeconfig
 from testcluster.fixtures import running
 

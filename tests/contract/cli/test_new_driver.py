@@ -18,7 +18,7 @@ import yaml
 from dra_cli.app import main as dra
 from dra_cli.outputs import install_origin
 from dra_core import __version__
-from dra_testing import pods
+from dra_testing.objects import pods
 from testcluster import helm
 from testcluster.repository import REPOSITORY
 

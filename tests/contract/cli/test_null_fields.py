@@ -3,8 +3,8 @@
 import pytest
 
 from dra_cli.inputs import documents
-from dra_testing.command_line import write
-from dra_testing.mutated_files import CLUSTER, WORKLOADS, with_nulls
+from dra_testing.objects.mutated_files import CLUSTER, WORKLOADS, with_nulls
+from dra_testing.programs.command_line import write
 
 pytestmark = pytest.mark.control_plane
 

@@ -2,7 +2,7 @@
 
 import yaml
 
-from dra_testing.command_line import CASES, dra
+from dra_testing.programs.command_line import CASES, dra
 from testcluster import kubeconfig
 
 GROUP = "/apis/resource.k8s.io/v1"

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.command_line import doctor
-from dra_testing.driver_harness import GO_DRIVER
-from dra_testing.driver_process import DriverProcess
-from dra_testing.mistakes import Mistake
-from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.driver.node_folders import GO_DRIVER
+from dra_testing.objects.mistakes import Mistake
+from dra_testing.programs.command_line import doctor
+from dra_testing.programs.program import DriverProcess
 from testcluster import build, fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for

@@ -17,11 +17,11 @@ from functools import partial
 
 import pytest
 
-from dra_testing import appliers
-from dra_testing.command_line import dra, write
-from dra_testing.scheduling_harness import RESOURCES, Harness
-from dra_testing.soak import FACTOR, cases
-from dra_testing.used_clusters import Team
+from dra_testing.api import appliers
+from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.differential.clusters_in_use import Team
+from dra_testing.plugins.soak import FACTOR, cases
+from dra_testing.programs.command_line import dra, write
 from testcluster.errors import NotFound
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS

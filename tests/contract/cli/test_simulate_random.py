@@ -18,12 +18,12 @@ from typing import Any
 
 import pytest
 
-from dra_testing.command_line import dra, write
-from dra_testing.pods import claim
-from dra_testing.random_workloads import RandomWorkload
-from dra_testing.role_workloads import KINDS, OBSTACLES, RoleWorkload
-from dra_testing.scheduling_harness import RESOURCES, Harness
-from dra_testing.soak import FACTOR, cases
+from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.differential.random_workloads import RandomWorkload
+from dra_testing.differential.role_workloads import KINDS, OBSTACLES, RoleWorkload
+from dra_testing.objects.pods import claim
+from dra_testing.plugins.soak import FACTOR, cases
+from dra_testing.programs.command_line import dra, write
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for

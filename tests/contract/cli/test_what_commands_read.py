@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from dra_testing.command_line import dra
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.small_clusters import node, running
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects.small_clusters import node, running
+from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
 
 GROUP = "/apis/resource.k8s.io/v1"

@@ -22,11 +22,12 @@ from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.publishing.usage import AllocationClient
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import follow
-from dra_testing import odd_objects, operator_harness, pods
-from dra_testing.command_line import dra
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.operator_harness import DRIVER, GROUP, NODE, EvictionHarness
-from dra_testing.soak import FACTOR
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects import odd_objects, pods
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import DRIVER, GROUP, NODE, EvictionHarness
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.command_line import dra
 from testcluster import fixtures
 from testcluster.polling import wait_for
 
@@ -66,7 +67,7 @@ def test_only_what_is_too_deep_or_no_unicode_is_changed():
 def cluster(pytestconfig):
     wanted = {"controllers": "*,-device-taint-eviction-controller", "without": ("kube-scheduler",)}
     with fixtures.running(pytestconfig, **wanted) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         amounts = {"allocatable": {"pods": "1000"}, "capacity": {"pods": "1000"}}
         made.api("PATCH", f"/api/v1/nodes/{NODE}/status", {"status": amounts})
         made.api("POST", f"{GROUP}/deviceclasses", pods.device_class(DRIVER, DRIVER))
@@ -172,7 +173,7 @@ def test_the_objects_of_one_user_stop_nobody(cluster, tmp_path, pytestconfig):
         tenant.slice("s", *({"name": f"dev-{number}"} for number in range(min(ROUNDS, 128))))
         other.pod_with("used", "runs")
         cluster.api("POST", other._claims, pods.claim("waits", pods.request("r", "missing")))
-        waits = {"metadata": {"name": "waits"}, "spec": operator_harness.pod_spec("waits")}
+        waits = {"metadata": {"name": "waits"}, "spec": operator_process.pod_spec("waits")}
         waits["spec"]["tolerations"] = [{"operator": "Exists"}]
         cluster.api("POST", other._pods, waits)
         live = f"--kubeconfig={tenant.admin}"

@@ -18,7 +18,7 @@ import yaml
 from dra_core.schema import types
 from dra_core.wire import model_codecs
 from dra_core.wire.codec import Record
-from dra_testing import supported_fields
+from dra_docs import supported_fields
 from testcluster.repository import REPOSITORY
 
 USE = """
@@ -26,7 +26,7 @@ import json, sys
 from dra_core import wire
 from dra_core.schema.servers import server
 from dra_core.validation import gates
-from dra_testing import supported_fields
+from dra_docs import supported_fields
 
 def a_class(color):
     head = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": "a"}}
@@ -58,7 +58,7 @@ def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> Non
     (core / "recorded/1.39.yaml").write_text(yaml.safe_dump(document))
     subprocess.run([sys.executable, core / "generate_schema.py"], check=True)
 
-    environment = os.environ | {"PYTHONPATH": f"{core}:{REPOSITORY / 'tests/support'}"}
+    environment = os.environ | {"PYTHONPATH": f"{core}:{REPOSITORY / 'tools'}"}
     assert json.loads(subprocess.check_output([sys.executable, "-c", USE], env=environment)) == [
         {"color": "red"},
         [{}, {}, {"color": "red"}],

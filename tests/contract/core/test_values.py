@@ -28,7 +28,7 @@ import pytest
 from dra_core.errors import InvalidQuantity, InvalidVersion
 from dra_core.quantity import Quantity
 from dra_core.semver import SemVer
-from dra_testing.soak import FACTOR
+from dra_testing.plugins.soak import FACTOR
 from testcluster.repository import REPOSITORY
 
 if TYPE_CHECKING:

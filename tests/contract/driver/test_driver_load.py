@@ -7,13 +7,13 @@ from collections import Counter
 
 import pytest
 
-from dra_testing import pods
-from dra_testing.driver_harness import DriverHarness
-from dra_testing.driver_process import DriverProcess
-from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.publishing_harness import PROGRAM
-from dra_testing.slices import make_node
-from dra_testing.soak import FACTOR
+from dra_testing.api.fault_proxy import FaultProxy, administrator
+from dra_testing.driver.node_folders import DriverHarness
+from dra_testing.driver.publisher_process import PROGRAM
+from dra_testing.driver.slice_watcher import make_node
+from dra_testing.objects import pods
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.program import DriverProcess
 from testcluster.api import Session
 from testcluster.polling import wait_for
 

@@ -10,10 +10,10 @@ import random
 import pytest
 
 from dra_core.model.taints import UNREGISTERED_KEY
-from dra_testing import soak
-from dra_testing.driver_harness import VENDOR
-from dra_testing.prepared_claims import Node
-from dra_testing.troubled_node import Mode, TroubledNode
+from dra_testing.driver.faulty_node import Mode, TroubledNode
+from dra_testing.driver.node_folders import VENDOR
+from dra_testing.driver.prepared_claims import Node
+from dra_testing.plugins import soak
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.sandbox, pytest.mark.soak]

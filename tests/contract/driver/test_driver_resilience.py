@@ -13,8 +13,8 @@ import pytest
 
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
-from dra_testing.driver_harness import DriverHarness
-from dra_testing.driver_process import DriverProcess
+from dra_testing.driver.node_folders import DriverHarness
+from dra_testing.programs.program import DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 

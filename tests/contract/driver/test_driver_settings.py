@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from dra_driver.profiles.gpu import GpuProfile
-from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, DriverHarness, run_to_end
-from dra_testing.driver_process import PROGRAM, DriverProcess
+from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, DriverHarness, run_to_end
+from dra_testing.programs.program import PROGRAM, DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY

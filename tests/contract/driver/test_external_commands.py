@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_driver import api
-from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
-from dra_testing.driver_process import DriverProcess
-from dra_testing.vendor_driver import SECRET
+from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
+from dra_testing.programs.program import DriverProcess
+from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster.polling import slowdown, wait_for
 from testcluster.repository import REPOSITORY
 

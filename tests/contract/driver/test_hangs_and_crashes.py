@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
-from dra_testing import library_driver
-from dra_testing.driver_harness import Claims, DriverHarness, Result
-from dra_testing.library_driver import DRIVER, SECRET
-from dra_testing.metric_values import scraped
+from dra_testing.driver.node_folders import Claims, DriverHarness, Result
+from dra_testing.programs.metric_values import scraped
+from dra_testing.sample_drivers import library_driver
+from dra_testing.sample_drivers.library_driver import DRIVER, SECRET
 from testcluster.polling import wait_for
 
 STILL_RUNNING = "driver call is still running"

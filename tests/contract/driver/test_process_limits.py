@@ -11,9 +11,9 @@ from pathlib import Path
 import grpc
 import pytest
 
-from dra_testing.driver_harness import DriverHarness, SilentServer, run_to_end
-from dra_testing.driver_process import PROGRAM, DriverProcess
-from dra_testing.limited_user import User
+from dra_testing.driver.node_folders import DriverHarness, SilentServer, run_to_end
+from dra_testing.programs.limited_user import User
+from dra_testing.programs.program import PROGRAM, DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 

@@ -9,7 +9,7 @@ import pytest
 
 from dra_cli.app import main as dra
 from dra_cli.outputs import source_files
-from dra_testing import rules
+from dra_testing.plugins import selection
 from testcluster import build
 from testcluster.repository import REPOSITORY
 
@@ -23,15 +23,15 @@ ADDED = re.compile(r'^RUN command -v .*\n|, "types-\w+"', re.MULTILINE)
 LEFT_OUT = re.compile(r"(?:#.*\n)*\[tool\.(?:dragoman|ruff)\]\n(?:.+\n)+\n")
 
 
-def run_tests(name, selection):
+def run_tests(name, keywords):
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
-    command = [sys.executable, "-m", "pytest", "-q", "-rs", "-pno:cacheprovider", "-k", selection]
+    command = [sys.executable, "-m", "pytest", "-q", "-rs", "-pno:cacheprovider", "-k", keywords]
     done = subprocess.run(
         command, cwd=EXAMPLES / name, env=environment, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "warnings summary" not in done.stdout, done.stdout
-    if rules.full_machine():
+    if selection.full_machine():
         assert "needs root" not in done.stdout
 
 

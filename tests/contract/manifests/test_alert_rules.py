@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from dra_testing.prometheus import shipped_rules
-from dra_testing.promtool import find_promtool
+from dra_testing.programs.prometheus import shipped_rules
+from dra_testing.programs.promtool import find_promtool
 
 pytestmark = pytest.mark.variation
 

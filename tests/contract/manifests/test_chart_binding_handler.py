@@ -6,10 +6,11 @@ import re
 import pytest
 import yaml
 
-from dra_testing import advice, pods
-from dra_testing.kopf_replica import WAYS, HandlersHarness, Replica
-from dra_testing.scheduling_harness import RESOURCES, Harness, pod_spec
-from dra_testing.troubled_operator import LONG
+from dra_testing.api.scheduling_harness import RESOURCES, Harness, pod_spec
+from dra_testing.e2e import advice
+from dra_testing.objects import pods
+from dra_testing.operator.faulty_operator import LONG
+from dra_testing.operator.kopf_replica import WAYS, HandlersHarness, Replica
 from testcluster import helm
 from testcluster.fixtures import running
 from testcluster.installation import NAMESPACE

@@ -9,7 +9,7 @@ from dra_core.errors import ApiForbidden, ApiInvalid
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.process import config
 from dra_service.kube.client import MERGE, ApiClient
-from dra_testing.kopf_replica import HANDLER, WAYS, HandlersHarness, Replica
+from dra_testing.operator.kopf_replica import HANDLER, WAYS, HandlersHarness, Replica
 from testcluster import helm
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running

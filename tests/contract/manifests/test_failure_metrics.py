@@ -4,7 +4,7 @@ import re
 
 from dra_driver.process.metrics import Metrics as DriverMetrics
 from dra_operator.process.metrics import Metrics as OperatorMetrics
-from dra_testing.prometheus import shipped_rules
+from dra_testing.programs.prometheus import shipped_rules
 
 #: The names lack the prefix ``dra_``.
 ALERTED = {

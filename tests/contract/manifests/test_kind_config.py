@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_testing.kind_programs import FakePrograms, pods
+from dra_testing.e2e.kind_programs import FakePrograms, pods
 from testcluster import versions
 from testcluster.repository import REPOSITORY
 

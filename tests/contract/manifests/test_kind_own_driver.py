@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from dra_testing.kind_programs import FakePrograms, pods
+from dra_testing.e2e.kind_programs import FakePrograms, pods
 from testcluster import helm
 from testcluster.repository import MANIFESTS
 

@@ -16,7 +16,7 @@ from grafana_foundation_sdk.models.dashboard import Dashboard
 
 from dra_driver.process.metrics import Metrics as DriverMetrics
 from dra_operator.process.metrics import Metrics
-from dra_testing.promtool import find_promtool
+from dra_testing.programs.promtool import find_promtool
 from testcluster.repository import MANIFESTS, REPOSITORY
 
 FOLDER = MANIFESTS / "components/monitoring"

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 import yaml
 
-from dra_testing.nvidia_world import RECIPES
+from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster.repository import TEST_DATA
 
 SMI = TEST_DATA / "nvidia-smi"

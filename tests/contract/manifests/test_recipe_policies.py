@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from dra_operator.repair.prometheus import Alert
-from dra_testing.fleet_world import FleetWorld
-from dra_testing.nvidia_world import RECIPES
+from dra_testing.repair.fleet_simulation import FleetWorld
+from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress

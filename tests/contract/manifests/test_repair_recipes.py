@@ -15,12 +15,12 @@ import yaml
 
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import PATH
-from dra_testing import operator_harness
-from dra_testing.card_world import DRIVER, Card
-from dra_testing.command_line import dra, resource, resource_slice
-from dra_testing.nvidia_world import NO_FAULT_OF_THE_CARD, RECIPES
-from dra_testing.promtool import find_promtool
-from dra_testing.scheduling_harness import RESOURCES
+from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.operator import operator_process
+from dra_testing.programs.command_line import dra, resource, resource_slice
+from dra_testing.programs.promtool import find_promtool
+from dra_testing.repair.card_simulation import DRIVER, Card
+from dra_testing.repair.nvidia_simulation import NO_FAULT_OF_THE_CARD, RECIPES
 from testcluster import packages
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
@@ -234,7 +234,7 @@ def test_a_new_xid_in_prometheus_takes_its_card_through_the_loop(pytestconfig, t
         target = stack.enter_context(exporter(cards, xids, counters))
         command = prometheus_command(tmp_path, target, port)
         flags = f"--prometheus-url=http://127.0.0.1:{port}", "--prometheus-interval=0.5"
-        cluster, _ = stack.enter_context(operator_harness.repairing(pytestconfig, tmp_path, *flags))
+        cluster, _ = stack.enter_context(operator_process.repairing(pytestconfig, tmp_path, *flags))
         devices = [device for card in cards for device in card.devices()]
         cluster.api(
             "POST", f"{RESOURCES}/resourceslices", resource_slice("n", *devices, driver=DRIVER)

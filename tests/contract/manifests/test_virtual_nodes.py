@@ -6,7 +6,7 @@ The controllers and the scheduler are real. The test stands in for the kubelets 
 import pytest
 import yaml
 
-from dra_testing import earlier_release
+from dra_testing.programs import earlier_release
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_testing.operator_harness import Operator, pod_spec
+from dra_testing.operator.operator_process import Operator, pod_spec
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from dra_testing import process_figures
-from dra_testing.operator_harness import Operator
+from dra_testing.operator.operator_process import Operator
+from dra_testing.programs import process_figures
 from testcluster import kubeconfig
 
 pytestmark = [

@@ -4,8 +4,9 @@ import contextlib
 
 import pytest
 
-from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.kopf_replica import (
+from dra_testing.api.fault_proxy import FaultProxy, administrator
+from dra_testing.operator.faulty_operator import LONG
+from dra_testing.operator.kopf_replica import (
     HANDLER,
     KOPF_RUN,
     WAYS,
@@ -13,9 +14,8 @@ from dra_testing.kopf_replica import (
     Replica,
     running_cluster,
 )
-from dra_testing.metric_values import scraped
-from dra_testing.operator_harness import USER
-from dra_testing.troubled_operator import LONG
+from dra_testing.operator.operator_process import USER
+from dra_testing.programs.metric_values import scraped
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane

@@ -6,8 +6,9 @@ import signal
 
 import pytest
 
-from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.kopf_replica import (
+from dra_testing.api.fault_proxy import FaultProxy, administrator
+from dra_testing.operator.faulty_operator import LONG
+from dra_testing.operator.kopf_replica import (
     HANDLER,
     LEASE,
     PAGE,
@@ -16,7 +17,6 @@ from dra_testing.kopf_replica import (
     Replica,
     running_cluster,
 )
-from dra_testing.troubled_operator import LONG
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]

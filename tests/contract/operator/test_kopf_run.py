@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from dra_testing.driver_process import plain_environment
-from dra_testing.fault_proxy import FaultProxy, administrator
-from dra_testing.kopf_replica import (
+from dra_testing.api.fault_proxy import FaultProxy, administrator
+from dra_testing.operator.faulty_operator import LONG
+from dra_testing.operator.kopf_replica import (
     EMBEDDED,
     HANDLER,
     KOPF_RUN,
@@ -20,7 +20,7 @@ from dra_testing.kopf_replica import (
     running_cluster,
     settings,
 )
-from dra_testing.troubled_operator import LONG
+from dra_testing.programs.program import plain_environment
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]

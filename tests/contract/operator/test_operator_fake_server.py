@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from dra_testing.api_server_134 import JSON, ApiServer134
-from dra_testing.operator_harness import Operator
+from dra_testing.api.api_server_134 import JSON, ApiServer134
+from dra_testing.operator.operator_process import Operator
 from testcluster.polling import wait_for
 
 DRIVER = "gpu.example.com"

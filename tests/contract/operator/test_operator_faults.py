@@ -27,11 +27,11 @@ from dra_core.names import DeviceName, DriverName, PoolName
 from dra_operator.attaching.api_clients import TaintRuleClient
 from dra_operator.eviction.rule_client import ProbeRuleClient
 from dra_service.kube.client import ApiClient
-from dra_testing import operator_harness
-from dra_testing.fault_proxy import FaultProxy, Rule
-from dra_testing.limited_user import User
-from dra_testing.operator_harness import DRIVER, NAMESPACE, EvictionHarness, Operator
-from dra_testing.soak import FACTOR
+from dra_testing.api.fault_proxy import FaultProxy, Rule
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import DRIVER, NAMESPACE, EvictionHarness, Operator
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.limited_user import User
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -63,7 +63,7 @@ def cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
     with fixtures.running(
         pytestconfig, controllers="*,-device-taint-eviction-controller", without=("kube-scheduler",)
     ) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         yield made
 
 

@@ -9,8 +9,7 @@ import pytest
 
 from dra_core.repair import repair_policy
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
-from dra_testing.operator_harness import DRIVER
-from dra_testing.troubled_operator import (
+from dra_testing.operator.faulty_operator import (
     BUSY,
     LONG,
     TroubledOperator,
@@ -19,6 +18,7 @@ from dra_testing.troubled_operator import (
     list_of,
     watch_of,
 )
+from dra_testing.operator.operator_process import DRIVER
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane

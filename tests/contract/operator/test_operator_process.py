@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from dra_testing import process_figures
-from dra_testing.troubled_operator import LONG, TroubledOperator, control_plane, watch_of
+from dra_testing.operator.faulty_operator import LONG, TroubledOperator, control_plane, watch_of
+from dra_testing.programs import process_figures
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
 

@@ -9,8 +9,7 @@ import pytest
 
 from dra_core.control.maintenance import PATH
 from dra_operator.process.resources import CLAIMS, PODS, RULES
-from dra_testing.operator_harness import DRIVER
-from dra_testing.troubled_operator import (
+from dra_testing.operator.faulty_operator import (
     BUSY,
     LONG,
     TroubledOperator,
@@ -20,6 +19,7 @@ from dra_testing.troubled_operator import (
     list_of,
     watch_of,
 )
+from dra_testing.operator.operator_process import DRIVER
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]

@@ -12,8 +12,8 @@ from pathlib import Path
 import kopf
 import pytest
 
-from dra_testing.api_server_134 import ApiServer134
-from dra_testing.operator_harness import Operator
+from dra_testing.api.api_server_134 import ApiServer134
+from dra_testing.operator.operator_process import Operator
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 

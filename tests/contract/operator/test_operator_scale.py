@@ -16,10 +16,11 @@ from typing import Any
 import pytest
 
 from dra_operator.cache import kopf_settings
-from dra_testing import operator_harness, process_figures
-from dra_testing.audit import Audit
-from dra_testing.load_harness import DRIVER, Harness, Requests
-from dra_testing.operator_harness import GROUP, USER
+from dra_testing.api.audit import Audit
+from dra_testing.operator import operator_process
+from dra_testing.operator.bulk_objects import DRIVER, Harness, Requests
+from dra_testing.operator.operator_process import GROUP, USER
+from dra_testing.programs import process_figures
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import slowdown, wait_for
@@ -45,7 +46,7 @@ def cluster(pytestconfig: pytest.Config, audit: Audit) -> Iterator[Cluster]:
         "flags": {"kube-apiserver": audit.flags()},
     }
     with fixtures.running(pytestconfig, **wanted) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         yield made
 
 
@@ -86,7 +87,7 @@ def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
     since, begun = audit.position(), time.monotonic()
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1")
     log = tmp_path / "log"
-    with operator_harness.Operator(cluster, log, *arguments, prefix=["env"]) as operator:
+    with operator_process.Operator(cluster, log, *arguments, prefix=["env"]) as operator:
         operator.wait_ready()
         assert time.monotonic() - begun < MOST_TIME * slowdown()
         assert process_figures.peak(operator.pid) < MOST_MEMORY
@@ -112,7 +113,7 @@ def test_a_rule_that_evicts_many_pods_is_read_once_a_second(
     harness.make_namespaces()
     harness.make(100)
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1", "--pods-per-second=1000")
-    with operator_harness.Operator(cluster, tmp_path / "log", *arguments) as operator:
+    with operator_process.Operator(cluster, tmp_path / "log", *arguments) as operator:
         operator.wait_ready()
         since, begun = audit.position(), time.monotonic()
         rule(cluster, "evicted", "evicted-pool-0")

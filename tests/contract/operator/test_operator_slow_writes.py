@@ -7,9 +7,9 @@ import time
 import pytest
 
 from dra_core.control.maintenance import PATH
-from dra_testing import webhooks
-from dra_testing.operator_harness import DRIVER, GROUP
-from dra_testing.troubled_operator import LONG, TroubledOperator, control_plane, is_eviction
+from dra_testing.api import webhooks
+from dra_testing.operator.faulty_operator import LONG, TroubledOperator, control_plane, is_eviction
+from dra_testing.operator.operator_process import DRIVER, GROUP
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane

@@ -4,10 +4,10 @@ import sys
 
 import pytest
 
-from dra_testing import large_objects, pods
-from dra_testing.command_line import resource_slice
-from dra_testing.large_objects import compact, peak_mib
-from dra_testing.operator_harness import Operator, pod_spec
+from dra_testing.objects import large_objects, pods
+from dra_testing.objects.large_objects import compact, peak_mib
+from dra_testing.operator.operator_process import Operator, pod_spec
+from dra_testing.programs.command_line import resource_slice
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 

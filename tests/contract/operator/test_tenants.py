@@ -6,10 +6,11 @@ import pytest
 
 from dra_core.control import maintenance
 from dra_operator.cache.kopf_settings import FINALIZER
-from dra_testing import attaching_harness, large_objects
-from dra_testing.attaching_harness import AttachingHarness, FabricProcess
-from dra_testing.large_objects import WIDE, compact, peak_mib
-from dra_testing.operator_harness import DRIVER, NODE, EvictionHarness
+from dra_testing.objects import large_objects
+from dra_testing.objects.large_objects import WIDE, compact, peak_mib
+from dra_testing.operator import attaching_processes
+from dra_testing.operator.attaching_processes import AttachingHarness, FabricProcess
+from dra_testing.operator.operator_process import DRIVER, NODE, EvictionHarness
 from testcluster import fixtures
 from testcluster.api import METADATA
 from testcluster.errors import ApiError
@@ -33,7 +34,7 @@ def cluster(pytestconfig):
         "-node-lifecycle-controller,-device-taint-eviction-controller,-garbage-collector-controller"
     )
     with fixtures.running(pytestconfig, controllers=f"*,{off}") as made:
-        attaching_harness.install(made)
+        attaching_processes.install(made)
         made.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
         wait_for("the CRD", lambda: made.api("GET", maintenance.PATH), forgiving=(ApiError,))
         yield made
@@ -70,8 +71,8 @@ def tenant(cluster, tmp_path):
 def start_operator(cluster, tmp_path):
     with FabricProcess(tmp_path / "fabric.log", "--latency=0") as fabric:
         flags = "--mode=evict", "--no-leader-election", "--hold-share=1"
-        fabrics = {attaching_harness.DRIVER: fabric}
-        yield lambda: attaching_harness.operator(cluster, tmp_path / "log", fabrics, *flags)
+        fabrics = {attaching_processes.DRIVER: fabric}
+        yield lambda: attaching_processes.operator(cluster, tmp_path / "log", fabrics, *flags)
 
 
 def serve_another_tenant(cluster, folder):

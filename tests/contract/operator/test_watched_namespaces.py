@@ -2,8 +2,8 @@
 
 import pytest
 
-from dra_testing import operator_harness
-from dra_testing.operator_harness import EvictionHarness
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import EvictionHarness
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox
@@ -13,7 +13,7 @@ def test_a_pod_is_evicted_only_in_a_watched_namespace(make_control_plane, tmp_pa
     cluster = make_control_plane(
         controllers="*,-device-taint-eviction-controller", without=("kube-scheduler",)
     )
-    operator_harness.install(cluster)
+    operator_process.install(cluster)
     outside, first, second = (EvictionHarness(cluster, tmp_path) for _ in range(3))
     for harness in (outside, first, second):
         harness.pod_with("dev-0", "a")

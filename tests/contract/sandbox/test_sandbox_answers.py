@@ -1,7 +1,7 @@
 """The sandbox's API server responds to random requests like kube-apiserver 1.37.2 and 1.36.3.
 
 A failure prints the seed; set it as ``DRAGOMAN_SEED`` to repeat the run.
-``dra_testing/api_pair.py`` lists known differences.
+``dra_testing/differential/api_pair.py`` lists known differences.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from typing import Final
 import pytest
 
 from dra_sandbox.apiserver.patches import merge
-from dra_testing.api_pair import ALLOWED, Allowed, Differences, Pair, Server
-from dra_testing.api_requests import SELECTORS, Request, Requests, Resource, resources
-from dra_testing.claim_objects import Maker
-from dra_testing.embedded_api import serve
-from dra_testing.soak import FACTOR
-from dra_testing.suites import on_version
+from dra_testing.api.embedded_api import serve
+from dra_testing.differential.api_pair import ALLOWED, Allowed, Differences, Pair, Server
+from dra_testing.differential.api_requests import SELECTORS, Request, Requests, Resource, resources
+from dra_testing.differential.claim_objects import Maker
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.plugins.suites import on_version
 from testcluster import start
 from testcluster.errors import ApiError
 from testcluster.fixtures import unique_name

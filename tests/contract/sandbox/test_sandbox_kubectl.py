@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dra_core.control import maintenance
-from dra_testing.embedded_api import kubelet, serve
+from dra_testing.api.embedded_api import kubelet, serve
 from testcluster import build, kubeconfig
 from testcluster.api import Api
 from testcluster.errors import Unavailable

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from dra_sandbox.client import AsyncApiClient
-from dra_testing import scheduling_harness
-from dra_testing.scheduling_harness import Harness, from_template
-from dra_testing.scheduling_tests import SchedulingTests
-from dra_testing.suites import on_version
+from dra_testing.api import scheduling_harness
+from dra_testing.api.scheduling_harness import Harness, from_template
+from dra_testing.api.scheduling_tests import SchedulingTests
+from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing.embedded_api import serve
+from dra_testing.api.embedded_api import serve
 from testcluster import build, kubeconfig
 from testcluster.api import Api
 from testcluster.errors import Unavailable

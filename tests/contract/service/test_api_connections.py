@@ -11,8 +11,8 @@ import pytest
 
 from dra_core.errors import ApiUnavailable, ApiUnreachable
 from dra_service.kube.client import ApiClient
-from dra_testing import proxies
-from dra_testing.operator_harness import Operator
+from dra_testing.api import proxies
+from dra_testing.operator.operator_process import Operator
 from testcluster import kubeconfig
 
 

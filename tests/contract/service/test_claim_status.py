@@ -18,7 +18,7 @@ from dra_service.kube import claim_status
 from dra_service.kube.api_errors import api_error
 from dra_service.kube.claim_status import DRIVER, OPERATOR, UpdateForbidden
 from dra_service.kube.client import ApiClient
-from dra_testing.driver_harness import GPU, Claims, Result
+from dra_testing.driver.node_folders import GPU, Claims, Result
 from testcluster.repository import TEST_DATA
 
 RECORDED = TEST_DATA / "driver/claim-that-refuses-patches.json"

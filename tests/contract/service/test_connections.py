@@ -30,8 +30,8 @@ from dra_operator.cache.session import create_session
 from dra_service.kube import credentials, kubeconfig
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
-from dra_testing import proxies
-from dra_testing.fault_proxy import JsonHandler
+from dra_testing.api import proxies
+from dra_testing.api.fault_proxy import JsonHandler
 from testcluster import build, versions
 from testcluster.pki import Authority
 from testcluster.progress import Progress

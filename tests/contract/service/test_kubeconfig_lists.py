@@ -13,8 +13,8 @@ import yaml
 
 from dra_core.errors import InvalidValue
 from dra_service.kube.client import ApiClient
-from dra_testing.driver_process import DriverProcess
-from dra_testing.fault_proxy import JsonHandler
+from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.programs.program import DriverProcess
 from testcluster.polling import wait_for
 
 

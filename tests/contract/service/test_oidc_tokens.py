@@ -13,8 +13,8 @@ import pytest
 import yaml
 
 from dra_service.kube.client import ApiClient
-from dra_testing.command_line import dra
-from dra_testing.fault_proxy import JsonHandler
+from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.programs.command_line import dra
 from testcluster import build, versions
 from testcluster.pki import Authority
 from testcluster.progress import Progress

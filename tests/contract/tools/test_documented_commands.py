@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from dra_docs import sessions
-from dra_testing import pods
+from dra_testing.objects import pods
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress

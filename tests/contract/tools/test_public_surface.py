@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_testing.public_surface import collect, losses, recorded
+from dra_testing.programs.public_surface import collect, losses, recorded
 
 
 def test_nothing_public_is_lost():

@@ -7,8 +7,8 @@ import pytest
 from dra_core import wire
 from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.model.devices import DeviceId
-from dra_testing.command_line import dra, write
-from dra_testing.small_clusters import GPU, node, pod, running, template
+from dra_testing.objects.small_clusters import GPU, node, pod, running, template
+from dra_testing.programs.command_line import dra, write
 
 pytestmark = pytest.mark.parametrize("is_attached_elsewhere", [True, False])
 

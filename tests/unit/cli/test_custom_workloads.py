@@ -3,9 +3,17 @@
 import pytest
 
 from dra_core.workloads.custom_workloads import KINDS
-from dra_testing.command_line import dra, resource, write
-from dra_testing.pods import request
-from dra_testing.small_clusters import HOST, node, pod, pod_spec, running, template, workload
+from dra_testing.objects.pods import request
+from dra_testing.objects.small_clusters import (
+    HOST,
+    node,
+    pod,
+    pod_spec,
+    running,
+    template,
+    workload,
+)
+from dra_testing.programs.command_line import dra, resource, write
 
 POD = {"spec": pod_spec()}
 JOB = {

@@ -12,8 +12,8 @@ from dra_core.control.maintenance import KIND, PATH, POLICY_LABEL, Maintenance
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_service.kube.client import ApiClient
-from dra_testing.command_line import dra, resource_slice
-from dra_testing.fault_proxy import FaultProxy
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.programs.command_line import dra, resource_slice
 from testcluster import kubeconfig
 from testcluster.repository import MANIFESTS
 

@@ -18,8 +18,8 @@ from dra_core.cel import CelError
 from dra_core.errors import InvalidValue
 from dra_driver.profiles.host import sets
 from dra_service.manifests import yaml_values
-from dra_testing.command_line import dra
-from dra_testing.soak import cases
+from dra_testing.plugins.soak import cases
+from dra_testing.programs.command_line import dra
 from testcluster.repository import REPOSITORY
 
 CLASS = "apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: gpu}\nspec: {}\n"

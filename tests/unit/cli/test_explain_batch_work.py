@@ -4,9 +4,9 @@ import pytest
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.waiting import explain_waiting
-from dra_testing.command_line import dra, write
-from dra_testing.kueue import INCOMPLETE, NO_QUOTA, condition, gated_pod, kueue_workload
-from dra_testing.small_clusters import event, node, pod, running, stored, template, workload
+from dra_testing.objects.kueue import INCOMPLETE, NO_QUOTA, condition, gated_pod, kueue_workload
+from dra_testing.objects.small_clusters import event, node, pod, running, stored, template, workload
+from dra_testing.programs.command_line import dra, write
 
 FULL = [*node("n1", 1), template(), *running("other", "n1/gpu-0")]
 

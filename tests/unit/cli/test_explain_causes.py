@@ -7,9 +7,8 @@ from typing import Any
 
 import pytest
 
-from dra_testing.command_line import dra, resource, resource_slice, write
-from dra_testing.pods import device_class, request
-from dra_testing.small_clusters import (
+from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
     event,
@@ -21,6 +20,7 @@ from dra_testing.small_clusters import (
     template,
     workload,
 )
+from dra_testing.programs.command_line import dra, resource, resource_slice, write
 
 ROOT, NIC = "resource.kubernetes.io/pcieRoot", "nic.example.com"
 ONE = [*node("n1", 1), template()]

@@ -5,9 +5,18 @@ from unittest import mock
 import pytest
 
 from dra_core.pending import waiting
-from dra_testing import pods
-from dra_testing.command_line import dra, resource, write
-from dra_testing.small_clusters import GPU, HOST, node, pod, pod_spec, running, stored, template
+from dra_testing.objects import pods
+from dra_testing.objects.small_clusters import (
+    GPU,
+    HOST,
+    node,
+    pod,
+    pod_spec,
+    running,
+    stored,
+    template,
+)
+from dra_testing.programs.command_line import dra, resource, write
 
 
 def job(namespace, name="job", cpu="1", count=4):

@@ -9,10 +9,10 @@ from unittest import mock
 import pytest
 
 from dra_core.pending import explanation_cache, waiting
-from dra_testing import soak
-from dra_testing.command_line import dra
-from dra_testing.small_clusters import HOST, node, pod, pod_spec, running
-from dra_testing.waiting_workloads import Waiting, full_cluster
+from dra_testing.objects.small_clusters import HOST, node, pod, pod_spec, running
+from dra_testing.objects.waiting_workloads import Waiting, full_cluster
+from dra_testing.plugins import soak
+from dra_testing.programs.command_line import dra
 
 SEED = os.environ["DRAGOMAN_SEED"] if soak.FACTOR > 1 else "1"
 KINDS = ["Deployment", "StatefulSet", "JobSet", "Job"]

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dra_testing.command_line import dra, write
-from dra_testing.pods import request
-from dra_testing.small_clusters import GPU, node, pod, pod_spec, running, template
+from dra_testing.objects.pods import request
+from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template
+from dra_testing.programs.command_line import dra, write
 
 DELETE = "delete a workload"
 FULL = [*node("n1", 1), *running("a", "n1/gpu-0"), template()]

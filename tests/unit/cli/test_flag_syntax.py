@@ -6,7 +6,7 @@ import pytest
 from dra_cli import app
 from dra_cli.commands.conformance import conformance
 from dra_cli.inputs.flag_syntax import for_click
-from dra_testing.command_line import CASES, dra, resource_slice, write
+from dra_testing.programs.command_line import CASES, dra, resource_slice, write
 
 FILE = CASES / "group-runs.yaml"
 

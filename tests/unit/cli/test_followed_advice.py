@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from dra_core.workloads.workloads import reduced_pod
-from dra_testing.command_line import dra, resource, resource_slice
+from dra_testing.programs.command_line import dra, resource, resource_slice
 
 DRIVER = "gpu.example.com"
 MEMORY = f'device.capacity["{DRIVER}"].memory'

@@ -6,8 +6,8 @@ import pytest
 import yaml
 
 from dra_cli import app
-from dra_testing.host_driver import Host
-from dra_testing.host_tree import HostTree
+from dra_testing.host.host_driver import Host
+from dra_testing.host.host_tree import HostTree
 from testcluster.repository import TEST_DATA
 
 _, *PLUGINS = (TEST_DATA / "driver/generic-device-plugin.yaml").read_text().split("---  # ")

@@ -14,7 +14,7 @@ from dra_core.control import maintenance
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_core.wire import reduced
-from dra_testing.command_line import CASES, dra
+from dra_testing.programs.command_line import CASES, dra
 
 GPU = DeviceId("gpu.nvidia.com", "a", "gpu-0")
 

@@ -6,8 +6,8 @@ import sys
 import pytest
 
 from dra_cli import terminal
-from dra_testing.command_line import dra, write
-from dra_testing.small_clusters import node, pod, template, workload
+from dra_testing.objects.small_clusters import node, pod, template, workload
+from dra_testing.programs.command_line import dra, write
 from testcluster.polling import wait_for
 
 

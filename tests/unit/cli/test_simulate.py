@@ -14,8 +14,8 @@ from dra_core.allocation.explaining import scheduler_timeout
 from dra_core.allocation.reasons import SearchStopped
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import claim_from_json
-from dra_testing.hard_claims import HARD, ORDINARY, aligned, devices, line, request
-from dra_testing.random_clusters import GPU, resource
+from dra_testing.differential.random_clusters import GPU, resource
+from dra_testing.objects.hard_claims import HARD, ORDINARY, aligned, devices, line, request
 
 
 def search(asked: Any, limit: int) -> Answer:

@@ -9,9 +9,8 @@ import pytest
 
 from dra_core.allocation.placement import feasible_nodes
 from dra_core.cluster.snapshot import HEADER
-from dra_testing.command_line import Result, dra, resource, write
-from dra_testing.pods import request
-from dra_testing.small_clusters import (
+from dra_testing.objects.pods import request
+from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
     node,
@@ -22,6 +21,7 @@ from dra_testing.small_clusters import (
     template,
     workload,
 )
+from dra_testing.programs.command_line import Result, dra, resource, write
 
 DEVICES = f"{GPU}.deviceclass.resource.k8s.io/devices"
 CLAIMS = "count/resourceclaims.resource.k8s.io"

@@ -13,7 +13,7 @@ from dra_cli.commands import drain_setup, undrain_progress
 from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
-from dra_testing.command_line import dra
+from dra_testing.programs.command_line import dra
 
 JSON = dict[str, Any]
 RULES = 20

@@ -8,9 +8,8 @@ import pytest
 
 from dra_core.cluster.snapshot import HEADER
 from dra_core.workloads.workloads import reduced_pod, reduced_workload
-from dra_testing.command_line import dra, resource, write
-from dra_testing.pods import request
-from dra_testing.small_clusters import (
+from dra_testing.objects.pods import request
+from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
     event,
@@ -22,6 +21,7 @@ from dra_testing.small_clusters import (
     template,
     workload,
 )
+from dra_testing.programs.command_line import dra, resource, write
 
 TEMPLATES = [stored(template()), stored(template(request("gpu", count=2), name="two"))]
 TWO = [{"name": "gpu", "resourceClaimTemplateName": "two"}]

@@ -9,7 +9,7 @@ import pytest
 
 from dra_core.errors import InvalidQuantity
 from dra_core.quantity import Format, Quantity
-from dra_testing import work
+from dra_testing.programs import work
 
 if TYPE_CHECKING:
     from collections.abc import Callable

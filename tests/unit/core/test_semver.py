@@ -11,7 +11,7 @@ from dra_core.model.devices import Version
 from dra_core.semver import SemVer, has_syntax
 from dra_core.validation.devices import version_value
 from dra_core.validation.problems import Path
-from dra_testing import work
+from dra_testing.programs import work
 
 
 @pytest.mark.parametrize(

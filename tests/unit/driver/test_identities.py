@@ -21,7 +21,7 @@ from dra_driver.claims.status_refusals import StatusRefusals
 from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.publishing.rules import taint_times
 from dra_driver.publishing.slice_store import Scope, SliceStore
-from dra_testing.claims_harness import DRIVER, ClaimServer
+from dra_testing.driver.claims_in_memory import DRIVER, ClaimServer
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 CLAIM = ClaimReference("team", "a", "a")

@@ -12,9 +12,9 @@ from dra_driver.publishing import slice_client
 from dra_driver.publishing.slice_client import SliceClient, SliceWatch
 from dra_driver.publishing.slice_store import Scope
 from dra_service.kube.watch import WatchEvent
-from dra_testing.pieces import json_lines
-from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, pool
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.pieces import json_lines
+from dra_testing.api.recording_client import RecordingClient
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, pool
 
 
 @pytest.mark.parametrize("status", [401, 403, 410, 429, 503])

@@ -14,7 +14,7 @@ from dra_driver.publishing.slice_store import Scope
 from dra_service.kube.watch import ListResult
 from dra_service.process import program
 from dra_service.process.backoff import Backoff
-from dra_testing.sent_requests import RecordingClient, Request, Text
+from dra_testing.api.recording_client import RecordingClient, Request, Text
 from testcluster.polling import wait_for
 
 NODE = {"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": "node-uid"}

@@ -6,7 +6,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from dra_testing.pieces import Stream, single_bytes
+from dra_testing.api.pieces import Stream, single_bytes
 from testcluster.repository import REPOSITORY
 
 

@@ -22,9 +22,9 @@ from dra_operator.controllers import device_counts
 from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES, SLICES
-from dra_testing import work
-from dra_testing.random_clusters import GPU, NIC, RandomCluster
-from dra_testing.soak import cases
+from dra_testing.differential.random_clusters import GPU, NIC, RandomCluster
+from dra_testing.plugins.soak import cases
+from dra_testing.programs import work
 
 DRIVER = "gpu.example.com"
 PLURALS = {"ResourceSlice": SLICES, "ResourceClaim": CLAIMS, "DeviceTaintRule": RULES}

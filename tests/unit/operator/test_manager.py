@@ -17,8 +17,8 @@ from dra_operator.manager import Manager, When
 from dra_operator.process import config
 from dra_service.process import program
 from dra_service.process.retries import Again
-from dra_testing.metric_values import values
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.recording_client import RecordingClient
+from dra_testing.programs.metric_values import values
 from testcluster.polling import wait_for
 
 

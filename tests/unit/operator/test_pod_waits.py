@@ -9,8 +9,8 @@ from dra_operator.cache.store import Store
 from dra_operator.controllers import device_counts
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS
-from dra_testing import pods
-from dra_testing.metric_values import values
+from dra_testing.objects import pods
+from dra_testing.programs.metric_values import values
 
 PENDING = "pending_wait_seconds/ml/gpu"
 BINDING = "binding_wait_seconds/fabric.example.com"

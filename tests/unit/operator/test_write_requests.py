@@ -21,7 +21,7 @@ from dra_operator.process.events import KubeEventRecorder
 from dra_operator.process.installation import DeletionRights
 from dra_operator.process.interfaces import EvictionRefused, OwnObject
 from dra_service.kube.leader_election import LeaseClient
-from dra_testing.sent_requests import RecordingClient, Request, Text
+from dra_testing.api.recording_client import RecordingClient, Request, Text
 
 #: Not the newest, so that a request cannot name that by default.
 VERSION = "resource.k8s.io/v1beta2"

@@ -10,7 +10,7 @@ import structlog.testing
 from dra_core.errors import ApiConflict, ApiForbidden, ApiUnavailable
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
 from dra_service.process.metrics import MetricSet
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 
 
 class Server(LeaseClient):

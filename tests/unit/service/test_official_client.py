@@ -13,7 +13,7 @@ from urllib3.exceptions import MaxRetryError
 from dra_service.kube import official_client
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
-from dra_testing.fault_proxy import JsonHandler
+from dra_testing.api.fault_proxy import JsonHandler
 from testcluster.repository import REPOSITORY
 
 

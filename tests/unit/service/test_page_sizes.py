@@ -4,8 +4,8 @@ import pytest
 
 from dra_core.wire import weights
 from dra_service.kube import page_sizes
-from dra_testing.large_objects import compact
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.recording_client import RecordingClient
+from dra_testing.objects.large_objects import compact
 
 PATH = "/apis/resource.k8s.io/v1/resourceclaims"
 #: Makes the test's pages 48 times lighter than real ones.

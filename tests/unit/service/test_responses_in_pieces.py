@@ -7,8 +7,8 @@ import urllib3
 
 from dra_core.errors import ApiUnavailable
 from dra_service.kube import snapshots, watch
-from dra_testing.pieces import Stream, cuts, json_lines
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.pieces import Stream, cuts, json_lines
+from dra_testing.api.recording_client import RecordingClient
 
 FIRST = {"metadata": {"resourceVersion": "2"}, "note": "90 °C \u2028 🔥"}
 SECOND = {"metadata": {"resourceVersion": "3"}}

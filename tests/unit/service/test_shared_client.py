@@ -11,7 +11,7 @@ from dra_core.errors import ApiUnavailable
 from dra_service.kube import watch
 from dra_service.kube.client import MERGE, METADATA_ONLY
 from dra_service.kube.transport import Transport, configuration_for
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.recording_client import RecordingClient
 
 URL = "http://127.0.0.1:1"
 

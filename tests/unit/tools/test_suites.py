@@ -9,12 +9,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_testing import gate, pods, rules, suites
+from dra_testing.objects import pods
+from dra_testing.plugins import premerge, selection, suites
 from testcluster.repository import REPOSITORY
 
 TESTS = """
 import pytest
-from dra_testing.suites import on_version
+from dra_testing.plugins.suites import on_version
 
 def test_plain(): pass
 
@@ -44,7 +45,14 @@ MARKERS = ("variation", "large", "node", "sandbox", "control_plane", "kubernetes
 def run_pytest(folder, arguments):
     (folder / "test_a.py").write_text(TESTS)
     (folder / "pytest.ini").write_text("[pytest]\nmarkers = " + "\n ".join(MARKERS))
-    options = ["-p", "testcluster.fixtures", "-p", "dra_testing.rules", "-qrA", *arguments.split()]
+    options = [
+        "-p",
+        "testcluster.fixtures",
+        "-p",
+        "dra_testing.plugins.selection",
+        "-qrA",
+        *arguments.split(),
+    ]
     variables = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     return subprocess.run(
         [sys.executable, "-m", "pytest", *options],
@@ -90,7 +98,7 @@ def test_the_tests_of_a_run(arguments, expected, text, tmp_path):
 def test_a_suite_that_leaves_out_a_test_says_so(arguments, text, tmp_path):
     done = run_pytest(tmp_path, arguments)
     assert text in done.stdout
-    assert done.returncode == (1 if rules.full_machine() else 0)
+    assert done.returncode == (1 if selection.full_machine() else 0)
 
 
 @pytest.mark.variation
@@ -123,7 +131,7 @@ def test_a_failed_assertion_in_support_code_shows_its_values():
 
 
 BREAKS_A_RULE = """
-from dra_testing.safety_rules import new_violations
+from dra_testing.plugins.safety_rules import new_violations
 
 def test_breaks(): new_violations().append("a reset ran under a pod")
 
@@ -135,16 +143,16 @@ def test_keeps(): new_violations()
 def test_a_broken_safety_rule_fails_its_test_unasked(tmp_path):
     (tmp_path / "test_b.py").write_text(BREAKS_A_RULE)
 
-    done = run_pytest(tmp_path, "-p dra_testing.safety_rules test_b.py")
+    done = run_pytest(tmp_path, "-p dra_testing.plugins.safety_rules test_b.py")
 
     assert "a reset ran under a pod" in done.stdout
     assert "1 failed, 1 passed" in done.stdout
 
 
 def test_the_gate_names_only_tests_that_exist():
-    assert len(gate.entries()) > 50
-    assert [entry for entry in gate.entries() if not gate.is_defined(entry)] == []
-    assert not gate.is_defined("tests/unit/tools/test_run_tests.py::test_all_parts")
+    assert len(premerge.entries()) > 50
+    assert [entry for entry in premerge.entries() if not premerge.is_defined(entry)] == []
+    assert not premerge.is_defined("tests/unit/tools/test_run_tests.py::test_all_parts")
 
 
 def test_pip_and_uv_install_the_same_tools():

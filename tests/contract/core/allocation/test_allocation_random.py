@@ -22,9 +22,9 @@ from dra_core.allocation.reasons import Aborted, AllocatorFailed, Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.progress import explain_pod
 from dra_core.schema.servers import Server
-from dra_testing.cel_oracle import Oracle
-from dra_testing.random_clusters import RandomCluster, comparable, question
-from dra_testing.soak import FACTOR
+from dra_testing.cel.go_oracle import Oracle
+from dra_testing.differential.random_clusters import RandomCluster, comparable, question
+from dra_testing.plugins.soak import FACTOR
 
 pytestmark = [pytest.mark.go, pytest.mark.soak]
 

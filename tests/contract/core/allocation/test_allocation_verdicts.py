@@ -24,10 +24,10 @@ from dra_core.allocation.explaining.explanation import explain_claims
 from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.reasons import Code, Unschedulable
 from dra_core.wire import claim_from_json
-from dra_testing.allocation_pairs import ALWAYS, FEATURES, GATES, NODE, Pair, pairs
-from dra_testing.cel_oracle import Oracle
-from dra_testing.random_claims import Case
-from dra_testing.soak import FACTOR
+from dra_testing.cel.go_oracle import Oracle
+from dra_testing.differential.allocation_pairs import ALWAYS, FEATURES, GATES, NODE, Pair, pairs
+from dra_testing.differential.random_claims import Case
+from dra_testing.plugins.soak import FACTOR
 
 pytestmark = [pytest.mark.go, pytest.mark.soak]
 

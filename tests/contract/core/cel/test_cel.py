@@ -16,11 +16,16 @@ from typing import Any, Final
 import pytest
 
 from dra_core.cel import MAX_COST, MAX_LENGTH, Environment
-from dra_testing import cel_costly, cel_devices, cel_expressions, cel_hostile
-from dra_testing.cel_compare import Comparison, other_error, our_answer, plain_answer, verdict
-from dra_testing.cel_known import KNOWN
-from dra_testing.cel_oracle import Oracle
-from dra_testing.soak import FACTOR
+from dra_testing.cel import (
+    costly_expressions,
+    hostile_expressions,
+    random_devices,
+    random_expressions,
+)
+from dra_testing.cel.comparison import Comparison, other_error, our_answer, plain_answer, verdict
+from dra_testing.cel.go_oracle import Oracle
+from dra_testing.cel.known_differences import KNOWN
+from dra_testing.plugins.soak import FACTOR
 
 pytestmark = [pytest.mark.go, pytest.mark.soak]
 
@@ -88,13 +93,13 @@ def check(found: Comparison) -> None:
 
 
 def some_devices(rng: random.Random) -> list[JSON]:
-    return [cel_devices.a_device(rng) for _ in range(40)]
+    return [random_devices.a_device(rng) for _ in range(40)]
 
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 def test_selectors(oracle: Oracle, seed: int, record_property: Record) -> None:
     rng = random.Random(seed)
-    samples = cel_expressions.selectors(rng, some_devices(rng), COUNT)
+    samples = random_expressions.selectors(rng, some_devices(rng), COUNT)
     found = compared(oracle, (sample.question for sample in samples), record_property)
     check(found)
     assert found.kinds["match"] >= 0.5 * found.asked
@@ -105,7 +110,7 @@ def test_selectors(oracle: Oracle, seed: int, record_property: Record) -> None:
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 def test_derived_attributes(oracle: Oracle, seed: int, record_property: Record) -> None:
     rng = random.Random(seed + 1)
-    samples = cel_expressions.derived(rng, some_devices(rng), COUNT // 2)
+    samples = random_expressions.derived(rng, some_devices(rng), COUNT // 2)
     found = compared(oracle, (sample.question for sample in samples), record_property)
     check(found)
     assert found.kinds["attribute"] >= 0.5 * found.asked
@@ -113,7 +118,7 @@ def test_derived_attributes(oracle: Oracle, seed: int, record_property: Record) 
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 def test_near_the_limit_of_costs(oracle: Oracle, seed: int) -> None:
-    near = list(cel_costly.near_limit(oracle, random.Random(seed + 2), NEAR))
+    near = list(costly_expressions.near_limit(oracle, random.Random(seed + 2), NEAR))
     over = 0
     for shape, text, estimate in near:
         ours = our_answer({"expression": text, "device": {"driver": "a.io"}})
@@ -126,7 +131,7 @@ def test_hostile_expressions(oracle: Oracle) -> None:
     """Deep, long and costly ones: the same outcome, and no trouble."""
     questions: list[JSON] = [
         {"kind": "selector", "expression": text, "device": {"driver": "a.io"}}
-        for _, text in cel_hostile.hostile()
+        for _, text in hostile_expressions.hostile()
     ]
     answers = oracle.ask(questions, deadline=60, repeat=30)
     different = []
@@ -136,7 +141,7 @@ def test_hostile_expressions(oracle: Oracle) -> None:
         if len(question["expression"].encode()) > MAX_LENGTH:  # an API server takes none of these
             assert "compileError" in ours
         elif "panic" in theirs or "exceeded: a" in ours.get("evalError", ""):
-            continue  # known, see cel_known
+            continue  # known, see known_differences
         elif verdict(theirs) != verdict(ours):
             different.append((question["expression"][:200], theirs, ours))
     assert not different, different[:5]
@@ -167,7 +172,7 @@ def test_new_expressions_by_gate(oracle: Oracle, consumable: bool, lists: bool) 
     env = {"type": "new", "consumableCapacity": consumable, "listTypeAttributes": lists}
     ours = Environment((1, 37), False, consumable, lists)
     rng = random.Random(SEED + 3)
-    samples = cel_expressions.selectors(rng, some_devices(rng), COUNT // 4)
+    samples = random_expressions.selectors(rng, some_devices(rng), COUNT // 4)
     texts = [sample.question["expression"] for sample in samples]
     texts += [
         "device.allowMultipleAllocations",

@@ -14,14 +14,14 @@ from typing import Final
 
 import pytest
 
-from dra_testing import cel_syntax
-from dra_testing.cel_devices import a_device
-from dra_testing.cel_expressions import selectors
-from dra_testing.cel_hostile import edges, pairs
-from dra_testing.cel_oracle import JSON, Oracle
-from dra_testing.cel_trees import agree, parsed, reference
-from dra_testing.cel_wrong import damaged
-from dra_testing.soak import FACTOR
+from dra_testing.cel import random_syntax
+from dra_testing.cel.go_oracle import JSON, Oracle
+from dra_testing.cel.hostile_expressions import edges, pairs
+from dra_testing.cel.random_devices import a_device
+from dra_testing.cel.random_expressions import selectors
+from dra_testing.cel.syntax_trees import agree, parsed, reference
+from dra_testing.cel.wrong_expressions import damaged
+from dra_testing.plugins.soak import FACTOR
 from testcluster.repository import TEST_DATA
 
 pytestmark = [pytest.mark.go, pytest.mark.soak]
@@ -67,23 +67,23 @@ def test_damaged_selectors(oracle: Oracle, written: list[str]) -> None:
 
 def test_expressions_of_every_form(oracle: Oracle) -> None:
     rng = random.Random(f"{SEED} forms")
-    compare(oracle, [cel_syntax.expression(rng, rng.randint(1, 4)) for _ in range(COUNT)])
+    compare(oracle, [random_syntax.expression(rng, rng.randint(1, 4)) for _ in range(COUNT)])
 
 
 def test_damaged_expressions(oracle: Oracle) -> None:
     rng = random.Random(f"{SEED} cut")
-    whole = (cel_syntax.expression(rng, rng.randint(1, 3)) for _ in range(COUNT))
-    compare(oracle, [cel_syntax.damaged(rng, text) for text in whole])
+    whole = (random_syntax.expression(rng, rng.randint(1, 3)) for _ in range(COUNT))
+    compare(oracle, [random_syntax.damaged(rng, text) for text in whole])
 
 
 def test_random_tokens(oracle: Oracle) -> None:
     rng = random.Random(f"{SEED} words")
-    compare(oracle, [cel_syntax.random_tokens(rng) for _ in range(3 * COUNT)])
+    compare(oracle, [random_syntax.random_tokens(rng) for _ in range(3 * COUNT)])
 
 
 def test_the_environment_for_new_expressions_has_the_same_language(oracle: Oracle) -> None:
     rng = random.Random(f"{SEED} new")
-    texts = [cel_syntax.expression(rng, 2) for _ in range(COUNT)]
+    texts = [random_syntax.expression(rng, 2) for _ in range(COUNT)]
     env = {"type": "new", "consumableCapacity": False, "listTypeAttributes": False}
     stored, new = (oracle.trees(texts), oracle.trees(texts, env=env))
     assert [_syntax(answer) for answer in stored] == [_syntax(answer) for answer in new]

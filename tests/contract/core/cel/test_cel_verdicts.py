@@ -23,11 +23,18 @@ import pytest
 from dra_core.schema.servers import Server
 from dra_core.validation import claims, classes
 from dra_core.validation.problems import Problem
-from dra_testing import cel_costly, cel_devices, cel_expressions
-from dra_testing.cel_oracle import Oracle
-from dra_testing.soak import FACTOR
-from dra_testing.suites import on_version
-from dra_testing.verdicts import PANIC, VERSIONS, ApiServer, Verdict, difference, path_of
+from dra_testing.cel import costly_expressions, random_devices, random_expressions
+from dra_testing.cel.go_oracle import Oracle
+from dra_testing.differential.server_validation import (
+    PANIC,
+    VERSIONS,
+    ApiServer,
+    Verdict,
+    difference,
+    path_of,
+)
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.plugins.suites import on_version
 from testcluster import versions
 from testcluster.cluster import Cluster
 
@@ -82,13 +89,13 @@ class Objects:
 
     def __init__(self, oracle: Oracle, rng: random.Random, count: int) -> None:
         self._rng = rng
-        devices = [cel_devices.a_device(rng) for _ in range(10)]
-        samples = cel_expressions.selectors(rng, devices, 2 * count)
+        devices = [random_devices.a_device(rng) for _ in range(10)]
+        samples = random_expressions.selectors(rng, devices, 2 * count)
         texts = [sample.question["expression"] for sample in samples]
-        texts += [text for _, text, _ in cel_costly.near_limit(oracle, rng, count // 3)]
+        texts += [text for _, text, _ in costly_expressions.near_limit(oracle, rng, count // 3)]
         # An expression of wrong length or text that is no JSON is another test's.
         self._selectors = [text for text in texts if 0 < len(text.encode()) <= 10 * 1024]
-        derived = cel_expressions.derived(rng, devices, count)
+        derived = random_expressions.derived(rng, devices, count)
         self._derived = [sample.question["expression"] for sample in derived]
 
     def make(self, number: int) -> tuple[JSON | None, JSON]:

@@ -23,11 +23,18 @@ import pytest
 from dra_core.schema.servers import Server
 from dra_core.validation import claim_status, claims, classes, gates, taint_rules
 from dra_core.validation.problems import ErrorType, Problem
-from dra_testing.claim_mutations import mutated
-from dra_testing.claim_objects import ADMIN_NAMESPACE, Maker
-from dra_testing.soak import FACTOR
-from dra_testing.suites import on_version
-from dra_testing.verdicts import OLDER, VERSIONS, ApiServer, Verdict, path_of, round_trip_difference
+from dra_testing.differential.claim_mutations import mutated
+from dra_testing.differential.claim_objects import ADMIN_NAMESPACE, Maker
+from dra_testing.differential.server_validation import (
+    OLDER,
+    VERSIONS,
+    ApiServer,
+    Verdict,
+    path_of,
+    round_trip_difference,
+)
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.plugins.suites import on_version
 from testcluster import versions
 from testcluster.cluster import Cluster
 

@@ -16,10 +16,10 @@ from dra_core.schema.servers import server
 from dra_core.validation.claims import validate_template_update
 from dra_core.validation.objects import validate_create
 from dra_service.kube import snapshots
-from dra_testing import command_line
-from dra_testing.pods import claim, device_class, pod, request
-from dra_testing.suites import on_version
-from dra_testing.verdicts import path_of
+from dra_testing.differential.server_validation import path_of
+from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs import command_line
 
 DRIVER = "gpu.example.com"
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"

@@ -24,10 +24,8 @@ from dra_core.schema.servers import Server
 from dra_core.validation.gates import drop_disabled
 from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.slices import KIND, validate_create, validate_update
-from dra_testing import slice_objects
-from dra_testing.soak import FACTOR
-from dra_testing.suites import on_version
-from dra_testing.verdicts import (
+from dra_testing.differential import slice_objects
+from dra_testing.differential.server_validation import (
     OLDER,
     PANIC,
     VERSIONS,
@@ -38,6 +36,8 @@ from dra_testing.verdicts import (
     path_of,
     update_verdict,
 )
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.plugins.suites import on_version
 from testcluster import start
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name

@@ -13,8 +13,8 @@ from dra_core import wire
 from dra_core.validation import pods
 from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire.versions import VERSIONS
-from dra_testing.suites import on_version
-from dra_testing.verdicts import ApiServer, path_of
+from dra_testing.differential.server_validation import ApiServer, path_of
+from dra_testing.plugins.suites import on_version
 from testcluster.repository import TEST_DATA
 
 pytestmark = pytest.mark.control_plane

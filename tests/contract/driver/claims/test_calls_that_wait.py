@@ -8,15 +8,15 @@ import time
 import grpc
 import pytest
 
-from dra_testing.driver_harness import VENDOR, Result, open_gate
-from dra_testing.prepared_claims import Node, rewrite
+from dra_testing.driver.node_folders import VENDOR, Result, open_gate
+from dra_testing.driver.prepared_claims import Node, rewrite
 from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.sandbox
 
 SERIALIZED = """
 from dra_driver import api
-from dra_testing.vendor_driver import VendorDriver
+from dra_testing.sample_drivers.vendor_driver import VendorDriver
 
 VendorDriver.SERIALIZE_CALLS = True
 raise SystemExit(api.main(profiles={"vendor": VendorDriver}))
@@ -306,7 +306,7 @@ def test_a_cancelled_call_skips_all_of_its_queued_claims(node):
 CANCELLING_VENDOR = """
 import asyncio
 from dra_driver import api
-from dra_testing.vendor_driver import VendorDriver
+from dra_testing.sample_drivers.vendor_driver import VendorDriver
 
 class Driver(VendorDriver):
     def prepare(self, claim, results):

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from dra_sandbox.kubelet.cdi_validation import first_mistake
-from dra_testing.driver_process import DriverProcess
-from dra_testing.prepared_claims import Node
+from dra_testing.driver.prepared_claims import Node
+from dra_testing.programs.program import DriverProcess
 from testcluster import build
 from testcluster.cluster import Cluster
 from testcluster.progress import Progress

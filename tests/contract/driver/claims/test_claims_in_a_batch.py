@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from dra_protos import dra_v1_pb2, dra_v1_pb2_grpc
-from dra_testing.driver_harness import (
+from dra_testing.driver.kubelet import channel
+from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
     Claims,
@@ -24,9 +25,8 @@ from dra_testing.driver_harness import (
     SilentServer,
     open_gate,
 )
-from dra_testing.driver_process import DriverProcess
-from dra_testing.kubelet import channel
-from dra_testing.vendor_driver import SECRET
+from dra_testing.programs.program import DriverProcess
+from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster import kubeconfig
 from testcluster.polling import slowdown, wait_for
 

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dra_testing import unreliable_driver
-from dra_testing.driver_process import DriverProcess
-from dra_testing.prepared_claims import Claim, Node
-from dra_testing.soak import FACTOR
+from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.program import DriverProcess
+from dra_testing.sample_drivers import unreliable_driver
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster

@@ -26,10 +26,10 @@ from dra_driver.claims.metadata_directory import MetadataDirectory
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_protos import dra_v1_pb2
-from dra_testing.driver_process import DriverProcess
-from dra_testing.kubelet import channel
-from dra_testing.prepared_claims import Node
-from dra_testing.soak import FACTOR
+from dra_testing.driver.kubelet import channel
+from dra_testing.driver.prepared_claims import Node
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.repository import TEST_DATA
 

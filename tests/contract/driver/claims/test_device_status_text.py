@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from dra_testing.driver_harness import VENDOR_PROGRAM
-from dra_testing.prepared_claims import Node
+from dra_testing.driver.node_folders import VENDOR_PROGRAM
+from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.sandbox, pytest.mark.variation]
@@ -16,7 +16,7 @@ TEXT = "hot \U0001f525 é \0\x1b\x7f\x80 \x85 \x9f \u2028 \u2029\ufeff\ufffe\uff
 DATA = {"text": TEXT, TEXT: [1e-07, "yes", None], "é" * 500: "<<"}
 DRIVER = f"""
 from dra_driver import api
-from dra_testing.vendor_driver import VendorDriver
+from dra_testing.sample_drivers.vendor_driver import VendorDriver
 
 class Talker(VendorDriver):
     def prepare(self, claim, results):

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING
 import grpc
 import pytest
 
-from dra_testing.driver_harness import VENDOR_PROGRAM
-from dra_testing.driver_process import DriverProcess
-from dra_testing.prepared_claims import Claim, Node
-from dra_testing.soak import FACTOR
+from dra_testing.driver.node_folders import VENDOR_PROGRAM
+from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.program import DriverProcess
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ import concurrent.futures
 
 import pytest
 
-from dra_testing.prepared_claims import Node
+from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox

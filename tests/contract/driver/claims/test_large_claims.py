@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from dra_core.wire import weights
-from dra_testing import large_objects
-from dra_testing.driver_harness import VENDOR, open_gate
-from dra_testing.large_objects import compact, peak_mib
-from dra_testing.prepared_claims import Node
+from dra_testing.driver.node_folders import VENDOR, open_gate
+from dra_testing.driver.prepared_claims import Node
+from dra_testing.objects import large_objects
+from dra_testing.objects.large_objects import compact, peak_mib
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox

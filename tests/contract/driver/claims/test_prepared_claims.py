@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from dra_core.claims import cdi, checkpoints
-from dra_testing.driver_harness import VENDOR, Result, open_gate
-from dra_testing.driver_process import DriverProcess
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.prepared_claims import Node, rewrite
-from dra_testing.slices import driver_kubeconfig, make_node
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.driver.node_folders import VENDOR, Result, open_gate
+from dra_testing.driver.prepared_claims import Node, rewrite
+from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
+from dra_testing.programs.program import DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA

@@ -9,8 +9,8 @@ import shutil
 import pytest
 
 from dra_cli import app
-from dra_testing.driver_harness import VENDOR, Result
-from dra_testing.prepared_claims import Node
+from dra_testing.driver.node_folders import VENDOR, Result
+from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
 

@@ -7,9 +7,9 @@ import sys
 import pytest
 
 from dra_cli.app import main as dra
-from dra_testing.driver_harness import VENDOR, Result, open_gate
-from dra_testing.prepared_claims import Node
-from dra_testing.vendor_driver import SECRET
+from dra_testing.driver.node_folders import VENDOR, Result, open_gate
+from dra_testing.driver.prepared_claims import Node
+from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.sandbox
 DAEMONS = """
 from dra_driver import api
 from dra_driver.claims import recovery_loop
-from dra_testing.vendor_driver import VendorDriver
+from dra_testing.sample_drivers.vendor_driver import VendorDriver
 
 class Daemons(VendorDriver):
     SERIALIZE_CALLS = True

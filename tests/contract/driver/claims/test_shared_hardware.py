@@ -12,9 +12,9 @@ import signal
 import pytest
 
 from dra_cli import app
-from dra_testing.driver_harness import VENDOR, Result
-from dra_testing.prepared_claims import Node, rewrite
-from dra_testing.slices import slices_of
+from dra_testing.driver.node_folders import VENDOR, Result
+from dra_testing.driver.prepared_claims import Node, rewrite
+from dra_testing.driver.slice_watcher import slices_of
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox

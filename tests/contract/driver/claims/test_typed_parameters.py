@@ -13,11 +13,11 @@ from dra_core.claims.parameter_shapes import shape_of
 from dra_core.errors import InvalidValue
 from dra_driver import api
 from dra_driver.process import config
-from dra_testing.parameter_cases import CASES, Card, Mode, Pipe, Tcp, Typed, objects
+from dra_testing.driver.parameter_cases import CASES, Card, Mode, Pipe, Tcp, Typed, objects
 from testcluster.api import ApiError
 from testcluster.polling import wait_for
 
-PROFILE = "dra_testing.parameter_cases:Typed"
+PROFILE = "dra_testing.driver.parameter_cases:Typed"
 
 
 @pytest.fixture

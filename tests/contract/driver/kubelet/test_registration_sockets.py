@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import grpc
 import pytest
 
-from dra_testing.driver_harness import (
+from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
     Claims,
@@ -27,7 +27,7 @@ from dra_testing.driver_harness import (
     open_gate,
     run_to_end,
 )
-from dra_testing.driver_process import DriverProcess
+from dra_testing.programs.program import DriverProcess
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:

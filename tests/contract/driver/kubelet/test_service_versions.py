@@ -16,9 +16,9 @@ from dra_protos import (
     dra_health_v1alpha1_pb2,
     dra_health_v1alpha1_pb2_grpc,
 )
-from dra_testing.driver_harness import DriverHarness, SilentServer
-from dra_testing.driver_process import DriverProcess
-from dra_testing.kubelet import channel
+from dra_testing.driver.kubelet import channel
+from dra_testing.driver.node_folders import DriverHarness, SilentServer
+from dra_testing.programs.program import DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 

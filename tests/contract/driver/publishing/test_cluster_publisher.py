@@ -12,24 +12,24 @@ from typing import Any
 
 import pytest
 
-from dra_testing import cluster_publisher_harness
-from dra_testing.cluster_publisher_harness import (
+from dra_testing.driver import cluster_publisher
+from dra_testing.driver.cluster_publisher import (
     DRIVER,
     NAMESPACE,
     POD_UID,
     ClusterPublisherHarness,
 )
-from dra_testing.driver_harness import Claims, Result
-from dra_testing.driver_process import DriverProcess
-from dra_testing.publishing_harness import SLICES, devices, names, numbered
-from dra_testing.suites import on_version
+from dra_testing.driver.node_folders import Claims, Result
+from dra_testing.driver.publisher_process import SLICES, devices, names, numbered
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
 
 pytestmark = pytest.mark.control_plane
 
-LEASES = cluster_publisher_harness.LEASE.rpartition("/")[0]
+LEASES = cluster_publisher.LEASE.rpartition("/")[0]
 ZONE = {"key": "topology.kubernetes.io/zone", "operator": "In", "values": ["a"]}
 SELECTOR = {"nodeSelectorTerms": [{"matchExpressions": [ZONE]}]}
 
@@ -65,7 +65,7 @@ def harness(server: Cluster, short_path: Path, tmp_path: Path) -> Iterator[Clust
         started.append(process)
         return process
 
-    cluster_publisher_harness.install(server)
+    cluster_publisher.install(server)
     made = ClusterPublisherHarness(server, short_path, start)
     yield made
     for process in started:

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from dra_core.wire import dropped_fields
-from dra_testing.driver_process import DriverProcess
-from dra_testing.publishing_harness import FEATURE, PublishingHarness, devices, numbered
-from dra_testing.suites import on_version
+from dra_testing.driver.publisher_process import FEATURE, PublishingHarness, devices, numbered
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs.program import DriverProcess
 from testcluster import start
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from dra_testing.driver_process import DriverProcess
-from dra_testing.publishing_harness import SLICES, PublishingHarness, names, numbered
-from dra_testing.suites import on_version
+from dra_testing.driver.publisher_process import SLICES, PublishingHarness, names, numbered
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

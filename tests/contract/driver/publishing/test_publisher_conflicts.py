@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from dra_testing.cluster_publisher_harness import ClusterPublisherHarness, install
-from dra_testing.driver_process import DriverProcess
-from dra_testing.publishing_harness import PublishingHarness, devices, numbered
+from dra_testing.driver.cluster_publisher import ClusterPublisherHarness, install
+from dra_testing.driver.publisher_process import PublishingHarness, devices, numbered
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

@@ -16,10 +16,10 @@ from typing import Any
 
 import pytest
 
-from dra_testing.driver_process import DriverProcess
-from dra_testing.fault_proxy import Call, Rule
-from dra_testing.publishing_harness import PublishingHarness, devices, names, numbered
-from dra_testing.soak import FACTOR
+from dra_testing.api.fault_proxy import Call, Rule
+from dra_testing.driver.publisher_process import PublishingHarness, devices, names, numbered
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import slowdown, wait_for
 

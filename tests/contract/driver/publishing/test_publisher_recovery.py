@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from dra_testing.driver_process import DriverProcess
-from dra_testing.publishing_harness import SLICES, PublishingHarness, devices, numbered
-from dra_testing.slices import make_node
+from dra_testing.driver.publisher_process import SLICES, PublishingHarness, devices, numbered
+from dra_testing.driver.slice_watcher import make_node
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

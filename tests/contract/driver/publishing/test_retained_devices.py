@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from dra_testing.driver_harness import Claims, Result
-from dra_testing.driver_process import DriverProcess
-from dra_testing.kubelet import Kubelet
-from dra_testing.publishing_harness import DRIVER, PublishingHarness, devices, numbered
+from dra_testing.driver.kubelet import Kubelet
+from dra_testing.driver.node_folders import Claims, Result
+from dra_testing.driver.publisher_process import DRIVER, PublishingHarness, devices, numbered
+from dra_testing.programs.program import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

@@ -26,7 +26,7 @@ from dra_operator.api import (
 )
 from dra_operator.attachers.fabric import FabricAttacher
 from dra_operator.attaching import attacher_loader
-from dra_testing.attaching_harness import FabricProcess
+from dra_testing.operator.attaching_processes import FabricProcess
 from testcluster.polling import wait_for
 
 DRIVER = DriverName("fabric.example.com")

@@ -24,11 +24,18 @@ from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName
 from dra_operator.attaching.api_clients import ClaimStatusClient
 from dra_service.kube.client import ApiClient
-from dra_testing import attaching_harness, pods
-from dra_testing.attaching_harness import DRIVER, OTHER, READY, AttachingHarness, FabricProcess
-from dra_testing.fault_proxy import FaultProxy
-from dra_testing.operator_harness import GROUP, NAMESPACE, Operator, pod_spec
-from dra_testing.suites import on_version
+from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects import pods
+from dra_testing.operator import attaching_processes
+from dra_testing.operator.attaching_processes import (
+    DRIVER,
+    OTHER,
+    READY,
+    AttachingHarness,
+    FabricProcess,
+)
+from dra_testing.operator.operator_process import GROUP, NAMESPACE, Operator, pod_spec
+from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -45,7 +52,7 @@ def cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
         "controllers": "*,-node-lifecycle-controller,-device-taint-eviction-controller",
     }
     with fixtures.running(pytestconfig, **wanted) as made:
-        attaching_harness.install(made)
+        attaching_processes.install(made)
         yield made
 
 
@@ -64,7 +71,7 @@ def fabric(tmp_path: Path) -> Iterator[FabricProcess]:
 
 @pytest.fixture
 def operator(cluster: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iterator[Operator]:
-    with attaching_harness.operator(cluster, tmp_path / "operator.log", {DRIVER: fabric}) as made:
+    with attaching_processes.operator(cluster, tmp_path / "operator.log", {DRIVER: fabric}) as made:
         made.wait_ready()
         yield made
         assert made.stop() == 0
@@ -268,7 +275,7 @@ def test_a_device_is_detached_if_the_next_tenant_is_seen_first(cluster, fabric, 
     account = cluster.service_account_kubeconfig(NAMESPACE, "dragoman-operator")
     with contextlib.closing(FaultProxy(account, tmp_path)) as proxy:
         proxy.add(lambda call: call.watch and call.path.endswith("claims"), rewrite=reorder)
-        with attaching_harness.operator(
+        with attaching_processes.operator(
             cluster, tmp_path / "log", {DRIVER: fabric}, account=proxy.kubeconfig
         ) as operator:
             operator.wait_ready()
@@ -371,7 +378,7 @@ def test_the_operator_continues_after_a_timeout_of_the_scheduler(
 ) -> None:
     """The operator's deadline is longer here."""
     log, late = tmp_path / "operator.log", "--attach-deadline=600"
-    with attaching_harness.operator(cluster, log, {DRIVER: fabric}, late) as operator:
+    with attaching_processes.operator(cluster, log, {DRIVER: fabric}, late) as operator:
         operator.wait_ready()
         harness.slice(1)
         fabric.client.update_settings(linksDown=["fab-0"])
@@ -432,7 +439,7 @@ def test_a_claim_can_have_devices_of_two_drivers(
     log = tmp_path / "operator.log"
     with FabricProcess(tmp_path / "other.log", "--latency=3") as other:
         both = {DRIVER: fabric, OTHER: other}
-        with attaching_harness.operator(cluster, log, both) as operator:
+        with attaching_processes.operator(cluster, log, both) as operator:
             operator.wait_ready()
             harness.slice(1)
             harness.slice(1, OTHER)
@@ -456,7 +463,7 @@ def test_a_new_operator_continues_after_a_crash(
     fabric.client.update_settings(latency=5)
     if state == "failed":
         fabric.client.add_fault(operation="attach", kind="refuse", device="fab-0", count=100)
-    with attaching_harness.operator(cluster, tmp_path / "first", {DRIVER: fabric}) as first:
+    with attaching_processes.operator(cluster, tmp_path / "first", {DRIVER: fabric}) as first:
         first.wait_ready()
         harness.pod("a")
         if state == "attaching":
@@ -471,7 +478,7 @@ def test_a_new_operator_continues_after_a_crash(
         first.kill()
     if state == "ready":
         harness.delete_pod("a")
-    with attaching_harness.operator(cluster, tmp_path / "second", {DRIVER: fabric}) as second:
+    with attaching_processes.operator(cluster, tmp_path / "second", {DRIVER: fabric}) as second:
         second.wait_ready()
         if state in ("attaching", "failed"):
             wait_for("the pod is bound", lambda: harness.node("a"), timeout=60)
@@ -558,7 +565,7 @@ def test_a_missing_permission_is_logged_once(
 ) -> None:
     role = cluster.kubectl_json("get", "clusterrole", "dragoman-operator-attaching")
     less = [r for r in role["rules"] if "resourceclaims/driver" not in r["resources"]]
-    with attaching_harness.operator(cluster, tmp_path / "log", {DRIVER: fabric}) as operator:
+    with attaching_processes.operator(cluster, tmp_path / "log", {DRIVER: fabric}) as operator:
         operator.wait_ready()
         harness.slice(1)
         path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/dragoman-operator-attaching"
@@ -614,10 +621,10 @@ def test_attaching_works_without_rules(
         controllers="*,-node-lifecycle-controller",
         flags={"kube-apiserver": (f"--runtime-config={off}",)},
     )
-    attaching_harness.install(cluster)
+    attaching_processes.install(cluster)
     harness = AttachingHarness(cluster)
     fabric.client.add_fault(operation="attach", kind="refuse", count=1)
-    with attaching_harness.operator(cluster, tmp_path / "log", {DRIVER: fabric}) as operator:
+    with attaching_processes.operator(cluster, tmp_path / "log", {DRIVER: fabric}) as operator:
         operator.wait_ready()
         harness.slice(1)
         harness.pod("a")

@@ -6,9 +6,10 @@ import sys
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import attaching_harness, operator_harness, pods
-from dra_testing.attaching_harness import DRIVER, NODES, FabricProcess
-from dra_testing.operator_harness import GROUP
+from dra_testing.objects import pods
+from dra_testing.operator import attaching_processes, operator_process
+from dra_testing.operator.attaching_processes import DRIVER, NODES, FabricProcess
+from dra_testing.operator.operator_process import GROUP
 from testcluster.fixtures import unique_name
 from testcluster.polling import slowdown, wait_for
 from testcluster.repository import MANIFESTS, REPOSITORY
@@ -27,7 +28,7 @@ def fabric(tmp_path):
 @pytest.fixture
 def cluster(make_control_plane, fabric, tmp_path):
     cluster = make_control_plane(gates="none")
-    operator_harness.install(cluster)
+    operator_process.install(cluster)
     cluster.apply(MANIFESTS / "components/operator-attaching/rbac.yaml")
     source = re.search(r"```python\n(# shared_fabric.py\n.*?)```", PAGE, re.DOTALL)[1]
     (tmp_path / "shared_fabric.py").write_text(source)
@@ -36,7 +37,7 @@ def cluster(make_control_plane, fabric, tmp_path):
     only_kubelets = {"without": ("scheduler", "controllers"), "kubeconfig": cluster.kubeconfig}
     with (
         Sandbox.start(unique_name(), nodes=NODES, **only_kubelets) as nodes,
-        attaching_harness.operator(cluster, tmp_path / "log", {DRIVER: fabric}) as operator,
+        attaching_processes.operator(cluster, tmp_path / "log", {DRIVER: fabric}) as operator,
     ):
         for node in NODES:
             nodes.run_driver(node, "fabric", {"url": fabric.url})

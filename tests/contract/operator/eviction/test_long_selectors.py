@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from dra_testing import operator_harness
-from dra_testing.operator_harness import GROUP, NODE, EvictionHarness, pod_spec
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import GROUP, NODE, EvictionHarness, pod_spec
 from testcluster import fixtures
 from testcluster.polling import wait_for
 
@@ -36,7 +36,7 @@ def harness(pytestconfig, tmp_path):
     with fixtures.running(
         pytestconfig, controllers=controllers, without=("kube-scheduler",)
     ) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         yield EvictionHarness(made, tmp_path)
 
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from dra_testing import operator_harness
-from dra_testing.operator_harness import DRIVER, EvictionHarness, Operator
-from dra_testing.suites import on_version
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import DRIVER, EvictionHarness, Operator
+from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import slowdown, wait_for
@@ -37,7 +37,7 @@ def cluster(request: pytest.FixtureRequest, pytestconfig: pytest.Config) -> Iter
         "without": ("kube-scheduler",),
     }
     with fixtures.running(pytestconfig, **wanted) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         yield made
 
 
@@ -229,8 +229,8 @@ def test_the_operator_writes_nothing_but_conditions_to_objects(
     wait_for("the operator has received all events", lambda: harness.remaining() == {"a"})
     paths = [
         f"/api/v1/namespaces/{harness.name}/pods/a",
-        f"{operator_harness.GROUP}/namespaces/{harness.name}/resourceclaims/a",
-        f"{operator_harness.GROUP}/resourceslices/{harness.name}-s",
+        f"{operator_process.GROUP}/namespaces/{harness.name}/resourceclaims/a",
+        f"{operator_process.GROUP}/resourceslices/{harness.name}-s",
         f"{harness.rules}/{harness.name}-r",
     ]
     for path in paths:

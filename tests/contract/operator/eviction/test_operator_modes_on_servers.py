@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from dra_testing import operator_harness
-from dra_testing.operator_harness import EvictionHarness, Operator
-from dra_testing.suites import on_version
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import EvictionHarness, Operator
+from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -32,7 +32,7 @@ ROLE = "/apis/rbac.authorization.k8s.io/v1/clusterroles/dragoman-operator"
 def a_cluster(pytestconfig: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
     """Without a scheduler."""
     with fixtures.running(pytestconfig, without=("kube-scheduler",), **wanted) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         yield made
 
 
@@ -274,7 +274,7 @@ def test_a_pod_without_a_driver_is_reported(in_tree: Cluster, tmp_path: Path) ->
         begun = dt.datetime.now(dt.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         status = {"phase": "Pending", "startTime": begun}
         harness.cluster.api("PATCH", path, {"status": status}, patch="strategic")
-        slices = f"{operator_harness.GROUP}/resourceslices/{harness.name}-s"
+        slices = f"{operator_process.GROUP}/resourceslices/{harness.name}-s"
         harness.cluster.api("DELETE", slices)
         reported = [("Warning", "DeviceDriverMissing")]
         wait_for("an Event", lambda: harness.events("pending") == reported)
@@ -286,15 +286,15 @@ def test_a_pod_that_its_devices_keep_pending_is_explained(in_tree: Cluster, tmp_
     arguments = ("--mode=observe", "--explain-pending-after=1")
     with operating(in_tree, tmp_path, *arguments) as (_, harness):
         harness.slice("s", {"name": "dev-0", "capacity": {"memory": {"value": "40Gi"}}})
-        node = f"/api/v1/nodes/{operator_harness.NODE}/status"
+        node = f"/api/v1/nodes/{operator_process.NODE}/status"
         in_tree.api("PATCH", node, {"status": {"allocatable": {"pods": "9"}}}, patch="strategic")
         device_class = {"metadata": {"name": harness.name}, "spec": {}}
-        in_tree.api("POST", f"{operator_harness.GROUP}/deviceclasses", device_class)
+        in_tree.api("POST", f"{operator_process.GROUP}/deviceclasses", device_class)
         for name, memory in (("fits", "40Gi"), ("large", "80Gi")):  # explained in this order
             capacity = {"requests": {"memory": memory}}
             exactly = {"deviceClassName": harness.name, "capacity": capacity}
             claim = {"devices": {"requests": [{"name": "r", "exactly": exactly}]}}
-            path = f"{operator_harness.GROUP}/namespaces/{harness.name}/resourceclaims"
+            path = f"{operator_process.GROUP}/namespaces/{harness.name}/resourceclaims"
             in_tree.api("POST", path, {"metadata": {"name": name}, "spec": claim})
             spec = {
                 "automountServiceAccountToken": False,

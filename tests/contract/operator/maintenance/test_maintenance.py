@@ -25,9 +25,10 @@ from dra_core.control.maintenance import KIND, PATH, POLICY_LABEL, TAINT_KEY, Ma
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import command_line, operator_harness
-from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
-from dra_testing.suites import on_version
+from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.operator import operator_process
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs import command_line
 from testcluster import fixtures, helm
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -48,7 +49,7 @@ def installed(
     config: pytest.Config, folder: Path, mode: str = "observe", **options: Any
 ) -> Iterator[Cluster]:
     with fixtures.running(config, **options) as cluster:
-        operator_harness.install(cluster)
+        operator_process.install(cluster)
         with Sandbox.start(
             fixtures.unique_name("m"),
             without=("scheduler", "controllers"),
@@ -57,7 +58,7 @@ def installed(
             for node in nodes.nodes:
                 nodes.run_driver(node, "gpu", {"count": str(GPUS)})
             flags = f"--mode={mode}", "--no-leader-election"
-            with operator_harness.Operator(cluster, folder / "operator.log", *flags) as operator:
+            with operator_process.Operator(cluster, folder / "operator.log", *flags) as operator:
                 operator.wait_for("caches synced", timeout=LONG)
                 slices = f"{RESOURCES}/resourceslices"
                 wait_for("slices", lambda: len(cluster.api("GET", slices)["items"]) == 2, LONG)

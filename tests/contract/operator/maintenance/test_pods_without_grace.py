@@ -3,8 +3,8 @@
 import pytest
 
 from dra_core.control.maintenance import KIND, PATH
-from dra_testing import operator_harness
-from dra_testing.operator_harness import DRIVER, EvictionHarness, Operator
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import DRIVER, EvictionHarness, Operator
 from testcluster import fixtures
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variat
 def cluster(pytestconfig, tmp_path_factory):
     options = {"controllers": "*,-device-taint-eviction-controller", "without": ("kube-scheduler",)}
     with fixtures.running(pytestconfig, **options) as made:
-        operator_harness.install(made)
+        operator_process.install(made)
         made.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
         log = tmp_path_factory.mktemp("operator") / "log"
         with Operator(made, log, "--mode=evict", "--pool-share=1") as operator:

@@ -8,12 +8,13 @@ import pytest
 
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
-from dra_testing import operator_harness, pods
-from dra_testing.card_world import DRIVER, XID, Card
-from dra_testing.command_line import dra, resource_slice
-from dra_testing.nvidia_world import RECIPES
-from dra_testing.operator_harness import USER
-from dra_testing.scheduling_harness import RESOURCES
+from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.objects import pods
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import USER
+from dra_testing.programs.command_line import dra, resource_slice
+from dra_testing.repair.card_simulation import DRIVER, XID, Card
+from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -28,7 +29,7 @@ LONG = 120.0
 @pytest.fixture(scope="module")
 def cluster(pytestconfig, tmp_path_factory):
     folder = tmp_path_factory.mktemp("repairs")
-    with operator_harness.repairing(pytestconfig, folder, "--request-reboots") as (made, _):
+    with operator_process.repairing(pytestconfig, folder, "--request-reboots") as (made, _):
         reboots = MANIFESTS / "components/operator-reboots"
         made.apply(reboots / "rbac.yaml", reboots / "reboot-admission.yaml")
         spec = {"schedulerName": "none", "containers": [{"name": "c", "image": "none"}]}
@@ -110,7 +111,7 @@ def test_start_says_what_is_wrong_before_it_creates_anything(cluster, tmp_path):
     create_policy(cluster, "c", "b", dryRun=True)
     assert "b, c; choose one with --policy" in error("b/gpu-0")
     assert "add --ignore-dry-run" in error("b/gpu-0", "--policy=b")
-    team = operator_harness.EvictionHarness(cluster, tmp_path)
+    team = operator_process.EvictionHarness(cluster, tmp_path)
     team.pod_with("gpu-0", "train", driver=DRIVER, pool="b")
     assert f"in use by {team.name}/train" in error("b/gpu-0", "--policy=b", "--ignore-dry-run")
     assert run(cluster, "list", "--node=b", "-o", "json").json() == {"repairs": []}

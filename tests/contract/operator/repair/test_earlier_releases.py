@@ -11,8 +11,8 @@ import pytest
 
 from dra_core.model import reduced
 from dra_core.wire.pods import condition_of
-from dra_testing.earlier_release import unpack_or_skip
-from dra_testing.fleet_world import CLIENTS, HOUR, FleetWorld
+from dra_testing.programs.earlier_release import unpack_or_skip
+from dra_testing.repair.fleet_simulation import CLIENTS, HOUR, FleetWorld
 
 pytestmark = pytest.mark.variation
 

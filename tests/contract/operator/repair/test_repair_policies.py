@@ -11,11 +11,12 @@ from dra_cli.commands import drain_progress
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import KIND, PATH
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import operator_harness, pods
-from dra_testing.command_line import dra
-from dra_testing.operator_harness import pod_spec
-from dra_testing.scheduling_harness import RESOURCES
-from dra_testing.suites import on_version
+from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.objects import pods
+from dra_testing.operator import operator_process
+from dra_testing.operator.operator_process import pod_spec
+from dra_testing.plugins.suites import on_version
+from dra_testing.programs.command_line import dra
 from testcluster import fixtures
 from testcluster.api import Api
 from testcluster.errors import ApiError
@@ -30,7 +31,7 @@ LONG = 120.0
 
 @pytest.fixture(scope="module")
 def running(pytestconfig, tmp_path_factory):
-    with operator_harness.repairing(pytestconfig, tmp_path_factory.mktemp("repair")) as made:
+    with operator_process.repairing(pytestconfig, tmp_path_factory.mktemp("repair")) as made:
         yield made
 
 
@@ -151,7 +152,7 @@ def test_pods_come_only_from_templates_that_their_namespace_admits(running):
 
     def may(verb, resource, namespace):
         question = ("auth", "can-i", verb, resource, "-n", namespace)
-        return cluster.kubectl(*question, f"--as={operator_harness.USER}", check=False).strip()
+        return cluster.kubectl(*question, f"--as={operator_process.USER}", check=False).strip()
 
     assert may("create", "pods", "dragoman-repair") == "yes"
     for verb, resource, namespace in [
@@ -183,7 +184,7 @@ def test_a_misspelt_or_empty_field_is_rejected(running, spec, field):
 def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path, version):
     off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
     options = {"version": version, "gates": "none", "flags": {"kube-apiserver": (off,)}}
-    with operator_harness.repairing(pytestconfig, tmp_path, **options) as (cluster, _):
+    with operator_process.repairing(pytestconfig, tmp_path, **options) as (cluster, _):
         create(cluster, "old.example.com")
         status = wait_status(cluster, "old.example.com", phase="Refused")
     assert "does not serve devicetaintrules" in status["message"]

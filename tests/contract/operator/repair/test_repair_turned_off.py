@@ -4,10 +4,10 @@ import pytest
 
 from dra_core.control import maintenance
 from dra_core.repair import repair_policy
-from dra_testing import operator_harness
-from dra_testing.audit import Audit
-from dra_testing.ending_pods import ending_pods_without_grace
-from dra_testing.operator_harness import REPAIR_FLAGS, USER
+from dra_testing.api.audit import Audit
+from dra_testing.operator import operator_process
+from dra_testing.operator.ending_pods import ending_pods_without_grace
+from dra_testing.operator.operator_process import REPAIR_FLAGS, USER
 from testcluster import fixtures
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
@@ -21,8 +21,8 @@ TAINT = {"key": "example.com/xid", "effect": "NoSchedule"}
 def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, tmp_path):
     audit = Audit(tmp_path, (USER,))
     with fixtures.running(pytestconfig, flags={"kube-apiserver": audit.flags()}) as cluster:
-        operator_harness.install_repair(cluster)
-        team = operator_harness.EvictionHarness(cluster, tmp_path)
+        operator_process.install_repair(cluster)
+        team = operator_process.EvictionHarness(cluster, tmp_path)
         team.claim("job", "gpu-0")
         team.pod("job", "job", app="job")
         team.pod_with("gpu-1", "other")

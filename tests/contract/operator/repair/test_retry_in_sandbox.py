@@ -7,8 +7,8 @@ import pytest
 from dra_core.repair import device_repair, repair_policy
 from dra_core.wire.pods import condition_of
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.command_line import doctor, dra
-from dra_testing.operator_harness import REPAIR_FLAGS
+from dra_testing.operator.operator_process import REPAIR_FLAGS
+from dra_testing.programs.command_line import doctor, dra
 from testcluster import fixtures
 from testcluster.api import Api
 from testcluster.polling import wait_for

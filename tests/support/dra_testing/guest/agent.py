@@ -20,8 +20,8 @@ import traceback
 import tty
 from pathlib import Path
 
+from dra_testing.driver.kubelet import Kubelet
 from dra_testing.guest import capture, gadgets
-from dra_testing.kubelet import Kubelet
 
 DRIVER = "host.dragoman.internal"
 ROOT, CDI, LOG = Path("/run/disk/kubelet"), Path("/run/cdi"), Path("/run/driver.log")

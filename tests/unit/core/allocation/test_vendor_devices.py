@@ -13,7 +13,7 @@ from dra_cli.outputs import explanations
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.progress import explain_pod
-from dra_testing.mistakes import Mistake, first_reason, mistakes, suggested
+from dra_testing.objects.mistakes import Mistake, first_reason, mistakes, suggested
 
 MISTAKES = mistakes()
 

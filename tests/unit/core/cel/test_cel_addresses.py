@@ -7,7 +7,7 @@ import pytest
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library.addresses import CidrValue, IpValue, parse_cidr, parse_ip
 from dra_core.cel.values import equal, size_of, type_of
-from dra_testing.cel_calls import call
+from dra_testing.cel.function_calls import call
 
 
 @pytest.mark.parametrize(

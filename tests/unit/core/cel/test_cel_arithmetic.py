@@ -12,8 +12,8 @@ import pytest
 from dra_core.cel.errors import CostExceeded, EvalError
 from dra_core.cel.library import bounds
 from dra_core.cel.values import INT_MAX, INT_MIN, UINT_MAX, Duration, Map, Timestamp, Uint, Value
-from dra_testing.cel_calls import call_by_name as call
-from dra_testing.cel_calls import same
+from dra_testing.cel.function_calls import call_by_name as call
+from dra_testing.cel.function_calls import same
 
 SECOND = 10**9
 INF, NAN = math.inf, math.nan

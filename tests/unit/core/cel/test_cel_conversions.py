@@ -24,8 +24,8 @@ from dra_core.cel.values import (
     Value,
 )
 from dra_core.quantity import Quantity
-from dra_testing.cel_calls import call_by_name as call
-from dra_testing.cel_calls import same
+from dra_testing.cel.function_calls import call_by_name as call
+from dra_testing.cel.function_calls import same
 
 SECOND = 10**9
 INF, NAN = math.inf, math.nan

@@ -35,7 +35,7 @@ from dra_core.cel.errors import Aborted, EvalError
 from dra_core.cel.library.addresses import parse_cidr, parse_ip
 from dra_core.cel.syntax.tree import Const
 from dra_core.cel.values import NONE, Map, Optional, Uint
-from dra_testing.cel_calls import LIBRARIES, call, quantity, semver
+from dra_testing.cel.function_calls import LIBRARIES, call, quantity, semver
 
 
 def text(size: int) -> str:

@@ -11,7 +11,7 @@ from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
 from dra_core.cel.errors import CompileError
 from dra_core.cel.library.signatures import Overload
 from dra_core.cel.syntax.parser import parse
-from dra_testing.cel_named import DECLARATIONS
+from dra_testing.cel.declarations import DECLARATIONS
 
 THEIRS: list[dict[str, Any]] = json.loads(DECLARATIONS.read_text("utf-8"))
 

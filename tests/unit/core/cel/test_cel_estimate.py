@@ -17,7 +17,7 @@ from dra_core.cel.cost.ranges import MAX, CostEstimate, SizeEstimate, fixed_cost
 from dra_core.cel.errors import CompileError
 from dra_core.cel.syntax.parser import parse
 from dra_core.cel.syntax.tree import Checked, Const, Ident, ListNode, Node, Parsed, Select
-from dra_testing import work
+from dra_testing.programs import work
 
 NEW = Environment(stored=False)
 PLAIN = Environment((1, 37), stored=False, consumable_capacity=False, list_attributes=False)

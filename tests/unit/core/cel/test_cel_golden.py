@@ -1,6 +1,6 @@
 """CEL gives the recorded answers of cel-go in ``tests/data/cel``.
 
-``python -m dra_testing.cel_golden`` creates the files and describes them.
+``python -m dra_testing.cel.golden_answers`` creates the files and describes them.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import pytest
 from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
 from dra_core.cel.evaluate.limits import MAX_COST
 from dra_core.cel.program import Program, compile_selector
-from dra_testing import cel_golden
-from dra_testing.cel_compare import our_answer, plain_answer, verdict
+from dra_testing.cel import golden_answers
+from dra_testing.cel.comparison import our_answer, plain_answer, verdict
 
 JSON = dict[str, Any]
 
@@ -73,22 +73,22 @@ def _fact_difference(line: JSON, ours: JSON) -> str:
 
 
 @pytest.mark.variation(keep=1)
-@pytest.mark.parametrize("name", cel_golden.names())
+@pytest.mark.parametrize("name", golden_answers.names())
 def test_golden_answers(name: str) -> None:
-    lines = list(cel_golden.read(name))
+    lines = list(golden_answers.read(name))
     found = [(line["expression"], text) for line in lines if (text := difference(line))]
     assert not found, f"{len(found)} of {len(lines)}: {json.dumps(found[:5], indent=1)}"
     assert len(lines) >= 100
 
 
 def test_the_shared_cases() -> None:
-    data = json.loads((cel_golden.FOLDER / "cases.json").read_text())
+    data = json.loads((golden_answers.FOLDER / "cases.json").read_text())
     found = []
     for case in data["cases"]:
         line = {**case, "device": data["devices"][case["device"]]}
         if "compileError" in case["expect"]:
             line.pop("outputType", None)
-        if case["id"] in cel_golden.RANDOM_ORDER:
+        if case["id"] in golden_answers.RANDOM_ORDER:
             del line["cost"]
         if text := difference(line):
             found.append((case["id"], text))
@@ -97,7 +97,7 @@ def test_the_shared_cases() -> None:
 
 
 def test_a_wrong_answer_is_noticed() -> None:
-    line = next(line for line in cel_golden.read("selectors-1") if "match" in line["expect"])
+    line = next(line for line in golden_answers.read("selectors-1") if "match" in line["expect"])
     assert difference(line) == ""
     assert difference({**line, "maxCost": line["maxCost"] + 1})
     assert difference({**line, "cost": line["cost"] + 1})

@@ -14,7 +14,7 @@ from dra_core.cel.library.named_formats import FormatValue
 from dra_core.cel.library.urls import UrlValue
 from dra_core.cel.values import NONE, Map, Optional, QuantityValue, equal
 from dra_core.quantity import Quantity
-from dra_testing.cel_calls import call, quantity, semver
+from dra_testing.cel.function_calls import call, quantity, semver
 
 
 def url(text: str) -> UrlValue:

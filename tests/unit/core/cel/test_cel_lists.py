@@ -10,7 +10,7 @@ import pytest
 from dra_core.cel.errors import CostExceeded, EvalError
 from dra_core.cel.library import sorting, two_variable
 from dra_core.cel.values import Duration, Map, Timestamp, Uint
-from dra_testing.cel_calls import LIBRARIES, call, quantity
+from dra_testing.cel.function_calls import LIBRARIES, call, quantity
 
 NAN = math.nan
 

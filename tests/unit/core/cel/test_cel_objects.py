@@ -1,5 +1,5 @@
 """Objects of protobuf messages, and functions that always fail. Expected values are those of
-Kubernetes 1.37 (``dra_testing.cel_named``).
+Kubernetes 1.37 (``dra_testing.cel.declarations``).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from dra_core.cel.errors import CompileError
 from dra_core.cel.evaluate.limits import with_deep_stack
 from dra_core.cel.library.packed import unpacked
 from dra_core.cel.program import compile_derived, compile_selector
-from dra_testing.cel_compare import our_answer, plain_answer, verdict
-from dra_testing.cel_named import OBJECTS, question, row
+from dra_testing.cel.comparison import our_answer, plain_answer, verdict
+from dra_testing.cel.declarations import OBJECTS, question, row
 
 ROWS: list[list[Any]] = json.loads(OBJECTS.read_text("utf-8"))
 

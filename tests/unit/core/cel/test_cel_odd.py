@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import pytest
 
-from dra_testing.cel_compare import our_answer, plain_answer, verdict
+from dra_testing.cel.comparison import our_answer, plain_answer, verdict
 
 DEVICE: Final = {
     "driver": "d",

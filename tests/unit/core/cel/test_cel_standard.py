@@ -23,8 +23,8 @@ from dra_core.cel.values import (
 )
 from dra_core.quantity import Quantity
 from dra_core.semver import SemVer
-from dra_testing.cel_calls import LANGUAGE
-from dra_testing.cel_calls import call_by_name as call
+from dra_testing.cel.function_calls import LANGUAGE
+from dra_testing.cel.function_calls import call_by_name as call
 
 INF, NAN = math.inf, math.nan
 SEMVER = SemverValue(SemVer.parse("1.0.0"))

@@ -36,7 +36,7 @@ from dra_core.cel.values import (
     Uint,
     Value,
 )
-from dra_testing.cel_calls import call_by_name as call
+from dra_testing.cel.function_calls import call_by_name as call
 
 INF, NAN = float("inf"), float("nan")
 

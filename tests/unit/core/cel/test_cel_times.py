@@ -11,7 +11,7 @@ import pytest
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library.time_formats import parse_duration, parse_timestamp, timestamp_text
 from dra_core.cel.values import INT_MAX, INT_MIN, Duration, Timestamp, Value
-from dra_testing.cel_calls import call_by_name as call
+from dra_testing.cel.function_calls import call_by_name as call
 
 SECOND = 10**9
 HOUR = 3600 * SECOND

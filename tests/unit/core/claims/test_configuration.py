@@ -12,7 +12,7 @@ import pytest
 from dra_core import wire
 from dra_core.claims.configuration import configuration
 from dra_core.errors import InvalidObject
-from dra_testing.soak import FACTOR
+from dra_testing.plugins.soak import FACTOR
 
 DRIVER = "gpu.example.com"
 

@@ -2,7 +2,7 @@
 
 from dra_core.control.maintenance import groups
 from dra_core.model.reduced import ClaimInUse, Pod, PodClaim
-from dra_testing import work
+from dra_testing.programs import work
 
 
 def claim(name):

@@ -5,7 +5,7 @@ import yaml
 
 from dra_core.pools.cards import cards
 from dra_operator.cache.pools import devices_of
-from dra_testing.command_line import dra, resource_slice, write
+from dra_testing.programs.command_line import dra, resource_slice, write
 from testcluster.repository import TEST_DATA
 
 DATA = TEST_DATA / "cards"

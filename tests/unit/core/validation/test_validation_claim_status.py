@@ -9,7 +9,7 @@ import pytest
 from dra_core.schema.servers import Server
 from dra_core.validation import claim_status
 from dra_core.validation.problems import ErrorType
-from dra_testing.claim_objects import found, put
+from dra_testing.differential.claim_objects import found, put
 
 JSON = dict[str, Any]
 V137, V136 = Server(37, {"DRAOptionalNodeOperations": True}), Server(36)

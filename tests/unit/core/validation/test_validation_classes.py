@@ -9,7 +9,7 @@ import pytest
 from dra_core.schema.servers import Server
 from dra_core.validation import classes, taint_rules
 from dra_core.validation.problems import ErrorType
-from dra_testing.claim_objects import found
+from dra_testing.differential.claim_objects import found
 
 JSON = dict[str, Any]
 V137, V136 = Server(37), Server(36)

@@ -11,7 +11,7 @@ from dra_core.schema.servers import Server
 from dra_core.validation import expressions, objects
 from dra_core.validation.expressions import DerivedCost
 from dra_core.validation.problems import ErrorType, Path, Problem
-from dra_testing import cel_golden
+from dra_testing.cel import golden_answers
 
 JSON = dict[str, Any]
 AT = Path("x")
@@ -120,7 +120,7 @@ class TestCost:
     @pytest.mark.variation
     def test_exactly_the_limit(self) -> None:
         """Expressions whose cost is the limit, one less and one more, according to cel-go."""
-        asked = [line for line in cel_golden.read("near-limit") if MAX_COST in _near(line)]
+        asked = [line for line in golden_answers.read("near-limit") if MAX_COST in _near(line)]
         for line in asked:
             found = types(selector(line["expression"], server(**LISTS)))
             assert found == ([] if line["maxCost"] <= MAX_COST else [FORBIDDEN]), line

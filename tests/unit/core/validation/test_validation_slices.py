@@ -15,7 +15,7 @@ from dra_core.schema.shapes import Leaf, Struct
 from dra_core.validation import gates
 from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.slices import validate_create, validate_update
-from dra_testing import slice_objects
+from dra_testing.differential import slice_objects
 
 JSON = dict[str, Any]
 ON_37 = Server(37, dict.fromkeys(GATES[37], True))

@@ -17,7 +17,7 @@ from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_core.wire import model_codecs
 from dra_core.wire.codec import Field, ListOf, MapOf
-from dra_testing.wire_parts import unknown_parts
+from dra_testing.differential.unknown_fields import unknown_parts
 from testcluster.repository import TEST_DATA
 
 DEVICE = Device(

@@ -8,7 +8,7 @@ import pytest
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims import recovery_loop
 from dra_driver.claims.claim_client import ClaimClient
-from dra_testing.claims_harness import ClaimServer, ClaimsHarness
+from dra_testing.driver.claims_in_memory import ClaimServer, ClaimsHarness
 from testcluster.polling import wait_for
 
 TICK = 0.01

@@ -3,7 +3,7 @@
 import pytest
 
 from dra_driver import api
-from dra_testing.claims_harness import ClaimsHarness
+from dra_testing.driver.claims_in_memory import ClaimsHarness
 
 AMOUNTS = {
     "zeros before the number": "0" * 600 + "1G",

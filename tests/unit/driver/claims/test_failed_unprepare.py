@@ -7,7 +7,7 @@ import pytest
 
 from dra_core.errors import StorageError
 from dra_driver.claims import preparer, recovery_loop
-from dra_testing.claims_harness import ClaimsHarness
+from dra_testing.driver.claims_in_memory import ClaimsHarness
 from testcluster.polling import wait_for
 
 TICK = 0.01

@@ -5,7 +5,7 @@ import pytest
 from dra_core.errors import DeviceAbsent, InvalidClaimParameters
 from dra_driver.claims.repeated_failures import RepeatedFailures
 from dra_driver.process.metrics import Metrics
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 
 BUG, ABSENT = OSError(), DeviceAbsent("unplugged")
 TYPO = InvalidClaimParameters("unknown kind")

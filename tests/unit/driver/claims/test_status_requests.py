@@ -15,7 +15,7 @@ from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.conditions import BindingConditions
 from dra_protos.claim_status_pb2 import Envelope
 from dra_service.kube.claim_status import UpdateForbidden
-from dra_testing.sent_requests import RecordingClient, Request
+from dra_testing.api.recording_client import RecordingClient, Request
 
 DRIVER = "d.example.com"
 CLAIM = ClaimReference("team", "train", "uid")

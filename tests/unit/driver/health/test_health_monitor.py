@@ -13,7 +13,7 @@ from dra_driver import api
 from dra_driver.health import monitor
 from dra_driver.health.faults import Faults
 from dra_driver.process.metrics import Metrics
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 from testcluster.polling import wait_for
 
 POOLS = [api.Pool("node", [api.Device("gpu-0")])]

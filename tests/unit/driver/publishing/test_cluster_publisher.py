@@ -26,7 +26,7 @@ from dra_driver.publishing.conflicts import MARK, NAMES_INTERVAL, PoolNames
 from dra_driver.publishing.publisher_lock import LeaseLock, NodeLock
 from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
-from dra_testing.publisher_harness import PublisherHarness
+from dra_testing.driver.publisher_in_memory import PublisherHarness
 
 DRIVER = DriverName("ports.example.com")
 

@@ -16,7 +16,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import PoolName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
-from dra_testing.publisher_harness import PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherHarness, device, pool
 from testcluster.polling import wait_for
 
 

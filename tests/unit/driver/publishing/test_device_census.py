@@ -10,8 +10,8 @@ from dra_driver import api
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.usage import CHECK_INTERVAL
-from dra_testing.metric_values import values
-from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, pool
+from dra_testing.programs.metric_values import values
 
 
 @pytest.fixture

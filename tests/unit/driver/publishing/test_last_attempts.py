@@ -2,8 +2,8 @@
 
 from dra_core.errors import ApiForbidden, ApiUnavailable
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.metric_values import values
-from dra_testing.publisher_harness import PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import PublisherHarness, pool
+from dra_testing.programs.metric_values import values
 
 
 def failing(harness):

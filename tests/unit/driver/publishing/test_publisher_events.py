@@ -12,7 +12,7 @@ from dra_driver.process.event_recorder import BURST, INTERVAL
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.server_features import RETRY_DROPPED
 from dra_service.kube.watch import WatchEvent
-from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
 
 
 @pytest.fixture

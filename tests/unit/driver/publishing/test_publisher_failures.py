@@ -14,7 +14,7 @@ from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import WatchEvent
-from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, device, pool
 
 
 @pytest.fixture

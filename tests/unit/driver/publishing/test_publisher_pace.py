@@ -30,8 +30,8 @@ from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
-from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
-from dra_testing.soak import cases
+from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
+from dra_testing.plugins.soak import cases
 
 #: Devices in a slice, so that few devices need many slices.
 FULL = 2

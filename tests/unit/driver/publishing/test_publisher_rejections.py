@@ -27,7 +27,7 @@ from dra_driver.publishing.pool_writer import RETRY_INTERVAL
 from dra_driver.publishing.rules import features, layout
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
-from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
 
 
 def numbered(count: int, serial: int = 0) -> list[Device]:

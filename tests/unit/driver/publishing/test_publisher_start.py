@@ -4,7 +4,7 @@ import contextlib
 import threading
 
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.publisher_harness import PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import PublisherHarness, pool
 from testcluster.polling import wait_for
 
 

@@ -9,7 +9,7 @@ from dra_core.model.devices import Capacity, Counter, CounterConsumption, Reques
 from dra_core.model.slices import CounterSet
 from dra_core.model.taints import DeviceTaint
 from dra_core.quantity import Quantity
-from dra_testing.publisher_harness import DRIVER, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, PublisherHarness, device, pool
 
 GI = {n: Quantity.parse(f"{n}Gi") for n in (10, 20, 30, 40, 80)}
 GPU = device("gpu", allow_multiple_allocations=True, capacity={"memory": Capacity(GI[80])})

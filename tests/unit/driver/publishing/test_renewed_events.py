@@ -3,7 +3,7 @@
 import pytest
 
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.publisher_harness import NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import NODE, PublisherHarness, device, pool
 
 INVALID = {"celsius": 1.5}
 

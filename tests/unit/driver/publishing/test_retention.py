@@ -23,7 +23,7 @@ from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.rules import removed_devices
 from dra_driver.publishing.usage import CHECK_INTERVAL
-from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, device, pool
 
 TAINT = f"{DRIVER}/removed"
 

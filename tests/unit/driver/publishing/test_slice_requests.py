@@ -11,8 +11,15 @@ from dra_driver.publishing.slice_client import SliceClient
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient
 from dra_service.kube.watch import WatchEvent
-from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, copied, device, pool
-from dra_testing.sent_requests import RecordingClient, Request, Text
+from dra_testing.api.recording_client import RecordingClient, Request, Text
+from dra_testing.driver.publisher_in_memory import (
+    DRIVER,
+    NODE,
+    PublisherHarness,
+    copied,
+    device,
+    pool,
+)
 
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 MARK = {"dragoman/publisher": Text(".*identity.*host")}

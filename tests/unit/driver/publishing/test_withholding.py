@@ -6,7 +6,7 @@ from dra_core.errors import ApiInvalid
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.publisher_harness import DRIVER, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, PublisherHarness, device, pool
 
 WITHHELD = {UNREGISTERED_KEY: "NoSchedule"}
 HOT = DeviceTaint("example.com/hot", "NoExecute")

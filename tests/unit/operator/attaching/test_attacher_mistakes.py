@@ -8,7 +8,7 @@ import structlog
 
 from dra_operator.api import Attachment, AttachmentOwner
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
-from dra_testing.attaching_simulation import (
+from dra_testing.operator.attaching_simulation import (
     CLUSTER,
     DRIVER,
     READY,

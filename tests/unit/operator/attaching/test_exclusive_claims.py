@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from dra_testing.attaching_simulation import READY, SimulationHarness, device, result
+from dra_testing.operator.attaching_simulation import READY, SimulationHarness, device, result
 
 GPU = device("gpu-0")
 

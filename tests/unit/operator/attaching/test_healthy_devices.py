@@ -6,7 +6,7 @@ import time
 import pytest
 
 from dra_operator.api import AttachProgress
-from dra_testing.attaching_simulation import (
+from dra_testing.operator.attaching_simulation import (
     EXTERNAL,
     FAILED,
     READY,

@@ -6,7 +6,13 @@ import pytest
 
 from dra_core.model.taints import DeviceToleration
 from dra_operator.api import AttachProgress
-from dra_testing.attaching_simulation import FAILED, READY, SimulationHarness, device, result
+from dra_testing.operator.attaching_simulation import (
+    FAILED,
+    READY,
+    SimulationHarness,
+    device,
+    result,
+)
 
 GPU = device("gpu-0")
 SHARE = result("gpu-0", share="a")

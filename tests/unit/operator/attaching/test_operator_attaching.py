@@ -20,7 +20,7 @@ from dra_operator.api import AttachmentOwner, AttachProgress, AttachRequest, Ret
 from dra_operator.attaching.interfaces import Limits
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
 from dra_service.process.backoff import Backoff
-from dra_testing.attaching_simulation import (
+from dra_testing.operator.attaching_simulation import (
     CLUSTER,
     DRIVER,
     EXTERNAL,

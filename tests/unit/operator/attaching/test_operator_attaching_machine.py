@@ -19,7 +19,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
 from dra_operator.attaching.interfaces import Limits
-from dra_testing.attaching_simulation import (
+from dra_testing.operator.attaching_simulation import (
     EXTERNAL,
     FAILED,
     READY,
@@ -29,7 +29,7 @@ from dra_testing.attaching_simulation import (
     device,
     result,
 )
-from dra_testing.soak import FACTOR, cases
+from dra_testing.plugins.soak import FACTOR, cases
 
 pytestmark = pytest.mark.variation
 

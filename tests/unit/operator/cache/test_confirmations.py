@@ -11,7 +11,7 @@ from dra_operator.cache.confirmations import Confirmations, Drained
 from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES
-from dra_testing.repair_world import DRIVER, V1, workload
+from dra_testing.repair.repair_simulation import DRIVER, V1, workload
 
 WHOLE_READ = [(CLAIMS, ""), (CLAIMS, "next"), (RULES, "")]
 

@@ -19,8 +19,8 @@ from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_operator.repair import nodes
 from dra_operator.repair.dependencies import RepairSettings
-from dra_testing import large_objects
-from dra_testing.large_objects import WIDE, owner
+from dra_testing.objects import large_objects
+from dra_testing.objects.large_objects import WIDE, owner
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 DEVICE = DeviceId("gpu.example.com", "node-1", "gpu-0")

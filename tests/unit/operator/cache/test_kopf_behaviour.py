@@ -7,7 +7,7 @@ import pytest
 from dra_operator.cache import kopf_settings
 from dra_service.process import retries
 from dra_service.process.backoff import Backoff
-from dra_testing.kopf_world import PAGE, pod, running
+from dra_testing.operator.kopf_simulation import PAGE, pod, running
 from testcluster.polling import wait_for
 
 

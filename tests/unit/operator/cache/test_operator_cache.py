@@ -18,7 +18,7 @@ from dra_core.pools import taints
 from dra_core.pools.taints import Rules
 from dra_operator.cache.cluster import NO_PODS, ClusterCache, RulePreview
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
-from dra_testing import work
+from dra_testing.programs import work
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")

@@ -15,7 +15,13 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
-from dra_testing.load_harness import DEVICES, claim_status, pod_body, pod_status, slice_body
+from dra_testing.operator.bulk_objects import (
+    DEVICES,
+    claim_status,
+    pod_body,
+    pod_status,
+    slice_body,
+)
 
 pytestmark = pytest.mark.variation
 

@@ -6,7 +6,7 @@ import pytest
 
 from dra_operator.cache import reflector
 from dra_operator.process.resources import PODS
-from dra_testing.kopf_world import PAGE, SECONDS_FOR_A_POD, pod, running
+from dra_testing.operator.kopf_simulation import PAGE, SECONDS_FOR_A_POD, pod, running
 from testcluster.polling import wait_for
 
 

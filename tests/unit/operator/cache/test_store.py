@@ -7,7 +7,7 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
-from dra_testing.attaching_simulation import Clock
+from dra_testing.operator.attaching_simulation import Clock
 
 KINDS = {CLAIMS: "ResourceClaim", SLICES: "ResourceSlice", RULES: "DeviceTaintRule"}
 SPECS = {

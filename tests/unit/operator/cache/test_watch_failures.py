@@ -10,7 +10,7 @@ from dra_operator.cache import resync, watches
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_service.process import retries
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 
 
 @pytest.fixture

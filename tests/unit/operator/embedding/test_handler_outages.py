@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 from dra_operator.cache import kopf_settings
 from dra_operator.embedding import failed_watches, hooks, kopf_internals, unavailable_apis
 from dra_operator.process.metrics import Metrics
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.recording_client import RecordingClient
 from testcluster.polling import wait_for
 
 TICK = 0.01

@@ -49,7 +49,7 @@ from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode,
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import PODS, RULES, SLICES
 from dra_service.process.backoff import Backoff, RateLimiter
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")

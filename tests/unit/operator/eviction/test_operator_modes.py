@@ -11,7 +11,7 @@ from dra_core.errors import ApiError, ApiForbidden, ApiNotFound, ApiUnavailable
 from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
 from dra_operator.process.interfaces import Mode
 from dra_operator.process.metrics import Metrics
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 
 
 class Server:

@@ -8,7 +8,7 @@ import pytest
 
 from dra_core.errors import ApiForbidden, ApiUnavailable
 from dra_operator.process.interfaces import EvictionRefused
-from dra_testing.drain_simulation import Operator, Server
+from dra_testing.operator.drain_simulation import Operator, Server
 
 
 def draining(*pods, limit=5, deadline=1000, allowed=20):

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_testing.card_world import DRIVER, CardWorld
+from dra_testing.repair.card_simulation import DRIVER, CardWorld
 
 
 @pytest.fixture

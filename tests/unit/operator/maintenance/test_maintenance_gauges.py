@@ -10,7 +10,7 @@ from dra_operator.cache.store import Store
 from dra_operator.maintenance.gauges import SERIES_MAX, MaintenanceGauges
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import MAINTENANCES
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
 
 NOW = datetime(2026, 1, 2, tzinfo=UTC)
 PAST, FUTURE = "2026-01-01T12:00:00Z", "2026-01-03T00:00:00Z"

@@ -16,8 +16,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
 from dra_service.process.retries import BACKOFF
-from dra_testing.drain_simulation import NAMED, Operator, Server
-from dra_testing.soak import FACTOR, cases
+from dra_testing.operator.drain_simulation import NAMED, Operator, Server
+from dra_testing.plugins.soak import FACTOR, cases
 
 pytestmark = pytest.mark.variation
 

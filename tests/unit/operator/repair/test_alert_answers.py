@@ -7,7 +7,7 @@ import urllib3
 
 from dra_core import times
 from dra_operator.repair import prometheus
-from dra_testing.pieces import Stream, json_lines, single_bytes
+from dra_testing.api.pieces import Stream, json_lines, single_bytes
 
 THEN = "2026-01-01T00:00:00Z"
 CLOCK = SimpleNamespace(now=lambda: times.parse(THEN), monotonic=lambda: 0.0)

@@ -3,7 +3,7 @@
 import pytest
 
 from dra_operator.repair.client import RepairClient
-from dra_testing.sent_requests import RecordingClient
+from dra_testing.api.recording_client import RecordingClient
 
 
 @pytest.mark.parametrize(

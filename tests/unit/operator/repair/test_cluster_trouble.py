@@ -7,8 +7,8 @@ import pytest
 from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.repair.repair_pods import role_of
 from dra_core.wire.metadata import created_at
-from dra_testing.card_world import CardWorld
-from dra_testing.fleet_world import DAY, HOUR, FleetWorld
+from dra_testing.repair.card_simulation import CardWorld
+from dra_testing.repair.fleet_simulation import DAY, HOUR, FleetWorld
 
 pytestmark = pytest.mark.variation
 

@@ -6,7 +6,7 @@ from dra_cli.outputs import repair_history
 from dra_core.repair.repair_waits import next_step
 from dra_core.wire.pods import condition_of
 from dra_operator.repair.observed import Answers, NotRead
-from dra_testing.fleet_world import HOUR, FleetWorld
+from dra_testing.repair.fleet_simulation import HOUR, FleetWorld
 
 
 def waiting_for(what):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_testing.repair_world import World
+from dra_testing.repair.repair_simulation import World
 
 NOTE = "the injected container mesh-proxy can keep it from ending"
 

@@ -6,8 +6,8 @@ import pytest
 
 from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable
 from dra_operator.process.resources import MAINTENANCES, POLICIES, SLICES
-from dra_testing.fleet_world import FleetWorld
-from dra_testing.repair_world import copied
+from dra_testing.repair.fleet_simulation import FleetWorld
+from dra_testing.repair.repair_simulation import copied
 
 pytestmark = pytest.mark.variation
 

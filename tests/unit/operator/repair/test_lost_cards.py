@@ -2,9 +2,9 @@
 
 import pytest
 
-from dra_testing.card_world import XID
-from dra_testing.fleet_world import HOUR, FleetWorld
-from dra_testing.repair_world import copied
+from dra_testing.repair.card_simulation import XID
+from dra_testing.repair.fleet_simulation import HOUR, FleetWorld
+from dra_testing.repair.repair_simulation import copied
 
 pytestmark = pytest.mark.variation
 

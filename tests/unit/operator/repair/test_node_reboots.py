@@ -5,8 +5,8 @@ import pytest
 from dra_core.repair import repair_steps
 from dra_core.repair.repair_policy import Policy
 from dra_core.repair.repair_states import Remedy
-from dra_testing.fleet_world import DAY, HOUR, FleetWorld
-from dra_testing.monitored_world import MonitoredWorld
+from dra_testing.repair.alert_simulation import MonitoredWorld
+from dra_testing.repair.fleet_simulation import DAY, HOUR, FleetWorld
 
 
 def lose(world, card):

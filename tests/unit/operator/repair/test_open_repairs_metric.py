@@ -2,9 +2,9 @@
 
 import pytest
 
-from dra_testing.card_world import DRIVER
-from dra_testing.fleet_world import FleetWorld
-from dra_testing.metric_values import values
+from dra_testing.programs.metric_values import values
+from dra_testing.repair.card_simulation import DRIVER
+from dra_testing.repair.fleet_simulation import FleetWorld
 
 ONE_REPAIR = {f"repairs_open/{DRIVER}/a": 1}
 

@@ -8,8 +8,8 @@ import pytest
 
 from dra_core.errors import ApiForbidden, ApiUnavailable, InvalidValue
 from dra_core.repair.repair_policy import LABEL, Spec
-from dra_testing.repair_world import KEY, SPEC, World
-from dra_testing.soak import cases
+from dra_testing.plugins.soak import cases
+from dra_testing.repair.repair_simulation import KEY, SPEC, World
 
 GPU = "gpu-0-0"
 

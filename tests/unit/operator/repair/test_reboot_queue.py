@@ -3,7 +3,7 @@
 import pytest
 
 from dra_core.errors import ApiForbidden
-from dra_testing.fleet_world import DAY, HOUR, FleetWorld
+from dra_testing.repair.fleet_simulation import DAY, HOUR, FleetWorld
 
 pytestmark = pytest.mark.variation
 

@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
-from dra_testing.fleet_world import CLIENTS, DAY, HOUR, FleetWorld
-from dra_testing.monitored_world import MonitoredWorld
-from dra_testing.soak import FACTOR
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.repair.alert_simulation import MonitoredWorld
+from dra_testing.repair.fleet_simulation import CLIENTS, DAY, HOUR, FleetWorld
 
 pytestmark = pytest.mark.variation
 

@@ -5,7 +5,7 @@ import pytest
 from dra_core.errors import InvalidField
 from dra_core.repair.repair_policy import Spec
 from dra_operator.repair.prometheus import Alert
-from dra_testing.fleet_world import CLIENTS, FleetWorld
+from dra_testing.repair.fleet_simulation import CLIENTS, FleetWorld
 
 BLIND = "NvidiaGpuUnmonitored"
 

@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from dra_testing.fleet_world import FleetWorld
+from dra_testing.repair.fleet_simulation import FleetWorld
 
 
 @pytest.mark.parametrize("source", ["taint", "exit code"])

@@ -6,8 +6,8 @@ import pytest
 
 from dra_core.errors import ApiForbidden
 from dra_core.repair import device_repair
-from dra_testing.card_world import XID
-from dra_testing.fleet_world import FleetWorld
+from dra_testing.repair.card_simulation import XID
+from dra_testing.repair.fleet_simulation import FleetWorld
 
 pytestmark = pytest.mark.variation
 

@@ -10,9 +10,9 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.repair import latches
 from dra_core.repair.repair_policy import Spec
 from dra_operator.repair import latching
-from dra_testing.card_world import LAYOUTS, XID
-from dra_testing.nvidia_world import ALERT, NO_FAULT_OF_THE_CARD, NvidiaWorld
-from dra_testing.soak import FACTOR
+from dra_testing.plugins.soak import FACTOR
+from dra_testing.repair.card_simulation import LAYOUTS, XID
+from dra_testing.repair.nvidia_simulation import ALERT, NO_FAULT_OF_THE_CARD, NvidiaWorld
 
 pytestmark = pytest.mark.variation
 

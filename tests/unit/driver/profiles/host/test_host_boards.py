@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from dra_driver.publishing.retention import PublishedFile
-from dra_testing.host_driver import DRIVER, NODE, Host
-from dra_testing.host_kernel import GPU, NPU
-from dra_testing.host_node import Node
-from dra_testing.host_tree import CAPTURES, HostTree
+from dra_testing.host.host_driver import DRIVER, NODE, Host
+from dra_testing.host.host_kernel import GPU, NPU
+from dra_testing.host.host_node import Node
+from dra_testing.host.host_tree import CAPTURES, HostTree
 from testcluster.repository import REPOSITORY
 
 pytestmark = pytest.mark.variation

@@ -6,9 +6,9 @@ import pytest
 
 from dra_cli.inputs import device_plugins
 from dra_core.errors import PreparationFailed
-from dra_testing.host_driver import Host
-from dra_testing.host_kernel import Kernel
-from dra_testing.host_node import Node
+from dra_testing.host.host_driver import Host
+from dra_testing.host.host_kernel import Kernel
+from dra_testing.host.host_node import Node
 
 pytestmark = pytest.mark.variation
 

@@ -9,7 +9,7 @@ import pytest
 from dra_driver.profiles.host import devices, sets
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.host_device import HostDevice
-from dra_testing.host_tree import HostTree
+from dra_testing.host.host_tree import HostTree
 
 USB = "/devices/pci0000:00/0000:00:14.0/usb1"
 SONOFF = {

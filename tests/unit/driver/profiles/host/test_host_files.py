@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from dra_testing.command_line import dra
-from dra_testing.host_node import Node
+from dra_testing.host.host_node import Node
+from dra_testing.programs.command_line import dra
 
 
 def nested(level):

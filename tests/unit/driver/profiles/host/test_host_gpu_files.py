@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 import yaml
 
-from dra_testing.host_node import Node
+from dra_testing.host.host_node import Node
 from testcluster.repository import REPOSITORY
 
 RECIPES = REPOSITORY / "docs/use/host-recipes.md"

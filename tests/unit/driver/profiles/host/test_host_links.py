@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_testing.host_node import Node
+from dra_testing.host.host_node import Node
 
 BY_ID = "/dev/serial/by-id/usb-10c4_Sonoff_Zigbee_3.0_USB_Dongle_Plus_e2b7a0c1d4-if00-port0"
 BY_PATH = "/dev/serial/by-path/platform-vhci_hcd.0-usb-0:1:1.0-port0"

@@ -35,9 +35,9 @@ from dra_driver.publishing.retention import PublishedFile, Retention
 from dra_driver.publishing.slice_client import Relisted
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage
-from dra_testing.host_tree import HostTree
-from dra_testing.publisher_harness import DRIVER, NODE, MemorySlices, copied
-from dra_testing.soak import FACTOR, cases
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, MemorySlices, copied
+from dra_testing.host.host_tree import HostTree
+from dra_testing.plugins.soak import FACTOR, cases
 
 HARDWARE = ("a", "b")
 hardware = st.sampled_from(HARDWARE)

@@ -6,10 +6,10 @@ import uuid
 import pytest
 
 from dra_core.errors import PreparationFailed
-from dra_testing.command_line import dra
-from dra_testing.host_driver import Host
-from dra_testing.host_node import Node
-from dra_testing.host_tree import USB, HostTree
+from dra_testing.host.host_driver import Host
+from dra_testing.host.host_node import Node
+from dra_testing.host.host_tree import USB, HostTree
+from dra_testing.programs.command_line import dra
 
 VIRTUAL = "/devices/virtual/block"
 STICK = f"{USB}/1-2/1-2:1.0/host0/target0:0:0/0:0:0:0"

@@ -9,10 +9,10 @@ from dra_core.errors import PreparationFailed
 from dra_core.model.devices import Device
 from dra_driver.profiles.host import devices, sets
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
-from dra_testing.host_driver import DRIVER, Host
-from dra_testing.host_kernel import Kernel
-from dra_testing.host_tree import HostTree
-from dra_testing.soak import FACTOR, cases
+from dra_testing.host.host_driver import DRIVER, Host
+from dra_testing.host.host_kernel import Kernel
+from dra_testing.host.host_tree import HostTree
+from dra_testing.plugins.soak import FACTOR, cases
 
 UARTS = """
 devices:

@@ -9,10 +9,10 @@ import pytest
 
 from dra_core.errors import PreparationFailed
 from dra_driver.publishing.rules import features
-from dra_testing.host_kernel import GPU, NPU
-from dra_testing.host_node import Node
-from dra_testing.host_tree import CAPTURES
-from dra_testing.soak import FACTOR, cases
+from dra_testing.host.host_kernel import GPU, NPU
+from dra_testing.host.host_node import Node
+from dra_testing.host.host_tree import CAPTURES
+from dra_testing.plugins.soak import FACTOR, cases
 
 pytestmark = pytest.mark.variation
 

@@ -9,8 +9,8 @@ from dra_cli.doctor import published
 from dra_cli.doctor.view import View
 from dra_core import wire
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_testing.host_driver import DRIVER, NODE, Host
-from dra_testing.host_tree import HostTree
+from dra_testing.host.host_driver import DRIVER, NODE, Host
+from dra_testing.host.host_tree import HostTree
 
 CARD = "GPU-5a1c0000-1111-2222-3333-444444444440"
 PART = "MIG-5a1c0000-1111-2222-3333-444444444441"

@@ -18,8 +18,8 @@ from dra_driver import api
 from dra_driver.profiles.host import sets
 from dra_driver.publishing.rules import features
 from dra_driver.publishing.rules.pool_validator import PoolValidator
-from dra_testing.host_driver import DRIVER, NODE, Host
-from dra_testing.host_tree import HostTree
+from dra_testing.host.host_driver import DRIVER, NODE, Host
+from dra_testing.host.host_tree import HostTree
 
 MISC = "/devices/virtual/misc"
 

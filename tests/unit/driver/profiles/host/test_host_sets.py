@@ -9,8 +9,8 @@ from dra_cli import app
 from dra_core.errors import DraError, InvalidValue, PreparationFailed
 from dra_core.model.claims import ClaimReference
 from dra_driver.profiles.host import sets
-from dra_testing.host_driver import Host
-from dra_testing.host_tree import HostTree
+from dra_testing.host.host_driver import Host
+from dra_testing.host.host_tree import HostTree
 from testcluster.repository import REPOSITORY
 
 

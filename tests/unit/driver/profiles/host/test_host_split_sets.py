@@ -5,7 +5,7 @@ import json
 import pytest
 
 from dra_core.errors import PreparationFailed
-from dra_testing.host_node import Node
+from dra_testing.host.host_node import Node
 
 VIDEO, SOUND = "/dev/video0", "/dev/snd/pcmC1D0c"
 USB = {"usb": [{"vendor": "046d"}]}

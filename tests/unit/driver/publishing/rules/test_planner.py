@@ -18,7 +18,7 @@ from dra_core.names import DeviceName, PoolName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.rules.layout import distribute, split_devices
 from dra_driver.publishing.rules.planner import Create, Delete, Plan, Update, Write, plan
-from dra_testing.soak import cases
+from dra_testing.plugins.soak import cases
 
 POOL = PoolName("node-1")
 

@@ -15,7 +15,7 @@ from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.rules.pool_validator import PoolValidator, has_same_verdict
-from dra_testing import slice_objects
+from dra_testing.differential import slice_objects
 
 DRIVER, NODE = DriverName("gpu.example.com"), NodeName("n1")
 RIGHT = Device(

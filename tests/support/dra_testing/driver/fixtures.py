@@ -1,0 +1,47 @@
+"""Fixtures for tests of the driver."""
+
+from __future__ import annotations
+
+import itertools
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import structlog
+
+from dra_testing.programs.program import DriverProcess
+
+_numbers = itertools.count(1)
+
+
+def pytest_configure() -> None:
+    """Plain tracebacks, as in our programs: each of structlog's own takes half a second to draw."""
+    *processors, _ = structlog.get_config()["processors"]
+    plain = structlog.dev.plain_traceback
+    renderer = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=plain)
+    structlog.configure(processors=[*processors, renderer])
+
+
+@pytest.fixture
+def short_path() -> Iterator[Path]:
+    """A folder with a short path: unix socket paths are limited to 107 bytes."""
+    with tempfile.TemporaryDirectory(prefix="drv", dir="/tmp") as folder:
+        yield Path(folder)
+
+
+@pytest.fixture
+def start_driver(tmp_path: Path) -> Iterator[Callable[..., DriverProcess]]:
+    """Start driver processes; all are gone when the test ends."""
+    started: list[DriverProcess] = []
+
+    def start(*arguments: str, log: Path | None = None, **options: Any) -> DriverProcess:
+        file = log or tmp_path / f"driver-{next(_numbers)}.log"
+        process = DriverProcess(arguments, file, **options)
+        started.append(process)
+        return process
+
+    yield start
+    for process in started:
+        process.finish()
