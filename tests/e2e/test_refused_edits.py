@@ -1,4 +1,4 @@
-"""containerd and runc give the verdicts that ``tests/sandbox/test_check_paths.py`` expects."""
+"""containerd and runc give the verdicts that the sandbox's ``test_check_paths.py`` expects."""
 
 import os
 import sys
