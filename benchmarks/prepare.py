@@ -29,11 +29,11 @@ import prepare_pods  # noqa: E402
 from printed_table import table  # noqa: E402
 
 from dra_driver.claims import recovery_loop  # noqa: E402
-from dra_testing.driver.node_folders import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
+from dra_testing.driver.node_folders import GO_DRIVER, AllocatedDevice, Claims, DriverHarness  # noqa: E402
 from dra_testing.driver.prepared_claims import Claim  # noqa: E402
 from dra_testing.driver.slice_watcher import make_node  # noqa: E402
 from dra_testing.programs import earlier_release, process_figures  # noqa: E402
-from dra_testing.programs.program import DriverProcess  # noqa: E402
+from dra_testing.programs.program import Program  # noqa: E402
 from testcluster import build, node_setup, start, versions  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
 from testcluster.polling import wait_for  # noqa: E402
@@ -62,9 +62,7 @@ class Subject:
         self._afterwards = 0 if program[0] == str(client) else AFTERWARDS
         make_node(cluster, harness.node)
         begun = time.monotonic()
-        driver = stack.enter_context(
-            DriverProcess(harness.arguments(), folder / "log", program=program)
-        )
+        driver = stack.enter_context(Program(harness.arguments(), folder / "log", program=program))
         wait_for("the driver serves", harness.registration().exists, 60, interval=0.005)
         harness.kubelet().info(10)
         self.start, self.pid = time.monotonic() - begun, driver.pid
@@ -83,7 +81,7 @@ class Subject:
 
     def run_round(self) -> None:
         while len(self._claims) < CALLS + max(PREPARED):
-            self._claims.append(self._maker.make([Result(f"gpu-{len(self._claims)}")]))
+            self._claims.append(self._maker.make([AllocatedDevice(f"gpu-{len(self._claims)}")]))
         for prepared in PREPARED:
             if others := self._claims[CALLS:]:
                 self._call("prepare" if prepared else "unprepare", 16, others)

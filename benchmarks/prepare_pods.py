@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from dra_testing.objects import pods
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
@@ -43,7 +43,7 @@ class NodeDriver:
             f"--kubelet-root={node.kubelet_root}",
             f"--cdi-dir={node.cdi_dir}",
         ]
-        stack.enter_context(DriverProcess(arguments, log, program=program))
+        stack.enter_context(Program(arguments, log, program=program))
         cluster.api("POST", f"{_API}/deviceclasses", pods.device_class(self._name, self._name))
         template = pods.template(self._name, pods.request("gpu", self._name))
         cluster.api("POST", f"{_API}/namespaces/default/resourceclaimtemplates", template)

@@ -30,7 +30,7 @@ from dra_core.repair.repair_progress import Repair  # noqa: E402
 from dra_core.repair.repair_waits import waits_for  # noqa: E402
 from dra_operator.repair.fleet import Fleet  # noqa: E402
 from dra_operator.repair.status import Plan  # noqa: E402
-from dra_testing.repair.alert_simulation import MonitoredWorld  # noqa: E402
+from dra_testing.repair.alert_simulation import AlertSimulation  # noqa: E402
 from dra_testing.repair.card_simulation import Card  # noqa: E402
 from dra_testing.repair.fleet_simulation import DAY, HOUR  # noqa: E402
 
@@ -86,12 +86,12 @@ class Fault:
 class Year:
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
-        self.world = MonitoredWorld(CARDS, nodes=("idle",))
-        self.world.reset_seconds = RESET
-        self.world.test_seconds = TEST
-        self.world.stop_seconds = 10
-        self.world.start_seconds = 30
-        self.world.cuda_seconds = 60
+        self.cluster = AlertSimulation(CARDS, nodes=("idle",))
+        self.cluster.reset_seconds = RESET
+        self.cluster.test_seconds = TEST
+        self.cluster.stop_seconds = 10
+        self.cluster.start_seconds = 30
+        self.cluster.cuda_seconds = 60
         self.events: list[tuple[int, int, Callable[[], object]]] = []
         self.order = itertools.count()
         self.hardware: dict[str, list[Card]] = {}
@@ -107,77 +107,77 @@ class Year:
                 self.later(rng.randrange(YEAR), partial(self.fail, kind))
 
     def later(self, seconds: int, event: Callable[[], object]) -> None:
-        heapq.heappush(self.events, (self.world.seconds + seconds, next(self.order), event))
+        heapq.heappush(self.events, (self.cluster.seconds + seconds, next(self.order), event))
 
     # -- what happens
 
     def fail(self, kind: Kind) -> None:
-        world = self.world
+        cluster = self.cluster
         if not kind.xid:
             self.counts["unreported"] += 1
             return
         node = f"node-{self.rng.randrange(GPUS // CARDS)}"
-        recent = [item for item in self.faults if item.began > world.seconds - 30 * DAY]
+        recent = [item for item in self.faults if item.began > cluster.seconds - 30 * DAY]
         if recent and self.rng.random() < REPEATS:
             node = self.rng.choice(recent).card.node
         cards = self.hardware.setdefault(node, [Card(node, n, n) for n in range(CARDS)])
-        if node not in world.nodes:
-            world.add_node(node, cards)
+        if node not in cluster.nodes:
+            cluster.add_node(node, cards)
         card = self.rng.choice(cards)
         place = node, f"gpu-{card.minor}"
-        if place in self.open or node in world.down:
+        if place in self.open or node in cluster.down:
             self.fail(kind)  # another card, since this one is out already
             return
         fault = Fault(
-            kind, card, world.seconds, DAY + int(self.rng.expovariate(1 / (NEW_PART - DAY)))
+            kind, card, cluster.seconds, DAY + int(self.rng.expovariate(1 / (NEW_PART - DAY)))
         )
         self.faults.append(fault)
         self.open[place] = fault
-        world.schedule(card)
+        cluster.schedule(card)
         if kind.xid == HANGS:
-            world.hanging.add(card)
+            cluster.hanging.add(card)
         if kind.needs_part:
-            world.dead.add(card)
+            cluster.dead.add(card)
             self.later(fault.part_takes, partial(self.swap, fault))
-        world.xid(card, kind.xid)
-        if self.counts["troubles"] <= world.seconds // (7 * DAY):
+        cluster.report_xid(card, kind.xid)
+        if self.counts["troubles"] <= cluster.seconds // (7 * DAY):
             self.counts["troubles"] += 1
             self.later(self.rng.randrange(3 * RESET), partial(self.trouble, node))
 
     def trouble(self, node: str) -> None:
         """Each week's trouble meets a repair that is under way."""
-        world = self.world
+        cluster = self.cluster
         seconds = self.rng.randrange(HOUR // 4, 2 * HOUR)
         kind = self.rng.choice(["has_registry", "is_operator_up", "down", "cordoned", "crashing"])
         if kind in ("has_registry", "is_operator_up"):
-            setattr(world, kind, False)
-            self.later(seconds, partial(setattr, world, kind, True))
-            self.later(seconds, world.restart)
+            setattr(cluster, kind, False)
+            self.later(seconds, partial(setattr, cluster, kind, True))
+            self.later(seconds, cluster.restart)
             return
         item = (node, "exporter") if kind == "crashing" else node
-        getattr(world, kind).add(item)
-        self.later(seconds, partial(getattr(world, kind).discard, item))
+        getattr(cluster, kind).add(item)
+        self.later(seconds, partial(getattr(cluster, kind).discard, item))
         if kind == "cordoned":
-            world.delete_pods_on(node)
+            cluster.delete_pods_on(node)
 
     def reboot(self, node: str, meanwhile: Callable[[], object] = bool) -> None:
         def power_on() -> None:
             meanwhile()
-            for card in self.world.lost & self.world.dead:
+            for card in self.cluster.lost & self.cluster.dead:
                 card.published &= card.node != node
             self.booting.discard(node)
-            self.world.boot(node)
+            self.cluster.boot(node)
 
         self.booting.add(node)
-        self.world.down.add(node)
+        self.cluster.down.add(node)
         self.later(BOOT, power_on)
 
     def swap(self, fault: Fault) -> None:
         card = fault.card
 
         def replace() -> None:
-            if card in self.world.cards:
-                self.hardware[card.node][card.slot] = self.world.replace(card)
+            if card in self.cluster.cards:
+                self.hardware[card.node][card.slot] = self.cluster.replace(card)
 
         if fault in self.open.values():
             # Nobody would have ordered the part for a card that was not set aside.
@@ -188,16 +188,16 @@ class Year:
 
     @property
     def plan(self) -> Plan:
-        runner = self.world.controller._runners.get("p")
+        runner = self.cluster.controller._runners.get("p")
         return runner.plan if runner else Plan()
 
     def judge(self) -> None:
         """A person is needed when an alert other than that for the vendor would fire."""
-        world = self.world
+        cluster = self.cluster
         awaited = {_place(repair): waits_for(repair) or "" for repair in self.plan.out}
         held = {_place(repair) for repair in self.plan.repairs if repair.is_open}
-        for card, what in world.awaited().items():
-            if what == "vendor" and card not in world.dead:
+        for card, what in cluster.awaited().items():
+            if what == "vendor" and card not in cluster.dead:
                 self.sound_for_vendor.add(card.uuid)
         for place, fault in list(self.open.items()):
             # The neighbours that are out without a fault of their own are part of this one.
@@ -209,20 +209,22 @@ class Year:
                 what = ""
             if fault.waits_for != what:
                 fault.waits_for = what
-                fault.waits_since = world.seconds
+                fault.waits_since = cluster.seconds
             self._judge_fault(place, fault, is_held=place in held or bool(neighbours))
 
     def _judge_fault(self, place: tuple[str, str], fault: Fault, *, is_held: bool) -> None:
-        world = self.world
+        cluster = self.cluster
         is_called = fault.waits_for in ("person", "vendor")
-        is_called &= world.seconds > fault.waits_since + 600
-        is_cured = fault.card not in world.cards or fault.card not in world.broken | world.dead
+        is_called &= cluster.seconds > fault.waits_since + 600
+        is_cured = (
+            fault.card not in cluster.cards or fault.card not in cluster.broken | cluster.dead
+        )
         if is_cured and not is_held:
             fault.end = fault.end or "returned"
             del self.open[place]
         elif fault.waits_for == "vendor" and fault.kind.needs_part:
             fault.end = fault.end or "vendor"
-        elif not fault.end and (is_called or world.seconds > fault.began + DAY):
+        elif not fault.end and (is_called or cluster.seconds > fault.began + DAY):
             fault.end = "person"
             if not fault.kind.needs_part:
                 self.later(PERSON, partial(self.swap, fault))
@@ -232,23 +234,23 @@ class Year:
         out = self.open.keys() | set(map(_place, self.plan.out))
         for node, cards in Counter(node for node, _ in out).items():
             self.lost_seconds["card"] += seconds * (
-                cards if self.world.is_monitored(node) else CARDS
+                cards if self.cluster.is_monitored(node) else CARDS
             )
             self.lost_seconds["node"] += seconds * CARDS
 
     def run(self) -> None:
-        world = self.world
+        cluster = self.cluster
         gap = 1
         while self.events or self.open:
-            seconds = max(1, min(gap, self.events[0][0] - world.seconds)) if self.events else gap
+            seconds = max(1, min(gap, self.events[0][0] - cluster.seconds)) if self.events else gap
             self.account(seconds)
-            world.seconds += seconds - 1
-            writes = next(world._numbers)
-            while self.events and self.events[0][0] <= world.seconds + 1:
+            cluster.seconds += seconds - 1
+            writes = next(cluster._numbers)
+            while self.events and self.events[0][0] <= cluster.seconds + 1:
                 heapq.heappop(self.events)[2]()
                 writes = -1
-            world.run(1)
-            is_quiet = next(world._numbers) == writes + 1
+            cluster.run(1)
+            is_quiet = next(cluster._numbers) == writes + 1
             self.tidy()
             is_busy = any(
                 not (fault.end and fault.waits_for in ("vendor", "person"))
@@ -258,22 +260,22 @@ class Year:
             if gap > 100 and not is_busy:
                 gap = YEAR
             if sys.stderr.isatty():
-                print(f"day {world.seconds // DAY}", end="\r", file=sys.stderr)
-            assert world.seconds < 2 * YEAR, f"these never end: {self.open}"
+                print(f"day {cluster.seconds // DAY}", end="\r", file=sys.stderr)
+            assert cluster.seconds < 2 * YEAR, f"these never end: {self.open}"
 
     def tidy(self) -> None:
-        world = self.world
-        assert not world.violations, world.violations
-        for node in set(world.asking()) - self.booting:
-            request = node, world.conditions[node]["lastTransitionTime"]
+        cluster = self.cluster
+        assert not cluster.violations, cluster.violations
+        for node in set(cluster.nodes_needing_reboot()) - self.booting:
+            request = node, cluster.conditions[node]["lastTransitionTime"]
             if request not in self.answered:  # without the operator it outlasts its reboot
                 self.answered.add(request)
                 self.reboot(node)
         self.judge()
-        for node in world.nodes - {node for node, _ in self.open} - self.booting - {"idle"}:
-            world.forget_node(node)
-        world.created.clear()
-        world.events.reset_mock()
+        for node in cluster.nodes - {node for node, _ in self.open} - self.booting - {"idle"}:
+            cluster.forget_node(node)
+        cluster.created.clear()
+        cluster.events.reset_mock()
 
 
 def _place(repair: Repair) -> tuple[str, str]:
@@ -285,7 +287,7 @@ def main() -> None:
     with patch.object(Fleet, "group_count", lambda _: GPUS):
         year = Year(random.Random(os.environ.get("DRAGOMAN_SEED", "1")))
         year.run()
-    reboots = Counter(repair for repair, _ in set(year.world.reboot_requests))
+    reboots = Counter(repair for repair, _ in set(year.cluster.reboot_requests))
     assert set(reboots.values()) <= {1}, "a fault has asked for two reboots"
     counts = year.counts
     total = len(year.faults)

@@ -1,4 +1,4 @@
-"""Prints how many pytest workers a part of ``make test`` starts: ``worker_count.py unit|edges``."""
+"""Prints how many pytest workers a part of ``make test`` starts: ``unit`` or ``integration``."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 #: Workers by the number of CPUs. With 0 workers, pytest runs the tests in its own process.
-#: Both parts run at the same time, and the tests at the edges often wait for other processes.
+#: Both parts run at the same time, and the integration tests often wait for other processes.
 _WORKERS: Final = {
-    1: {"unit": 0, "edges": 2},
-    2: {"unit": 0, "edges": 3},
-    3: {"unit": 2, "edges": 3},
-    4: {"unit": 2, "edges": 4},
-    5: {"unit": 2, "edges": 5},
-    6: {"unit": 3, "edges": 5},
+    1: {"unit": 0, "integration": 2},
+    2: {"unit": 0, "integration": 3},
+    3: {"unit": 2, "integration": 3},
+    4: {"unit": 2, "integration": 4},
+    5: {"unit": 2, "integration": 5},
+    6: {"unit": 3, "integration": 5},
 }
 
 

@@ -7,7 +7,7 @@ on:
   workflow_call:
 permissions: {contents: read}
 jobs:
-  gate:
+  premerge:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -27,6 +27,6 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with: {go-version-file: tests/cluster/go/tools/go.mod, cache: false}
       - uses: ./.github/actions/chromium-sandbox
-      - run: make test test-variations
+      - run: make test test-slow
       - run: make docs
       - run: make workflows

@@ -28,7 +28,7 @@ jobs:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
-        target: [test, test-variations]
+        target: [test, test-slow]
         # The lowest dependencies run on the oldest Python, and on that of the image.
         include:
           - {python: "3.11", target: test-lowest}

@@ -19,7 +19,7 @@ from dra_testing.programs.command_line import dra, resource, resource_slice
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 NODE = "node-1"
 RESOURCES = "/apis/resource.k8s.io/v1"

@@ -8,7 +8,7 @@ import pytest
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
 from dra_testing.programs import earlier_release
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
@@ -46,7 +46,7 @@ def run_driver(cluster, tmp_path):
         ]
         environment = {"PYTHONPATH": str(root / "examples/cpus")}
         program = earlier_release.program(root, module)
-        with DriverProcess(arguments, tmp_path / f"{root.name}.log", environment, program) as made:
+        with Program(arguments, tmp_path / f"{root.name}.log", environment, program) as made:
             made.wait_for("registered with the kubelet", timeout=60.0)
             made.wait_for("slices synchronized", timeout=60.0)
             yield

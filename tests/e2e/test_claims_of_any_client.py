@@ -15,7 +15,7 @@ from dra_testing.driver.node_folders import GPU, VENDOR, VENDOR_PROGRAM
 from dra_testing.objects import pods
 from dra_testing.operator.operator_process import GROUP, Operator
 from dra_testing.programs.command_line import dra
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
@@ -66,7 +66,7 @@ def cluster(pytestconfig, tmp_path_factory):
         options = ("count=16", "binding-condition=Ready", "status=yes")
         ours = [*on_node(made, account), *(f"--option={option}" for option in options)]
         other = [*on_node(made, made.kubeconfig), f"--driver-name={OTHER}"]
-        with DriverProcess(ours, logs / "ours"), DriverProcess(other, logs / "other"):
+        with Program(ours, logs / "ours"), Program(other, logs / "other"):
             yield made
 
 

@@ -10,7 +10,7 @@ import pytest
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e import pod_cgroups
 from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -25,7 +25,7 @@ TOPOLOGY = "2x1"
 @pytest.fixture(scope="module")
 def cpu_driver(
     cluster_node: Cluster, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[DriverProcess]:
+) -> Iterator[Program]:
     node = cluster_node.require_node()
     arguments = [
         "--profile=cpu",
@@ -36,7 +36,7 @@ def cpu_driver(
         f"--option=topology={TOPOLOGY}",
     ]
     log = tmp_path_factory.mktemp("cpu") / "driver.log"
-    driver = DriverProcess(arguments, log)
+    driver = Program(arguments, log)
     driver.wait_for("registered with the kubelet", timeout=30.0)
     driver.wait_for("pool published", timeout=30.0)
     path = "/apis/resource.k8s.io/v1/deviceclasses"
@@ -48,7 +48,7 @@ def cpu_driver(
 
 
 @pytest.fixture
-def namespace(cluster_node: Cluster, cpu_driver: DriverProcess) -> Iterator[Namespace]:
+def namespace(cluster_node: Cluster, cpu_driver: Program) -> Iterator[Namespace]:
     made = Namespace(cluster_node, f"cpus-{next(_numbers)}")
     yield made
     made.close()
@@ -66,7 +66,7 @@ def quotas(pod_uid: str) -> list[int]:
 
 
 def test_a_claim_raises_the_limit_of_pod_and_container(
-    cpu_driver: DriverProcess, namespace: Namespace
+    cpu_driver: Program, namespace: Namespace
 ) -> None:
     one_cpu = request("cpus", CPU, capacity={"requests": {"cpus": "1"}})
     wanted = pod("p", {"cpus": {"resourceClaimName": "one"}}, {"a": ["cpus"]})

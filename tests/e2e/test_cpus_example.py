@@ -8,7 +8,7 @@ import pytest
 from dra_driver.linux.sysfs import parse_ranges
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 
@@ -30,7 +30,7 @@ def driver(cluster_node, tmp_path):
     ]
     environment = {"PYTHONPATH": str(REPOSITORY / "examples/cpus")}
     program = (sys.executable, "-m", "cpus_driver")
-    with DriverProcess(arguments, tmp_path / "driver.log", environment, program) as running:
+    with Program(arguments, tmp_path / "driver.log", environment, program) as running:
         running.wait_for("pool published", timeout=60.0)
         cluster_node.api("POST", "/apis/resource.k8s.io/v1/deviceclasses", device_class(CPUS, CPUS))
         yield running

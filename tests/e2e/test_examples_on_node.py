@@ -6,7 +6,7 @@ import pytest
 
 from dra_sandbox.cluster import Cluster
 from dra_testing.e2e import examples, pod_cgroups
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.images import BUSYBOX
 from testcluster.polling import wait_for
 
@@ -53,9 +53,7 @@ def test_an_example_prints_what_its_readme_says(name, cluster_node, cluster, dri
         arguments = [*example.operator, f"--kubeconfig={cluster.kubeconfig}"]
         program = sys.executable, "-m", "dra_operator"
         request.addfinalizer(
-            DriverProcess(
-                arguments, cluster_node.run / "examples-operator.log", program=program
-            ).finish
+            Program(arguments, cluster_node.run / "examples-operator.log", program=program).finish
         )
     drivers.set_up(example.drivers)
 

@@ -17,7 +17,7 @@ from dra_testing.objects.pods import Namespace, device_class, pod, request, temp
 from dra_testing.operator import attaching_processes
 from dra_testing.operator.attaching_processes import FabricProcess
 from dra_testing.operator.operator_process import GROUP, Operator
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -36,7 +36,7 @@ def fabric(tmp_path: Path) -> Iterator[FabricProcess]:
 
 
 @pytest.fixture
-def driver(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iterator[DriverProcess]:
+def driver(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iterator[Program]:
     node = cluster_node.require_node()
     credentials = driver_kubeconfig(cluster_node, node.name)
     permissions = _COMPONENTS / "driver-conditions" / "rbac.yaml"
@@ -47,7 +47,7 @@ def driver(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iter
     account = cluster_node.service_account_kubeconfig(PUBLISHER, "dragoman-cluster-publisher")
     cluster_node.api("POST", f"{GROUP}/deviceclasses", device_class(DRIVER, DRIVER))
     both = ["--profile=fabric", f"--option=url={fabric.url}", "--option=confirm=yes"]
-    made = DriverProcess(
+    made = Program(
         [
             *both,
             f"--node-name={node.name}",
@@ -58,7 +58,7 @@ def driver(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iter
         ],
         tmp_path / "driver.log",
     )
-    publisher = DriverProcess(
+    publisher = Program(
         [
             *both,
             "--no-node",
@@ -113,7 +113,7 @@ def pools(cluster: Cluster) -> dict[str, list[str]]:
 def test_a_device_is_attached_for_a_pod_and_detached_after_it(
     cluster_node: Cluster,
     fabric: FabricProcess,
-    driver: DriverProcess,
+    driver: Program,
     operator: Operator,
     namespace: Namespace,
 ) -> None:

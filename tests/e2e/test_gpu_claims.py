@@ -15,7 +15,7 @@ import pytest
 
 from dra_testing.driver.slice_watcher import Watcher, driver_kubeconfig
 from dra_testing.objects.pods import Namespace, claim, device_class, pod, request, template
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -37,8 +37,8 @@ class GpuNode:
         self._kubeconfig = driver_kubeconfig(cluster, self.node.name)
         self.driver = self.start()
 
-    def start(self) -> DriverProcess:
-        self.driver = DriverProcess(
+    def start(self) -> Program:
+        self.driver = Program(
             [
                 f"--node-name={self.node.name}",
                 f"--kubeconfig={self._kubeconfig}",

@@ -19,7 +19,7 @@ from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e import pod_cgroups
 from dra_testing.e2e.pod_cgroups import Granted
 from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -76,9 +76,7 @@ DEVICES = [
 
 
 @pytest.fixture(scope="module")
-def driver(
-    cluster_node: Cluster, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[DriverProcess]:
+def driver(cluster_node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Program]:
     node = cluster_node.require_node()
     folder = tmp_path_factory.mktemp("pools")
     pools = folder / "pools.json"
@@ -91,7 +89,7 @@ def driver(
         f"--cdi-dir={node.cdi_dir}",
     ]
     path = os.pathsep.join([str(SUPPORT), *filter(None, [os.getenv("PYTHONPATH")])])
-    driver = DriverProcess(
+    driver = Program(
         arguments,
         folder / "driver.log",
         {"PYTHONPATH": path},
@@ -108,7 +106,7 @@ def driver(
 
 
 @pytest.fixture
-def namespace(cluster_node: Cluster, driver: DriverProcess) -> Iterator[Namespace]:
+def namespace(cluster_node: Cluster, driver: Program) -> Iterator[Namespace]:
     made = Namespace(cluster_node, f"resources-{next(_numbers)}")
     yield made
     made.close()

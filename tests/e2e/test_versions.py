@@ -1,4 +1,4 @@
-"""One story for each version of Kubernetes, and an upgrade: default gates, a real kubelet.
+"""One scenario for each version of Kubernetes, and an upgrade: default gates, a real kubelet.
 
 docs/reference/kubernetes-versions.md has a row for each step.
 """
@@ -18,7 +18,7 @@ from dra_testing.e2e import pod_cgroups
 from dra_testing.host.loop_device import LOOP, plug
 from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
 from dra_testing.plugins.suites import on_version
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import fixtures, installation, start, versions
 from testcluster.driver_image import ensure_driver_image
 from testcluster.installation import OPERATOR
@@ -33,7 +33,7 @@ SETS = f"sets: {{stick: {{nodes: [/dev/loop{LOOP}], unplugged: {{evictAfter: 1s}
 NODE_RESOURCES = "DRANodeAllocatableResources"
 
 
-class Story:
+class Scenario:
     def __init__(self, cluster, folder):
         self.cluster, self.folder, self.node = cluster, folder, cluster.require_node()
         self.minor = versions.find(cluster.version).minor
@@ -77,7 +77,7 @@ class Story:
             f"--kubelet-root={self.node.kubelet_root}",
             f"--cdi-dir={self.node.cdi_dir}",
         ]
-        driver = DriverProcess([*arguments, *options], self.folder / f"{profile}.log")
+        driver = Program([*arguments, *options], self.folder / f"{profile}.log")
         try:
             driver.wait_for("pool published", timeout=LONG)
             name = f"{profile}.example.com"
@@ -125,7 +125,7 @@ class Story:
 
 
 @contextlib.contextmanager
-def told(config, folder, version) -> Iterator[Story]:
+def installed_on(config, folder, version) -> Iterator[Scenario]:
     """A cluster with default gates and APIs. Only the operator evicts pods of tainted devices."""
     image = ensure_driver_image()
     with fixtures.running(
@@ -139,164 +139,166 @@ def told(config, folder, version) -> Iterator[Story]:
         cluster.require_node().import_image(image)
         plug(present=True)
         try:
-            yield Story(cluster, folder)
+            yield Scenario(cluster, folder)
         finally:
             if Path(f"/dev/loop{LOOP}").exists():
                 plug(present=False)
 
 
-def kubelet_version(story):
-    node = story.cluster.api("GET", f"/api/v1/nodes/{story.node.name}")
+def kubelet_version(scenario):
+    node = scenario.cluster.api("GET", f"/api/v1/nodes/{scenario.node.name}")
     return node["status"]["nodeInfo"]["kubeletVersion"]
 
 
 @pytest.mark.parametrize(
     "version", [on_version(f"1.{v.minor}") for v in versions.VERSIONS.values()]
 )
-def test_story(pytestconfig, tmp_path, version):
-    with told(pytestconfig, tmp_path, version) as story:
-        assert kubelet_version(story).startswith(f"v{version}.")
-        story.install()
-        story.install_operator()
-        story.run("gpu", GPU)
-        assert story.pods.environment("gpu", "a")
-        rolling_update(story)
-        tools(story)
-        drain(story)
-        if story.minor >= 38:
-            rule_for_all_devices(story)
-        story.cluster.kubectl("-n", "story", "delete", "pods,resourceclaims", "--all")
-        story.install(SETS)
-        host_devices(story)
-        unplugging(story)
-        if story.minor >= 36:
-            node_resources(story)
+def test_scenario(pytestconfig, tmp_path, version):
+    with installed_on(pytestconfig, tmp_path, version) as scenario:
+        assert kubelet_version(scenario).startswith(f"v{version}.")
+        scenario.install()
+        scenario.install_operator()
+        scenario.run("gpu", GPU)
+        assert scenario.pods.environment("gpu", "a")
+        rolling_update(scenario)
+        tools(scenario)
+        drain(scenario)
+        if scenario.minor >= 38:
+            rule_for_all_devices(scenario)
+        scenario.cluster.kubectl("-n", "story", "delete", "pods,resourceclaims", "--all")
+        scenario.install(SETS)
+        host_devices(scenario)
+        unplugging(scenario)
+        if scenario.minor >= 36:
+            node_resources(scenario)
 
 
-def rolling_update(story):
-    before = story.container("gpu")
+def rolling_update(scenario):
+    before = scenario.container("gpu")
     daemon_set = f"daemonset/{installation.DAEMONSET}"
-    story.cluster.kubectl("-n", installation.NAMESPACE, "rollout", "restart", daemon_set)
-    installation.wait_ready(story.cluster)
-    story.run("after-update", GPU)
-    assert story.container("gpu") == before
+    scenario.cluster.kubectl("-n", installation.NAMESPACE, "rollout", "restart", daemon_set)
+    installation.wait_ready(scenario.cluster)
+    scenario.run("after-update", GPU)
+    assert scenario.container("gpu") == before
 
 
-def tools(story):
-    story.create("pending", GPU, count=7)
-    assert "6 of 8 devices fit" in story.dra("explain", "pod/pending", "-n", "story")
-    assert "nodeName" not in story.pods.get("pod", "pending")["spec"]
-    story.pods.delete("pod,resourceclaim", "pending")
-    (device,) = story.pods.allocated("gpu")
-    (line,) = (line for line in story.dra("devices").splitlines() if device in line.split())
+def tools(scenario):
+    scenario.create("pending", GPU, count=7)
+    assert "6 of 8 devices fit" in scenario.dra("explain", "pod/pending", "-n", "story")
+    assert "nodeName" not in scenario.pods.get("pod", "pending")["spec"]
+    scenario.pods.delete("pod,resourceclaim", "pending")
+    (device,) = scenario.pods.allocated("gpu")
+    (line,) = (line for line in scenario.dra("devices").splitlines() if device in line.split())
     assert {"used", "story/gpu"} <= set(line.split())
-    report = json.loads(story.dra("doctor", "-o", "json"))
-    assert report["server"]["kubernetes"] == f"1.{story.minor}"
+    report = json.loads(scenario.dra("doctor", "-o", "json"))
+    assert report["server"]["kubernetes"] == f"1.{scenario.minor}"
     assert [item for item in report["findings"] if item["severity"] != "info"] == []
 
 
-def drain(story):
-    target = f"{story.node.name}/{story.pods.allocated('gpu')[0]}"
-    if story.minor >= 37:
-        assert "Done: 1 device drained" in story.dra("drain", target)
-        story.wait_gone("gpu")
-        story.dra("undrain", target)
+def drain(scenario):
+    target = f"{scenario.node.name}/{scenario.pods.allocated('gpu')[0]}"
+    if scenario.minor >= 37:
+        assert "Done: 1 device drained" in scenario.dra("drain", target)
+        scenario.wait_gone("gpu")
+        scenario.dra("undrain", target)
     else:
-        assert "DeviceTaintRule" in story.dra("drain", target, status=1)
-        assert story.container("gpu")
-        assert story.cluster.kubectl_json("get", "devicemaintenances")["items"] == []
-    assert story.container("after-update")
+        assert "DeviceTaintRule" in scenario.dra("drain", target, status=1)
+        assert scenario.container("gpu")
+        assert scenario.cluster.kubectl_json("get", "devicemaintenances")["items"] == []
+    assert scenario.container("after-update")
 
 
-def rule_for_all_devices(story):
+def rule_for_all_devices(scenario):
     taint = {"key": "example.com/all", "effect": "NoExecute"}
     rule = {
         "metadata": {"name": "all", "annotations": {"dragoman/confirmed": "1"}},
         "spec": {"deviceSelector": {"all": True}, "taint": taint},
     }
-    story.cluster.api("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
-    story.wait_gone("after-update")
-    assert "taints all 8 devices" in story.dra("doctor")
-    story.cluster.kubectl("delete", "devicetaintrule", "all")
+    scenario.cluster.api("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
+    scenario.wait_gone("after-update")
+    assert "taints all 8 devices" in scenario.dra("doctor")
+    scenario.cluster.kubectl("delete", "devicetaintrule", "all")
 
 
-def host_devices(story):
-    story.run("fuse", "host-fuse")
-    assert story.opens("fuse", "/dev/fuse")
-    story.create_without_claim("old", "devic.es/fuse")
-    if story.minor >= 36:
-        story.pods.running("old", timeout=LONG)
-        assert story.opens("old", "/dev/fuse")
+def host_devices(scenario):
+    scenario.run("fuse", "host-fuse")
+    assert scenario.opens("fuse", "/dev/fuse")
+    scenario.create_without_claim("old", "devic.es/fuse")
+    if scenario.minor >= 36:
+        scenario.pods.running("old", timeout=LONG)
+        assert scenario.opens("old", "/dev/fuse")
     else:
-        assert "deviceClassName: host-fuse" in story.dra("explain", "pod/old", "-n", "story")
-        assert "copies free" in story.dra("devices")
-    story.pods.delete("pod", "old")
+        assert "deviceClassName: host-fuse" in scenario.dra("explain", "pod/old", "-n", "story")
+        assert "copies free" in scenario.dra("devices")
+    scenario.pods.delete("pod", "old")
 
 
-def unplugging(story):
-    story.run("stick", "host-stick")
+def unplugging(scenario):
+    scenario.run("stick", "host-stick")
     plug(present=False)
-    if story.minor >= 36:
-        story.wait_gone("stick")
+    if scenario.minor >= 36:
+        scenario.wait_gone("stick")
     else:
-        wait_for("it is marked", lambda: "removed from its node" in story.dra("devices"), LONG)
-        assert "no taint can evict" in story.dra("doctor", status=1)
-        assert story.container("stick")
-    assert story.container("fuse")
+        wait_for("it is marked", lambda: "removed from its node" in scenario.dra("devices"), LONG)
+        assert "no taint can evict" in scenario.dra("doctor", status=1)
+        assert scenario.container("stick")
+    assert scenario.container("fuse")
 
 
-def node_resources(story):
+def node_resources(scenario):
     """The gate is turned on as in an upgrade: in the control plane first."""
-    field = "nodeAllocatableResources" if story.minor >= 37 else "nodeAllocatableResourceMappings"
+    field = (
+        "nodeAllocatableResources" if scenario.minor >= 37 else "nodeAllocatableResourceMappings"
+    )
 
     def mapped():
-        return [field in device for device in story.published(CPU)]
+        return [field in device for device in scenario.published(CPU)]
 
-    story.cluster.restart_control_plane(f"none,{NODE_RESOURCES}=true")
-    with story.second_driver("cpu", "--option=topology=2x1"):
-        assert mapped() == [story.minor == 36] * 2, "from 1.37 on the node must declare it"
-        story.node.restart_kubelet(gates=f"none,{NODE_RESOURCES}=true")
+    scenario.cluster.restart_control_plane(f"none,{NODE_RESOURCES}=true")
+    with scenario.second_driver("cpu", "--option=topology=2x1"):
+        assert mapped() == [scenario.minor == 36] * 2, "from 1.37 on the node must declare it"
+        scenario.node.restart_kubelet(gates=f"none,{NODE_RESOURCES}=true")
         wait_for("the mapping is published", lambda: mapped() == [True, True], LONG)
         limits = {"cpu": "100m", "memory": "32Mi"}
-        found = story.run("cpu", CPU, limits=limits, capacity={"requests": {"cpus": "1"}})
+        found = scenario.run("cpu", CPU, limits=limits, capacity={"requests": {"cpus": "1"}})
         status = "extraNodeAllocatableResources"
         assert found["status"][
-            status if story.minor >= 38 else "nodeAllocatableResourceClaimStatuses"
+            status if scenario.minor >= 38 else "nodeAllocatableResourceClaimStatuses"
         ]
-        if story.minor >= 37:
+        if scenario.minor >= 37:
             assert pod_cgroups.of_pod(found).cpu == 110_000
-            story.node.restart_kubelet(gates="none")
+            scenario.node.restart_kubelet(gates="none")
             wait_for("the devices are back without it", lambda: mapped() == [False, False], LONG)
 
 
 @pytest.mark.kubernetes_version("1.35")
 def test_upgrade(pytestconfig, tmp_path):
     """Control plane and kubelet go from 1.35 to 1.36 under pods, without a drain."""
-    with told(pytestconfig, tmp_path, "1.35") as story, story.second_driver("gpu"):
-        story.install(SETS)
-        story.install_operator()
+    with installed_on(pytestconfig, tmp_path, "1.35") as scenario, scenario.second_driver("gpu"):
+        scenario.install(SETS)
+        scenario.install_operator()
         classes = {"gpu": GPU, "fuse": "host-fuse", "fuse-2": "host-fuse", "stick": "host-stick"}
         for name, class_name in classes.items():
-            story.run(name, class_name)
-        before = {name: story.container(name) for name in classes}
+            scenario.run(name, class_name)
+        before = {name: scenario.container(name) for name in classes}
 
-        start.upgrade(story.cluster, "1.36", Progress())
-        wait_for("the node has 1.36", lambda: kubelet_version(story).startswith("v1.36."), LONG)
+        start.upgrade(scenario.cluster, "1.36", Progress())
+        wait_for("the node has 1.36", lambda: kubelet_version(scenario).startswith("v1.36."), LONG)
 
         def shared():
-            return any(d.get("allowMultipleAllocations") for d in story.published(HOST))
+            return any(d.get("allowMultipleAllocations") for d in scenario.published(HOST))
 
         wait_for("the driver uses consumable capacity", shared, LONG)
-        story.run("new-gpu", GPU)
-        assert story.pods.allocated("new-gpu") != story.pods.allocated("gpu")
-        story.install(SETS)  # 1.35 has dropped extendedResourceName from the classes
-        story.create_without_claim("old", "devic.es/fuse")
-        story.pods.running("old", timeout=LONG)
-        assert {name: story.container(name) for name in classes} == before
-        assert all(story.opens(name, "/dev/fuse") for name in ("fuse", "fuse-2", "old"))
-        story.dra("doctor")
+        scenario.run("new-gpu", GPU)
+        assert scenario.pods.allocated("new-gpu") != scenario.pods.allocated("gpu")
+        scenario.install(SETS)  # 1.35 has dropped extendedResourceName from the classes
+        scenario.create_without_claim("old", "devic.es/fuse")
+        scenario.pods.running("old", timeout=LONG)
+        assert {name: scenario.container(name) for name in classes} == before
+        assert all(scenario.opens(name, "/dev/fuse") for name in ("fuse", "fuse-2", "old"))
+        scenario.dra("doctor")
 
         plug(present=False)
-        story.wait_gone("stick")
-        story.cluster.kubectl("-n", "story", "delete", "pods", "--all")
-        wait_for("no CDI file is left", lambda: not list(story.node.cdi_dir.iterdir()), LONG)
+        scenario.wait_gone("stick")
+        scenario.cluster.kubectl("-n", "story", "delete", "pods", "--all")
+        wait_for("no CDI file is left", lambda: not list(scenario.node.cdi_dir.iterdir()), LONG)

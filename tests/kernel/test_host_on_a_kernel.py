@@ -1,6 +1,6 @@
 """Profile host on Debian's kernel and udev in QEMU: `make test-kernel`.
 
-The tests are one story on one machine. No runtime runs in the guest: a container is the device
+The tests are one scenario on one machine. No runtime runs in the guest: a container is the device
 nodes that were made from a claim's CDI file at its start, and tests read from these nodes.
 """
 

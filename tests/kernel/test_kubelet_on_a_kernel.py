@@ -1,6 +1,6 @@
 """The chart on a node with cgroup v2, systemd and AppArmor, in QEMU: `make test-kernel`.
 
-The tests are one story, and their pods run from its beginning to its end.
+The tests are one scenario, and their pods run from its beginning to its end.
 """
 
 import shutil

@@ -40,9 +40,9 @@ def test_it_applies(mutant):
 
 
 @each_mutant
-def test_the_gate_runs_one_of_its_tests(mutant):
+def test_one_of_its_tests_runs_before_a_merge(mutant):
     tests = [f"tests/{test}" for test in mutant["tests"]]
-    assert any(map(premerge.has, tests)), f"add one of {tests} to a list in tests/gate"
+    assert any(map(premerge.has, tests)), f"add one of {tests} to a list in tests/premerge"
 
 
 @pytest.mark.large

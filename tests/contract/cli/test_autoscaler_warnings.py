@@ -42,7 +42,7 @@ def run(proxy, command):
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-@pytest.mark.variation(keep=2)
+@pytest.mark.slow(keep=2)
 def test_one_request_reveals_the_autoscaler(proxy, command):
     result, requests = run(proxy, command)
     assert (result.status, requests) == (0, 1)
@@ -60,7 +60,7 @@ def test_one_request_reveals_the_autoscaler(proxy, command):
         {"silent": True},
     ],
 )
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_an_unreadable_config_map_is_like_a_missing_one(embedded_api, proxy, command, fault):
     proxy.add(lambda call: call.path == STATUS, times=1, **fault)
     unreadable, requests = run(proxy, command)
@@ -72,7 +72,7 @@ def test_an_unreadable_config_map_is_like_a_missing_one(embedded_api, proxy, com
 
 
 @pytest.mark.parametrize("flags", ["--dry-run=client", "--dry-run --timeout=1s", "--timeout=1s"])
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_a_drain_suggests_a_cordon_with_its_price_and_its_end(proxy, flags):
     result, _ = run(proxy, f"drain fuse remote {flags}")
     assert "kubectl cordon n1\n" in result.err
@@ -81,7 +81,7 @@ def test_a_drain_suggests_a_cordon_with_its_price_and_its_end(proxy, flags):
 
 
 @pytest.mark.parametrize("command", ["drain remote --dry-run=client", "snapshot"])
-@pytest.mark.variation
+@pytest.mark.slow
 def test_snapshots_and_devices_without_a_node_need_no_request(proxy, command):
     result, requests = run(proxy, command)
     assert (result.status, requests) == (0, 0)

@@ -17,7 +17,7 @@ from testcluster import kubeconfig
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 GROUP, DRIVER = "/apis/resource.k8s.io/v1", "host.dragoman.internal"
 PODS = "/api/v1/namespaces/default/pods"

@@ -86,7 +86,7 @@ def browser(tmp_path):
     )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_map_draws_as_many_cards_as_the_totals_count(browser, tmp_path):
     page = tmp_path / "page.html"
     devices("-f", str(VENDORS), f"--html={page}")
@@ -98,7 +98,7 @@ def test_the_map_draws_as_many_cards_as_the_totals_count(browser, tmp_path):
     assert drawn.count("<i ") - partitions + len(frames) == sum(row["devices"] for row in totals)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_browser_shows_and_searches_the_page(browser, slices: Path, tmp_path: Path) -> None:
     page = tmp_path / "page.html"
     devices("-f", str(slices), f"--html={page}")

@@ -9,7 +9,7 @@ from dra_testing.api.scheduling_harness import RESOURCES, Harness
 from dra_testing.programs import command_line
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 
 def test_a_stuck_attachment_is_reported_during_and_between_attempts(control_plane):

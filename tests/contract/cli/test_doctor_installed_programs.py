@@ -44,7 +44,7 @@ def create_lease(api, name="dragoman-operator", **spec):
 
 
 @pytest.mark.parametrize("lease", [{"holderIdentity": ""}, {"renewTime": LONG_AGO}, None])
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_an_installed_operator_without_a_leader(embedded_api, config, lease):
     if lease:
         create_lease(embedded_api, **lease)
@@ -56,7 +56,7 @@ def test_an_installed_operator_without_a_leader(embedded_api, config, lease):
     assert command_line.dra("doctor", "--kubeconfig", config).status == 0, "it is just installed"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_slow_clock_is_named_as_a_cause_of_an_expired_lease(embedded_api, config):
     create_lease(embedded_api, renewTime=LONG_AGO)
     install_operator(embedded_api)
@@ -76,7 +76,7 @@ def test_a_slow_clock_is_named_as_a_cause_of_an_expired_lease(embedded_api, conf
         {"envFrom": [{"configMapRef": {"name": "settings"}}]},
     ],
 )
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_an_old_lease_that_the_operator_may_not_use_is_ignored(embedded_api, config, container):
     create_lease(embedded_api, renewTime=LONG_AGO)
     create_lease(embedded_api, "other")
@@ -85,7 +85,7 @@ def test_an_old_lease_that_the_operator_may_not_use_is_ignored(embedded_api, con
 
 
 @pytest.mark.parametrize("forbidden", ["/leases", "/deployments"])
-@pytest.mark.variation
+@pytest.mark.slow
 def test_no_leader_is_missed_without_permission(embedded_api, config, tmp_path, forbidden):
     create_lease(embedded_api, renewTime=LONG_AGO)
     install_operator(embedded_api)
@@ -110,7 +110,7 @@ def test_no_leader_is_missed_without_permission(embedded_api, config, tmp_path, 
         ("gpu.example.com", {"app": "cluster-autoscaler"}, "other", False),
     ],
 )
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_host_slices_beside_cluster_autoscaler(
     *, embedded_api, config, driver, labels, taint, is_reported
 ):

@@ -373,7 +373,7 @@ class TestSlices:
         assert done.returncode == 2
         assert "spec.devices[0].attributes" in done.stderr
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_thousands_of_devices_get_a_line_each_and_one_summary(self) -> None:
         slices = [slice_(f"p{n}", *(gpu(f"d{i}") for i in range(128))) for n in range(40)]
         text = "\n---\n".join(map(json.dumps, slices))
@@ -476,7 +476,7 @@ class TestCalls:
             ("dra lint --kub", {"--kubernetes-version"}),
         ],
     )
-    @pytest.mark.variation(keep=1)
+    @pytest.mark.slow(keep=1)
     def test_completion_in_a_shell(self, words: str, found: set[str]) -> None:
         asked = words.split(" ")
         environment = os.environ | {
@@ -488,7 +488,7 @@ class TestCalls:
         done = subprocess.run(program, env=environment, capture_output=True, check=True)
         assert {line.split(",")[1] for line in done.stdout.decode().split()} == found
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_a_reader_that_goes_away(self) -> None:
         """``dra cel … | head``: no complaint."""
         lines = "".join(f'{{"id": {n}, "expression": "true"}}\n' for n in range(20_000))
@@ -499,7 +499,7 @@ class TestCalls:
         assert json.loads(done.stdout)["id"] == 0
         assert done.stderr == b""
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_an_interrupt_ends_it_without_a_trace(self) -> None:
         with Asking(before=("env", "--default-signal=INT")) as asked:
             asked.ask({"id": 1, "expression": "true"})
@@ -609,7 +609,7 @@ class TestBatch:
         assert batch([question, {"id": 2, "expression": "1"}])[1] == 1
         assert batch([question, b"x", {"id": 2, "expression": "1"}])[1] == 2
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_the_204_cases(self, tmp_path: Path) -> None:
         data = json.loads((golden_answers.FOLDER / "cases.json").read_text())
         file = tmp_path / "questions.jsonl"
@@ -628,7 +628,7 @@ class TestBatch:
                     answer["cost"] == case["cost"] or case["id"] in golden_answers.RANDOM_ORDER
                 ), case
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_a_bad_line_never_ends_it(self) -> None:
         good = {"id": "good", "expression": "true"}
         with Asking() as asked:
@@ -650,7 +650,7 @@ class TestBatch:
             (6, True),
         ]
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_a_last_line_without_an_end(self) -> None:
         done = dra("cel", "--batch", "-", stdin='{"expression": "true"}', process=True)
         assert json.loads(done.stdout)["match"] is True
@@ -676,7 +676,7 @@ class TestBatch:
         assert answers[2]["match"] is True
         assert answers[3]["attribute"] == {"string": "\ufffd"}
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_ten_thousand_lines_are_answered_in_order(self) -> None:
         device = {"driver": DRIVER, "attributes": {"model": {"string": "A100"}}}
         questions = [
@@ -790,7 +790,7 @@ LONG = 'lists.range(100000).map(x, "aaaaaaaaaa").join("")'
 
 
 class TestHostile:
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_every_hostile_expression_ends(self) -> None:
         """Nested loops, texts and lists that grow, deep nesting, long ones, patterns: each has an
         answer within seconds, all of them in one process of less than 1 GiB.
@@ -811,7 +811,7 @@ class TestHostile:
         assert max(before, after) * 1024 < GIB
         assert min(kinds[kind] for kind in ("match", "compileError", "evalError")) >= 10, kinds
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     @pytest.mark.parametrize(
         ("expression", "error"),
         [
@@ -837,7 +837,7 @@ class TestHostile:
         assert answered(text)["match"] is True
         assert "10241 bytes long" in report(f"{text} ")["compileError"]
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_the_timeout_ends_it(self) -> None:
         """An evaluation below the limit of costs, but longer than it may take."""
         text = "lists.range(100000).all(x, x >= 0)"

@@ -20,7 +20,7 @@ from dra_testing.programs import command_line
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 ANYWHERE: dict[str, Any] = {"tolerations": [{"operator": "Exists"}]}
 
@@ -157,7 +157,7 @@ def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> 
         assert process.wait() == 130
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_slice_deleted_before_the_watch_starts_is_removed(
     control_plane: Cluster, tmp_path: Path
 ) -> None:
@@ -188,7 +188,7 @@ def test_a_slice_deleted_before_the_watch_starts_is_removed(
     assert states == {"DEVICE": "STATE", "old": "removed", "new": "removed"}
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_watch_tells_when_it_has_lost_the_server(control_plane: Cluster, tmp_path: Path) -> None:
     harness = Harness(control_plane.api)
     node = harness.node()
@@ -212,7 +212,7 @@ def test_a_watch_tells_when_it_has_lost_the_server(control_plane: Cluster, tmp_p
                 process.kill()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_watch_names_the_pods_whose_slice_is_deleted(control_plane: Cluster) -> None:
     harness = Harness(control_plane.api)
     node = harness.node()
@@ -231,7 +231,7 @@ def test_a_watch_names_the_pods_whose_slice_is_deleted(control_plane: Cluster) -
             process.kill()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path: Path) -> None:
     harness = Harness(control_plane.api)
     driver, namespace = harness.driver, harness.name

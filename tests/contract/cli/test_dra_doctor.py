@@ -151,7 +151,7 @@ def make_ill(ailing: Ailing) -> None:
 
 
 @pytest.mark.control_plane
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_each_of_fifteen_ailments_is_named_with_its_fix(control_plane: Cluster) -> None:
     ailing = Ailing(Harness(control_plane.api))
     make_ill(ailing)
@@ -164,9 +164,9 @@ def test_each_of_fifteen_ailments_is_named_with_its_fix(control_plane: Cluster) 
     assert (report["notChecked"], status) == ([], 1)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.control_plane
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cluster) -> None:
     harness = Harness(control_plane.api)
     paths = ("/var/lib/kubelet/plugins_registry", f"/var/lib/kubelet/plugins/{harness.driver}")
@@ -188,7 +188,7 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
     assert ("operator-missing", f"DeviceMaintenance {harness.name}") in codes(report)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
     api = Api(embedded_api.url)
     definition = yaml.safe_load(files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text())
@@ -217,7 +217,7 @@ def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
         assert codes(on_cluster(proxy.kubeconfig)[0]) == set()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_snapshot_tells_of_repairs_and_drivers_without_their_secrets(embedded_api, tmp_path):
     api = Api(embedded_api.url)
     config = kubeconfigs.write(tmp_path / "config", embedded_api.url)
@@ -311,7 +311,7 @@ def run_pod(api: Api) -> None:
     wait_for("it runs", lambda: api.ok("GET", f"{pods}/train")["status"]["phase"] == "Running")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_nothing_is_found_in_a_healthy_cluster(healthy: Sandbox) -> None:
     report, status = on_cluster(healthy.kubeconfig)
     assert (report["findings"], report["notChecked"], status) == ([], [], 0)
@@ -322,7 +322,7 @@ def test_nothing_is_found_in_a_healthy_cluster(healthy: Sandbox) -> None:
     ]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_damaged_files_of_a_node_are_named(healthy: Sandbox) -> None:
     folders = healthy.node(NODE)
     options = ["--node", f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"]

@@ -22,7 +22,7 @@ from dra_testing.programs import command_line
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 #: The node of a test has no kubelet and becomes unreachable after a while.
 ANYWHERE: dict[str, Any] = {"tolerations": [{"operator": "Exists"}]}
@@ -187,7 +187,7 @@ def test_json_has_codes_and_a_missing_pod_is_an_error(explained: Explained) -> N
     )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_kubectl_completes_commands_and_names(explained: Explained) -> None:
     explained.harness.claim("train", explained.harness.request())
     program = Path(sys.executable).with_name("kubectl_complete-dra")
@@ -204,7 +204,7 @@ def test_kubectl_completes_commands_and_names(explained: Explained) -> None:
     assert completed("devices", "-f", "a") == [":0"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_what_is_suggested_for_the_devices_of_vendors_lets_pods_be_scheduled(
     explained: Explained,
 ) -> None:

@@ -80,7 +80,7 @@ def test_classes_for_another_domain_do_not_replace_those_of_the_manifests(
 
 
 @pytest.mark.control_plane
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("text", CONFIGURATIONS, ids=lambda text: text.partition("\n")[0])
 def test_classes_for_generic_device_plugin_are_valid(
     control_plane: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str

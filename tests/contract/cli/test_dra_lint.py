@@ -52,7 +52,7 @@ def test_an_error_has_the_path_and_type_of_the_api_server() -> None:
 @pytest.mark.parametrize(
     ("redirection", "message"), [("<&-", "input is closed"), (">/dev/full", "No space left")]
 )
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_an_unusable_stream_is_one_line_and_status_2(redirection: str, message: str) -> None:
     command = ["sh", "-c", f'"$0" -m dra_cli lint -o json - {redirection}', sys.executable]
     done = subprocess.run(command, input=CLASS, capture_output=True, text=True, check=False)
@@ -277,7 +277,7 @@ def test_a_pod_that_names_a_missing_claim(namespace: str, name: str, warning: st
     assert warning in done.stdout if warning else not done.stdout
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_18_mib_of_slices_are_checked() -> None:
     attributes = {f"attribute{n}": {"string": "x" * 64} for n in range(8)}
     devices = [{"name": f"gpu-{n}", "attributes": attributes} for n in range(128)]
@@ -428,7 +428,7 @@ def usual_seconds() -> float:
     return process_figures.children_processor() - began
 
 
-@pytest.mark.variation(keep=2)
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("name", HOSTILE)
 def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str, usual_seconds) -> None:
     content, message = HOSTILE[name]
@@ -621,7 +621,7 @@ def test_derived_attributes_are_too_costly_together() -> None:
     assert "together" in found["message"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_costly_selectors_beside_many_devices_end() -> None:
     """The cost is below the limit for each device, but there are many devices."""
     many = [slice_(f"p{n}", DRIVER, [{"name": f"d{i}"} for i in range(128)]) for n in range(40)]

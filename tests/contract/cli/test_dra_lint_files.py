@@ -83,7 +83,7 @@ UNREADABLE: dict[str, Any] = {
 }
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("kind", UNREADABLE)
 def test_errors_name_unreadable_files(tmp_path: Path, kind: str) -> None:
     UNREADABLE[kind](tmp_path / "a.yaml")

@@ -23,7 +23,7 @@ def content(folder):
     }
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert not dra(["manifests"])
@@ -41,7 +41,7 @@ def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, mon
     assert all(os.access(folder / script, os.X_OK) for script in scripts)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_folder_offers_nothing_that_needs_a_checkout(tmp_path):
     assert not dra(["manifests", str(tmp_path)])
     assert [link for page in tmp_path.rglob("*.md") for link in links.broken(page, tmp_path)] == []
@@ -75,7 +75,7 @@ def test_a_full_disk_leaves_no_half_folder(tmp_path, monkeypatch, capsys):
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_wheel_writes_the_same_as_the_checkout_and_the_folder_can_be_installed(tmp_path):
     assert not dra(["manifests", str(tmp_path / "first")])
     expected = content(tmp_path / "first")

@@ -22,7 +22,7 @@ from testcluster.polling import wait_for
 from testcluster.record import Options
 from testcluster.sandbox import SandboxCluster
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 #: The nodes of a test have no kubelet and become unreachable after a while.
 ANYWHERE: dict[str, Any] = {"tolerations": [{"operator": "Exists"}]}
@@ -206,7 +206,7 @@ def remove(harness: Harness) -> None:
     harness.api("DELETE", f"/api/v1/nodes?labelSelector=harness={harness.name}")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_as_many_replicas_run_as_were_predicted(cluster: Cluster, dra: Dra, tmp_path: Path) -> None:
     with ThreadPoolExecutor(8) as pool:
         harnesses = dict(
@@ -239,7 +239,7 @@ def test_as_many_replicas_run_as_were_predicted(cluster: Cluster, dra: Dra, tmp_
         remove(harness)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_idle_node_without_devices_is_told_from_a_full_one(
     cluster: Cluster, dra: Dra, tmp_path: Path
 ) -> None:
@@ -266,7 +266,7 @@ def test_an_idle_node_without_devices_is_told_from_a_full_one(
     remove(harness)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_generated_name_and_an_empty_annotation_are_accepted(
     cluster: Cluster, dra: Dra, tmp_path: Path
 ) -> None:

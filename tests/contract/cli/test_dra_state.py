@@ -11,20 +11,20 @@ import pytest
 from dra_cli import app
 from dra_testing.driver.prepared_claims import Claim, Node
 from dra_testing.programs.command_line import dra, write
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 Run = Callable[..., tuple[int, list[str]]]
 
 
 @pytest.fixture
 def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
 ) -> Iterator[Node]:
     made = Node(short_path, control_plane, start_driver)
     yield made
@@ -60,7 +60,7 @@ def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, ru
     assert run("verify") == (0, ["3 claims, 0 with a problem"])
     driver.stop()
     node.harness.cdi_file(without_cdi_file[2]).unlink()
-    record = node.harness.record(damaged[2])
+    record = node.harness.checkpoint(damaged[2])
     record.write_bytes(record.read_bytes()[:-9])
     before = contents(node)
 
@@ -153,7 +153,7 @@ def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> N
     assert node.unprepare(first) == ""
     assert node.prepare(second) == ""
     driver.stop()
-    for path in (node.harness.record(first[2]), node.harness.cdi_file(first[2])):
+    for path in (node.harness.checkpoint(first[2]), node.harness.cdi_file(first[2])):
         path.write_bytes(kept[path])  # as from a backup
 
     status, problems = run("verify")

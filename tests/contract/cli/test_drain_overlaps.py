@@ -67,7 +67,7 @@ WARNED = {
 
 
 @pytest.mark.parametrize("case", WARNED)
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_the_suggested_command_covers_both_drivers(cluster, case):
     command, verb = WARNED[case]
 
@@ -91,13 +91,13 @@ SILENT = {
 
 
 @pytest.mark.parametrize("case", SILENT)
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_no_warning_if_no_driver_is_left_out(cluster, case):
     cluster.publish("n2", device("gpu-0", ADDRESS))
     assert "warning" not in cluster.dry_run(SILENT[case]).err
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_device_with_the_address_only_in_its_name_is_named(cluster):
     cluster.publish("n1", device("0000-3b-00-0-0x1020"), driver="other.example.com")
     (command,) = suggestions(cluster.dry_run("drain gpu-0"))
@@ -105,7 +105,7 @@ def test_a_device_with_the_address_only_in_its_name_is_named(cluster):
     assert "4 devices" in cluster.dry_run(command).out
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_only_some_of_many_nodes_are_named(cluster):
     for number in range(2, 8):
         cluster.add_node(f"n{number}")

@@ -23,7 +23,7 @@ def pod(name, node="n1", **status):
     }
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("phase", ["Pending", "Running"])
 def test_the_pods_to_delete_are_named(embedded_api, tmp_path, capsys, phase):
     api, config = Api(embedded_api.url), kubeconfig.write(tmp_path / "config", embedded_api.url)

@@ -206,7 +206,7 @@ def test_it_refuses_and_writes_nothing(arguments, error, tmp_path, monkeypatch, 
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["file", "full"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_project_and_the_driver_of_the_readme_pass_mypy(project):
     readme = (REPOSITORY / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
     (project / "readme.py").write_text(readme)
@@ -242,7 +242,7 @@ def test_the_chart_takes_a_class_and_privileges(project, value):
     assert "allowPrivilegeEscalation" not in container["securityContext"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_pytest_shows_failures_waivers_and_warnings(project):
     head = f"import yaml\nOBJECTS = {pods.ONE_DEVICE!r}\n"
     (project / "tests" / "test_variants.py").write_text(head + VARIANTS)

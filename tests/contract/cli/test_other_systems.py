@@ -36,7 +36,7 @@ def dra(platform, *arguments):
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize(
     ("command", "printed"),
     [
@@ -58,7 +58,7 @@ def test_a_command_runs_without_linux(embedded_api, tmp_path, command, printed):
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(("platform", "command"), [("win32", "demo"), ("win32", "state")])
 def test_a_command_for_nodes_says_so(platform, command):
     done = dra(platform, command, "x")

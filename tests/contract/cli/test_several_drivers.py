@@ -15,7 +15,7 @@ from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
 from dra_testing.driver.node_folders import GO_DRIVER
 from dra_testing.objects.mistakes import Mistake
 from dra_testing.programs.command_line import doctor
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import build, fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -63,7 +63,7 @@ def test_beside_a_driver_in_go(make_control_plane: fixtures.Factory) -> None:
         paths = [f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"]
         flags = ["--node-name=n", "--driver-name=go.example.com", "--count=2", *paths]
         flags.append(f"--kubeconfig={cluster.kubeconfig}")
-        with DriverProcess(flags, nodes.folder / "go.log", program=program):
+        with Program(flags, nodes.folder / "go.log", program=program):
             wait_for("both publish", lambda: len(dra(cluster, "devices")["devices"]) == 6, 60)
             harness = Harness(cluster.api)
             free = check_free_devices(cluster, harness)

@@ -161,9 +161,9 @@ def answers(other, *source):
     )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.control_plane
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_the_objects_of_one_user_stop_nobody(cluster, tmp_path, pytestconfig):
     with contextlib.ExitStack() as stack:
         is_sandbox = pytestconfig.getoption("--cluster") == "sandbox"

@@ -48,7 +48,7 @@ def test_the_generated_files_are_up_to_date() -> None:
     assert supported_fields.PAGE.read_text() == supported_fields.page(), "run `make schema`"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> None:
     core = shutil.copytree(REPOSITORY / "core", tmp_path / "core")
     document = yaml.safe_load((core / "recorded/1.38.yaml").read_text())

@@ -53,7 +53,7 @@ def run(*arguments, **options):
     return done.stdout.splitlines()
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize(
     "call",
     ["libc.unshare(0x10000000)", "libc.setns(os.open('/proc/self/ns/mnt', os.O_RDONLY), 0)"],
@@ -67,7 +67,7 @@ def test_it_can_enter_a_namespace(call):
     assert run(f"print({call})") == ["0", "stopping: True"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     ["signal.signal(signal.SIGTERM, lambda *_: None)", "libc.signal(signal.SIGTERM, libc.getpid)"],
@@ -77,7 +77,7 @@ def test_it_keeps_its_own_handler_for_sigterm(body):
     assert run(body) == ["stopping: False"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="has the number of a system call")
 def test_it_runs_under_a_seccomp_profile_that_kills_for_unshare():
     assert run("pass", before=KILL_ON_UNSHARE) == ["stopping: True"]
@@ -109,21 +109,21 @@ def test_a_program_that_registered_sigterm_with_faulthandler_stops_in_order():
     assert run("pass", before=REGISTER) == ["stopping: True"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_it_can_register_sigterm_with_faulthandler():
     lines = run(REGISTER)
     assert lines[0].startswith("Stack")
     assert lines[-1] == "stopping: True"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_its_children_terminate_without_printing_a_stack():
     assert run("os.wait() if os.fork() else signal.raise_signal(signal.SIGTERM)") == [
         "stopping: True"
     ]
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_interrupts_a_blocked_system_call(number):
     blocked = command("print(); os.read(os.pipe()[0], 1)")

@@ -131,7 +131,7 @@ def test_a_fault_shows_in_the_pod_and_its_taint_outlasts_a_restart(node):
     wait_for("the taint is lifted", lambda: node.taints() == {"gpu-0": [], "gpu-1": []})
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_check_that_hangs_or_fails_makes_devices_unknown_and_lifts_no_taint(node):
     (node.faults / "gpu-1").touch()
     node.start(recovery=0)
@@ -151,7 +151,7 @@ def test_a_check_that_hangs_or_fails_makes_devices_unknown_and_lifts_no_taint(no
     assert node.sandbox.log("driver").count("health check failed") == 1
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_any_text_is_passed_on_and_the_taint_follows_the_fault(node):
     def has_taint(value):
         wait_for(value, lambda: node.taints().get("gpu-0") == [TAINT | {"value": value}], 20)
@@ -172,7 +172,7 @@ def test_any_text_is_passed_on_and_the_taint_follows_the_fault(node):
     )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("mood", ["no scan", "endless scan"])
 def test_taints_follow_the_health_while_discovery_fails_or_hangs(node, mood):
     node.start(recovery=0.1)

@@ -69,7 +69,7 @@ def metadata(container):
     return found
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_status_and_metadata_are_right_after_changes_and_restarts(sandbox):
     (folder(sandbox) / "value").write_text("one")
     claim, _ = sandbox.apply(CLAIM.format("user", {}))
@@ -154,7 +154,7 @@ def test_the_driver_has_its_own_metrics(sandbox):
     assert "\ndra_driver_orphaned_claims " in text
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_program_has_its_own_name_and_version():
     program = sys.executable, str(SCRIPT)
     version = run_to_end(["--version"], program=program).stdout

@@ -13,11 +13,11 @@ from dra_testing.driver.publisher_process import PROGRAM
 from dra_testing.driver.slice_watcher import make_node
 from dra_testing.objects import pods
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.api import Session
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 GROUP, DRIVER = "/apis/resource.k8s.io/v1", "pools.example.com"
 CLAIMS = f"{GROUP}/namespaces/default/resourceclaims"
@@ -57,7 +57,7 @@ class Node:
         flags = ["--rescan-interval=0.1", "--http-address=127.0.0.1:0", "--log-level=debug"]
         arguments = self.harness.arguments(*flags, f"--option=pools={folder}/pools")
         (folder / "log").unlink(missing_ok=True)
-        with DriverProcess(arguments, folder / "log", **PROGRAM) as driver:
+        with Program(arguments, folder / "log", **PROGRAM) as driver:
 
             def scan(count):
                 def scans():

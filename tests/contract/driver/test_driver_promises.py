@@ -10,13 +10,13 @@ import random
 import pytest
 
 from dra_core.model.taints import UNREGISTERED_KEY
-from dra_testing.driver.faulty_node import Mode, TroubledNode
+from dra_testing.driver.faulty_node import FaultyNode, Mode
 from dra_testing.driver.node_folders import VENDOR
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins import soak
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.sandbox, pytest.mark.soak]
+pytestmark = [pytest.mark.any_cluster, pytest.mark.soak]
 
 STEPS = 50
 SKIPS = [(), ("NodeUnprepareResources",), (), ("NodeUnprepareResources",), ("*",)]
@@ -63,76 +63,76 @@ def test_the_driver_keeps_its_promises(node, number):
         skip=SKIPS[number % 5],
         repeats=number % 3 != 0,
     )
-    with contextlib.closing(TroubledNode(node, mode, random.Random(f"{seed} {number}"))) as world:
+    with contextlib.closing(FaultyNode(node, mode, random.Random(f"{seed} {number}"))) as faulty:
         try:
-            run(world, random.Random(f"events {seed} {number}"))
+            run(faulty, random.Random(f"events {seed} {number}"))
         except Exception as error:
             error.add_note("\n".join([f"DRAGOMAN_SEED={seed} {mode}", *node.harness.calls()]))
             raise
 
 
-def run(world, rng):
-    world.driver_starts()
-    wait_for("the devices are published", world.slices)
+def run(faulty, rng):
+    faulty.driver_starts()
+    wait_for("the devices are published", faulty.slices)
     for _ in range(STEPS):
-        draw_event(world, rng)
-        world.sync(wait=rng.random() < 0.6)
+        draw_event(faulty, rng)
+        faulty.sync(wait=rng.random() < 0.6)
         if rng.random() < 0.6:
-            check_taints(world)
-        check_history(world)
-    end_trouble(world)
-    check_orphans(world)
-    settle(world, "every waiting pod starts")
-    check_taints(world)
-    for workload in world.workloads:
-        world.end(workload)
-    settle(world, "every pod ends")
-    check_nothing_is_left(world)
+            check_taints(faulty)
+        check_history(faulty)
+    end_trouble(faulty)
+    check_orphans(faulty)
+    settle(faulty, "every waiting pod starts")
+    check_taints(faulty)
+    for workload in faulty.workloads:
+        faulty.end(workload)
+    settle(faulty, "every pod ends")
+    check_nothing_is_left(faulty)
 
 
-def draw_event(world, rng):
-    for trouble in sorted(world.troubles):
+def draw_event(faulty, rng):
+    for trouble in sorted(faulty.troubles):
         if rng.random() < 0.12:
-            world.mend(trouble)
+            faulty.mend(trouble)
     (event,) = rng.choices([*WEIGHTS], [*WEIGHTS.values()])
-    if not world.drivers and rng.random() < 0.5:
+    if not faulty.drivers and rng.random() < 0.5:
         event = "driver_starts"
     if event in EVENTS:
-        world.note("event", event)
-        getattr(world, event)()
+        faulty.note("event", event)
+        getattr(faulty, event)()
         return
-    trouble = f"{event}-{rng.choice(world.devices)}" if event in DEVICE_TROUBLES else event
-    if trouble in world.troubles:
-        world.mend(trouble)
+    trouble = f"{event}-{rng.choice(faulty.devices)}" if event in DEVICE_TROUBLES else event
+    if trouble in faulty.troubles:
+        faulty.mend(trouble)
     else:
-        world.begin(trouble)
+        faulty.begin(trouble)
 
 
-def end_trouble(world):
-    for trouble in sorted(world.troubles):
-        world.mend(trouble)
-    if not world.drivers:
-        world.driver_starts()
-    if len(world.drivers) == 2:
-        world.driver_stops()
-    for workload in world.workloads:
+def end_trouble(faulty):
+    for trouble in sorted(faulty.troubles):
+        faulty.mend(trouble)
+    if not faulty.drivers:
+        faulty.driver_starts()
+    if len(faulty.drivers) == 2:
+        faulty.driver_stops()
+    for workload in faulty.workloads:
         if not workload.is_allocated:
-            world.end(workload)
+            faulty.end(workload)
 
 
-def settle(world, what):
+def settle(faulty, what):
     def is_settled():
-        world.sync(wait=True)
-        return not any(workload.needs for workload in world.workloads)
+        faulty.sync(wait=True)
+        return not any(workload.needs for workload in faulty.workloads)
 
     wait_for(what, is_settled)
-    check_history(world)
+    check_history(faulty)
 
 
-def check_history(world):
+def check_history(faulty):
     """Returns the claims that the vendor's driver has prepared, with their exclusive devices."""
     held, running = {}, set()
-    for line in world.node.harness.calls():
+    for line in faulty.node.harness.calls():
         match line.split():
             case ["prepare", claim, *devices]:
                 others = {d for other, own in held.items() if other != claim for d in own}
@@ -155,91 +155,91 @@ def check_history(world):
     return held
 
 
-def published_taints(world):
-    devices = [device for item in world.slices() for device in item["spec"].get("devices", ())]
+def published_taints(faulty):
+    devices = [device for item in faulty.slices() for device in item["spec"].get("devices", ())]
     return {device["name"]: {t["key"] for t in device.get("taints", ())} for device in devices}
 
 
-def check_taints(world):
-    for driver in world.drivers.values():
+def check_taints(faulty):
+    for driver in faulty.drivers.values():
         assert driver.process.poll() is None, driver.records()[-3:]
-    if not world.drivers or "no-server" in world.troubles:
+    if not faulty.drivers or "no-server" in faulty.troubles:
         return
-    wait_for("the taints of scanned devices match their health", lambda: follow_health(world))
+    wait_for("the taints of scanned devices match their health", lambda: follow_health(faulty))
     # Without a scan, the driver cannot know which devices there are.
-    if world.troubles.isdisjoint({"broken", "scanning"}):
-        wait_for("the taints of devices in use match their health", lambda: match_use(world))
-        if "full" in world.troubles:
-            wait_for("a node with a full disk offers no device", lambda: offers_nothing(world))
+    if faulty.troubles.isdisjoint({"broken", "scanning"}):
+        wait_for("the taints of devices in use match their health", lambda: match_use(faulty))
+        if "full" in faulty.troubles:
+            wait_for("a node with a full disk offers no device", lambda: offers_nothing(faulty))
 
 
-def follow_health(world):
+def follow_health(faulty):
     """This holds also while ``pools()`` fails or hangs."""
-    published = published_taints(world)
-    for device in world.scanned_devices() & published.keys():
-        has_failed = f"failed-{device}" in world.troubles
+    published = published_taints(faulty)
+    for device in faulty.scanned_devices() & published.keys():
+        has_failed = f"failed-{device}" in faulty.troubles
         assert (f"{VENDOR}/unhealthy" in published[device]) == has_failed, device
     return True
 
 
-def match_use(world):
-    running = [w for w in world.workloads if w.is_running and w.is_allocated]
+def match_use(faulty):
+    running = [w for w in faulty.workloads if w.is_running and w.is_allocated]
     in_use = {r.device for workload in running for r in workload.results if not r.admin}
-    published = published_taints(world)
+    published = published_taints(faulty)
     for device in in_use:
-        if device not in published and may_be_unpublished(world, device):
+        if device not in published and may_be_unpublished(faulty, device):
             continue
         taints = published[device]
-        has_vanished = f"vanished-{device}" in world.troubles
+        has_vanished = f"vanished-{device}" in faulty.troubles
         assert (f"{VENDOR}/removed" in taints) == has_vanished, device
         if not has_vanished:
-            has_failed = f"failed-{device}" in world.troubles
+            has_failed = f"failed-{device}" in faulty.troubles
             assert (f"{VENDOR}/unhealthy" in taints) == has_failed, device
     return True
 
 
-def may_be_unpublished(world, device):
-    if "no-kubelet" in world.troubles:
+def may_be_unpublished(faulty, device):
+    if "no-kubelet" in faulty.troubles:
         return True  # deleted slices come back once the driver is registered
     # A pool that skips all calls has no records of claims, so only this file knows its devices.
-    file = world.node.harness.plugin_dir / "published.json"
+    file = faulty.node.harness.plugin_dir / "published.json"
     is_recorded = file.exists() and f'"{device}"' in file.read_text()
-    if "*" not in world.mode.skip or is_recorded:
+    if "*" not in faulty.mode.skip or is_recorded:
         return False
-    return not world.troubles.isdisjoint({"full", f"vanished-{device}"})
+    return not faulty.troubles.isdisjoint({"full", f"vanished-{device}"})
 
 
-def offers_nothing(world):
-    for device, taints in published_taints(world).items():
+def offers_nothing(faulty):
+    for device, taints in published_taints(faulty).items():
         assert taints & {UNREGISTERED_KEY, f"{VENDOR}/removed"}, device
     return True
 
 
-def check_orphans(world):
+def check_orphans(faulty):
     """A claim that the kubelet has forgotten is reported, unless a reboot has released it."""
-    ((instance, driver),) = world.drivers.items()
+    ((instance, driver),) = faulty.drivers.items()
 
     def is_reported_or_gone(claim):
         reported = {record["claim"] for record in driver.events("claim orphaned")}
-        is_gone = not world.node.harness.record(claim[2]).exists()
+        is_gone = not faulty.node.harness.checkpoint(claim[2]).exists()
         return is_gone or any(claim[2] in name for name in reported)
 
     def check_and_release(workload):
         wait_for("the orphan is reported", lambda: is_reported_or_gone(workload.claim))
-        world.end(workload)
-        wait_for("it is released", lambda: not world.call("unprepare", workload.claim, instance))
+        faulty.end(workload)
+        wait_for("it is released", lambda: not faulty.call("unprepare", workload.claim, instance))
 
-    for workload in world.forgotten:
+    for workload in faulty.forgotten:
         check_and_release(workload)
 
 
-def check_nothing_is_left(world):
+def check_nothing_is_left(faulty):
     def is_clean():
         # The temporary file of an instance that was killed stays until the next one starts.
-        assert [name for name in world.node.files() if not name.endswith(".tmp")] == []
-        assert check_history(world) == {}
+        assert [name for name in faulty.node.files() if not name.endswith(".tmp")] == []
+        assert check_history(faulty) == {}
         return True
 
     wait_for("nothing of a claim is left", is_clean)
-    untainted = {device: set() for device in world.devices}
-    wait_for("all devices are offered", lambda: published_taints(world) == untainted)
+    untainted = {device: set() for device in faulty.devices}
+    wait_for("all devices are offered", lambda: published_taints(faulty) == untainted)

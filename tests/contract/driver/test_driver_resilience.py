@@ -14,11 +14,11 @@ import pytest
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
 from dra_testing.driver.node_folders import DriverHarness
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 
 
 def test_a_removed_registration_socket_is_created_again(
@@ -61,7 +61,7 @@ class _NoApiServer(http.server.BaseHTTPRequestHandler):
         """Quiet."""
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "content"),
     [(200, b"<html>log in</html>"), (302, b""), (200, b"[]"), (200, b"{}"), (410, b"{}")],

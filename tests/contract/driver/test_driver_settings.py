@@ -24,7 +24,7 @@ import pytest
 
 from dra_driver.profiles.gpu import GpuProfile
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, DriverHarness, run_to_end
-from dra_testing.programs.program import PROGRAM, DriverProcess
+from dra_testing.programs.program import PROGRAM, Program
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
@@ -32,7 +32,7 @@ from testcluster.repository import REPOSITORY
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 
 GOLDEN = REPOSITORY / "tests" / "data" / "driver" / "refusals.json"
 FLAGS = {
@@ -302,7 +302,7 @@ def refusal(wrong: Wrong) -> str:
     return re.sub(r"has \d+ bytes", "has N bytes", text)
 
 
-@pytest.mark.variation(keep=5)
+@pytest.mark.slow(keep=5)
 @pytest.mark.parametrize("name", WRONG)
 def test_an_invalid_setting_is_reported_on_one_line_with_status_2(name: str) -> None:
     assert refusal(ALL[name]) == json.loads(GOLDEN.read_text())[name]
@@ -312,13 +312,13 @@ def test_the_golden_file_has_no_other_lines() -> None:
     assert sorted(json.loads(GOLDEN.read_text())) == sorted(WRONG)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WRONG_ALONE)
 def test_an_unusual_setting_is_reported_on_one_line_with_status_2(name: str) -> None:
     assert refusal(ALL[name])
 
 
-@pytest.mark.variation(keep=2)
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("text", WRONG_KINDS)
 def test_a_value_of_the_wrong_type_in_the_file_is_named(text: str) -> None:
     assert WRONG_KINDS[text] in refusal(ALL[f"file: {text}"])
@@ -369,7 +369,7 @@ def broken_package(tmp_path: Path) -> Mapping[str, str]:
     }
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_profile_that_cannot_be_imported_is_reported_on_one_line_with_status_2(
     broken_package: Mapping[str, str],
 ) -> None:
@@ -381,7 +381,7 @@ def test_a_profile_that_cannot_be_imported_is_reported_on_one_line_with_status_2
     assert "no_such_module" in done.stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_profile_that_cannot_be_imported_does_not_break_the_help(
     broken_package: Mapping[str, str],
 ) -> None:
@@ -422,7 +422,7 @@ def vendor_program(statement: str) -> tuple[str, ...]:
     return sys.executable, "-c", "\n".join(lines)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [
@@ -442,7 +442,7 @@ def test_mistakes_of_vendors_are_named(short_path: Path, mistake: str, message: 
     assert message in done.stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_sigterm_ends_a_constructor_that_waits(short_path: Path, start_driver: Start) -> None:
     program = vendor_program("Mine.__init__ = lambda *_: print('x', flush=True) or time.sleep(99)")
     driver = start_driver(*DriverHarness(short_path).arguments(), program=program)
@@ -450,7 +450,7 @@ def test_sigterm_ends_a_constructor_that_waits(short_path: Path, start_driver: S
     assert driver.stop(20) == 0
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_with_umask_0_only_the_owner_may_write(short_path: Path, start_driver: Start) -> None:
     harness = DriverHarness(short_path)
     # A later chmod would leave a moment in which others can connect.

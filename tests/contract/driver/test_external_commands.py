@@ -18,8 +18,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_driver import api
-from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
-from dra_testing.programs.program import DriverProcess
+from dra_testing.driver.node_folders import (
+    VENDOR,
+    VENDOR_PROGRAM,
+    AllocatedDevice,
+    Claims,
+    DriverHarness,
+)
+from dra_testing.programs.program import Program
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster.polling import slowdown, wait_for
 from testcluster.repository import REPOSITORY
@@ -49,17 +55,17 @@ def claims(harness: DriverHarness, control_plane: Cluster) -> Iterator[Claims]:
 
 
 @pytest.fixture(scope="module")
-def driver(harness: DriverHarness) -> Iterator[DriverProcess]:
+def driver(harness: DriverHarness) -> Iterator[Program]:
     arguments = harness.vendor_arguments("--log-level=warning")
-    with DriverProcess(arguments, harness.folder / "log", **VENDOR_PROGRAM) as process:
+    with Program(arguments, harness.folder / "log", **VENDOR_PROGRAM) as process:
         wait_for("the driver serves", harness.registration().exists)
         yield process
 
 
 def test_many_parallel_commands_leave_no_resources_behind(
-    harness: DriverHarness, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
-    ours = [claims.make([Result(f"cat-{n}", VENDOR)]) for n in range(AT_A_TIME)]
+    ours = [claims.make([AllocatedDevice(f"cat-{n}", VENDOR)]) for n in range(AT_A_TIME)]
 
     def prepare_often(claim: Claim, times: int) -> list[tuple[str, int]]:
         answers = []
@@ -93,9 +99,9 @@ def test_many_parallel_commands_leave_no_resources_behind(
 
 
 def test_a_command_that_does_not_end_is_killed_with_its_child(
-    harness: DriverHarness, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
-    claim = claims.make([Result("endless-0", VENDOR)])
+    claim = claims.make([AllocatedDevice("endless-0", VENDOR)])
     started = time.monotonic()
 
     answer = harness.kubelet().prepare(claim)[claim[2]]
@@ -108,29 +114,29 @@ def test_a_command_that_does_not_end_is_killed_with_its_child(
     assert len(pids) == 2
     wait_for("both are gone", lambda: not any(alive(int(pid)) for pid in pids))
     assert children(driver.pid) == []
-    fine = claims.make([Result("cat-0", VENDOR)])
+    fine = claims.make([AllocatedDevice("cat-0", VENDOR)])
     assert harness.kubelet().prepare(fine)[fine[2]].error == ""
 
 
 def test_a_program_that_does_not_exist_is_named(
-    harness: DriverHarness, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
-    claim = claims.make([Result("absent-0", VENDOR)])
+    claim = claims.make([AllocatedDevice("absent-0", VENDOR)])
     error = harness.kubelet().prepare(claim)[claim[2]].error
     assert error.endswith(": cannot run 'no-such-program': No such file or directory")
     assert_untold(driver, error)
 
 
 def test_a_failed_command_is_named_with_its_error(
-    harness: DriverHarness, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
-    claim = claims.make([Result("failing-0", VENDOR)])
+    claim = claims.make([AllocatedDevice("failing-0", VENDOR)])
     error = harness.kubelet().prepare(claim)[claim[2]].error
     assert error.endswith(": 'sh' failed with status 3: the disk is full")
     assert_untold(driver, error)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_daemon_needs_its_own_output():
     with pytest.raises(api.PreparationFailed, match=r"has ended with status 0.*>/dev/null 2>&1"):
         api.run_command(["sh", "-c", "sleep 60 & echo started"], timeout=2)
@@ -145,16 +151,16 @@ def test_a_long_error_keeps_both_ends_and_shows_the_cut() -> None:
 
 
 def test_a_command_can_write_more_than_a_pipe_holds(
-    harness: DriverHarness, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
-    claim = claims.make([Result("noisy-0", VENDOR)])
+    claim = claims.make([AllocatedDevice("noisy-0", VENDOR)])
     assert harness.kubelet().prepare(claim, timeout=20)[claim[2]].error == ""
 
 
 def test_a_command_that_writes_without_end_is_killed(
-    harness: DriverHarness, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
-    claim = claims.make([Result("flood-0", VENDOR)])
+    claim = claims.make([AllocatedDevice("flood-0", VENDOR)])
     error = harness.kubelet().prepare(claim, timeout=20)[claim[2]].error
     assert "'yes' wrote more than 16 MiB" in error
 
@@ -171,7 +177,7 @@ def test_fork_handlers_of_grpc_are_off() -> None:
     assert subprocess.check_output(command, env=environment, text=True) == "0\n"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_code_forks_only_with_subprocess() -> None:
     sources = [p for part in ("core", "driver") for p in (REPOSITORY / part).rglob("*.py")]
     assert len(sources) > 10
@@ -251,7 +257,7 @@ def alive(pid: int) -> bool:
     return state not in "ZX"
 
 
-def assert_untold(driver: DriverProcess, error: str) -> None:
+def assert_untold(driver: Program, error: str) -> None:
     """Neither the answer nor the log contain the arguments of the command."""
     wait_for("it is logged", lambda: error.rpartition(": ")[2] in str(driver.records()))
     assert SECRET not in error

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from dra_testing.driver.node_folders import Claims, DriverHarness, Result
+from dra_testing.driver.node_folders import AllocatedDevice, Claims, DriverHarness
 from dra_testing.programs.metric_values import scraped
 from dra_testing.sample_drivers import library_driver
 from dra_testing.sample_drivers.library_driver import DRIVER, SECRET
@@ -59,7 +59,7 @@ def test_a_hung_constructor_is_logged_before_the_port_opens_and_can_be_stopped(h
     assert not driver.events("probe server started")
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_stopping_a_hung_constructor_logs_its_stack(harness, start, number):
     (harness.folder / "hang-__init__").touch()
@@ -75,7 +75,7 @@ def test_stopping_a_hung_constructor_logs_its_stack(harness, start, number):
     assert driver.process.wait(60) == 0
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("has_node", [True, False])
 def test_hung_discovery_is_logged_once_and_measured(harness, start, has_node):
     (harness.folder / "hang-pools").touch()
@@ -93,7 +93,7 @@ def test_hung_discovery_is_logged_once_and_measured(harness, start, has_node):
     wait_for("no call runs", lambda: metric(driver, "oldest_call_seconds/pools") == 0)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_devices_count_as_unknown_while_the_health_check_hangs(harness, start):
     driver = start()
     wait_for("all are healthy", lambda: metric(driver, "device_health/Healthy") == 4)
@@ -107,12 +107,12 @@ def test_devices_count_as_unknown_while_the_health_check_hangs(harness, start):
 
 
 @pytest.mark.control_plane
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_the_call_that_hangs_is_reported_and_none_that_waits_for_it(control_plane, harness, start):
     harness.credentials = control_plane.kubeconfig
     claims = Claims(control_plane, harness.node)
-    claim = claims.make([Result("card-0", DRIVER)])
+    claim = claims.make([AllocatedDevice("card-0", DRIVER)])
     (harness.folder / "hang-prepare").touch()
     (harness.folder / "hang-unprepare").touch()
     driver = start()
@@ -131,7 +131,7 @@ def test_the_call_that_hangs_is_reported_and_none_that_waits_for_it(control_plan
     claims.delete_all()
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("method", ["__init__", "health"])
 def test_a_segmentation_fault_leaves_a_traceback(harness, start, method):
     (harness.folder / f"crash-{method}").touch()

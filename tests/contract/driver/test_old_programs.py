@@ -24,7 +24,7 @@ from dra_operator.process import config
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.objects import pods
 from dra_testing.operator.operator_process import GROUP, pod_spec
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.api import Api
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
@@ -55,7 +55,7 @@ def python(sandbox, tmp_path):
     with contextlib.ExitStack() as stack:
 
         def start(name, *arguments):
-            process = DriverProcess(arguments, tmp_path / name, environment, [sys.executable])
+            process = Program(arguments, tmp_path / name, environment, [sys.executable])
             return stack.enter_context(process)
 
         yield start
@@ -94,7 +94,7 @@ def test_the_driver_of_the_readme(sandbox, api, python):
     )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_reports_changes_and_runs_commands(sandbox, api, python, tmp_path):
     (names := tmp_path / "names").write_text("a")
     flags = f"--option=list={names}", "--rescan-interval=3600", *on_node(sandbox)
@@ -108,7 +108,7 @@ def test_a_driver_that_reports_changes_and_runs_commands(sandbox, api, python, t
     assert "hotplug_driver.py:5: DeprecationWarning: dra_driver.commands is deprecated" in log
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_attacher_and_a_driver_that_confirms(sandbox, api, python, tmp_path):
     python("fabric", "-m", "dra_fabric", "--listen=127.0.0.1:0", "--latency=0.1")
     log = tmp_path / "fabric"
@@ -198,7 +198,7 @@ def test_old_keys_of_dra_lint():
     assert [f["source"] for f in report["findings"]] == ["standard input, document 2"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_old_keys_of_dra_cel():
     faults = [{"offset": 6, "message": "undefined field 'x'"}]
     assert dra("cel", "device.x", "-o", "json")["faults"] == faults

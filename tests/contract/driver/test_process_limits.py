@@ -13,13 +13,13 @@ import pytest
 
 from dra_testing.driver.node_folders import DriverHarness, SilentServer, run_to_end
 from dra_testing.programs.limited_user import User
-from dra_testing.programs.program import PROGRAM, DriverProcess
+from dra_testing.programs.program import PROGRAM, Program
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def user(harness: DriverHarness) -> User:
 
 
 @pytest.fixture
-def driver(harness: DriverHarness, user: User, start_driver: Start) -> Iterator[DriverProcess]:
+def driver(harness: DriverHarness, user: User, start_driver: Start) -> Iterator[Program]:
     started = start_driver(*harness.arguments(), program=(*user.prefix, *PROGRAM))
     started.wait_for("serving", timeout=60.0)
     yield started
@@ -45,9 +45,7 @@ def unprepare(harness: DriverHarness, uid: str) -> str:
     return str(harness.kubelet().unprepare(("default", "c", uid), timeout=10)[uid].error)
 
 
-def test_it_keeps_serving_at_the_limit(
-    harness: DriverHarness, user: User, driver: DriverProcess
-) -> None:
+def test_it_keeps_serving_at_the_limit(harness: DriverHarness, user: User, driver: Program) -> None:
     user.limit(driver.pid, nproc=1)
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         assert list(pool.map(lambda n: unprepare(harness, f"uid-{n}"), range(8))) == [""] * 8
@@ -89,7 +87,7 @@ def test_a_driver_that_cannot_start_its_threads_reports_the_limit(
 
 
 def test_too_many_open_files_do_not_stop_the_driver(
-    harness: DriverHarness, user: User, driver: DriverProcess
+    harness: DriverHarness, user: User, driver: Program
 ) -> None:
     user.limit(driver.pid, nofile=3)
     with pytest.raises(grpc.RpcError):

@@ -8,7 +8,7 @@ import pytest
 from dra_sandbox import pytest_plugin
 from dra_testing.objects import pods
 from dra_testing.operator.operator_process import pod_spec
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 
 #: It uses only what 0.3.0 has, and relies on how that release converts two of its options.
 DRIVER = """
@@ -105,10 +105,10 @@ def operator(sandbox, folder, member):
     (package / "entry_points.txt").write_text("[dragoman.attachers]\nmine = mine:Mine\n")
     flags = ["--mode=observe", "--no-leader-election", "--attacher=my.example.com=mine"]
     environment = {"KUBECONFIG": str(sandbox.kubeconfig), "PYTHONPATH": str(folder)}
-    return DriverProcess(flags, folder / "log", environment, [sys.executable, "-m", "dra_operator"])
+    return Program(flags, folder / "log", environment, [sys.executable, "-m", "dra_operator"])
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_options_arrive_as_they_are_written(sandbox):
     attributes = devices(sandbox)["plain"]["attributes"]
     assert {name: value["string"] for name, value in attributes.items()} == OPTIONS
@@ -129,7 +129,7 @@ def test_an_unprepare_that_has_not_run_fails(sandbox):
     assert list(sandbox.node("node-1").cdi.iterdir())
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("member", "message"),
     [
@@ -143,7 +143,7 @@ def test_an_attacher_is_refused_at_the_start(sandbox, tmp_path, member, message)
     assert message in (tmp_path / "log").read_text()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_verify_that_returns_false_has_not_verified(sandbox, tmp_path):
     def conditions():
         status = sandbox.get("ResourceClaim", "waiting")["status"]

@@ -36,13 +36,13 @@ def run_tests(name, keywords):
 
 
 @each_example
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_a_pod_gets_its_device(name):
     run_tests(name, "test_a_pod_gets")
 
 
 @each_example
-@pytest.mark.variation
+@pytest.mark.slow
 def test_its_other_tests_and_the_conformance_checks_pass(name):
     run_tests(name, "not test_a_pod_gets")
 

@@ -8,7 +8,7 @@ import pytest
 
 from dra_sandbox import pytest_plugin
 from dra_testing.e2e import examples
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 
 pytestmark = pytest.mark.dra_sandbox(evict=True, feature_gates=dict.fromkeys(examples.GATES, True))
 
@@ -62,7 +62,7 @@ def test_an_example_shows_what_its_readme_says(name, sandbox, drivers, request):
     if example.operator:
         arguments = [*example.operator, f"--kubeconfig={sandbox.kubeconfig}"]
         program = sys.executable, "-m", "dra_operator"
-        operator = DriverProcess(arguments, sandbox.folder / "operator.log", program=program)
+        operator = Program(arguments, sandbox.folder / "operator.log", program=program)
         request.addfinalizer(operator.kill)
     drivers.set_up(example.drivers)
     with example.applied(sandbox):
@@ -73,7 +73,7 @@ def test_an_example_shows_what_its_readme_says(name, sandbox, drivers, request):
             assert "DeviceTaintManagerEviction: Marking for deletion" in sandbox.events("strict")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_ports_of_the_example_are_allocated(sandbox):
     sandbox.run("publisher", "dra_driver", "--profile=ports", "--no-node", "--no-leader-election")
     sandbox.apply(examples.FOLDER / "ports")

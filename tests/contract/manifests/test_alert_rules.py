@@ -8,7 +8,7 @@ import pytest
 from dra_testing.programs.prometheus import shipped_rules
 from dra_testing.programs.promtool import find_promtool
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 #: Seconds of the samples.
 TIMES = range(0, 80 * 60, 30)

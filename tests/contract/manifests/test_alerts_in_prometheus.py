@@ -22,7 +22,7 @@ from dra_testing.sample_drivers.library_driver import DRIVER
 from testcluster.polling import slowdown, wait_for
 
 # A test waits for three alerts in turn, and on a busy machine each wait stretches to 200 seconds.
-pytestmark = [pytest.mark.variation, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 NODE = "node-1"
 HANDLERS = """

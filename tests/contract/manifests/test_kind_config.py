@@ -120,7 +120,7 @@ def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> N
     assert programs.calls("rollout status daemonsets,deployments", f"in ({','.join(releases)})")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_each_content_has_its_tag_and_is_loaded_once(programs):
     """With one tag for all, ``helm rollback`` would keep the new code."""
     tags, loads = [], []
@@ -137,7 +137,7 @@ def test_each_content_has_its_tag_and_is_loaded_once(programs):
     assert programs.calls("kind load")[0].endswith("--nodes worker")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_change_restarts_the_other_workloads_of_the_image_or_names_them(programs):
     objects = (
         "DaemonSet dragoman-system host-driver <none> localhost/dragoman:dev",

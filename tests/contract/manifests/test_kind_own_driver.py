@@ -61,7 +61,7 @@ def test_the_archive_for_the_nodes_has_no_extended_attributes(programs):
     assert programs.calls("--no-xattrs", "-cf SCRATCH/code.tar")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_compiled_modules_are_no_edit(programs):
     make_kind(programs)
     before = programs.value("image-id")
@@ -79,7 +79,7 @@ def test_compiled_modules_are_no_edit(programs):
         "NEW bad|worker|false|0|CreateContainerError|",
     ],
 )
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_a_driver_that_does_not_start_ends_it_with_its_log(programs, pod):
     earlier = pods("1 earlier|worker|false|9|CrashLoopBackOff|", pod)
     programs.add("kubectl", f'[ "$5" != rollout ] || echo Waiting\n{earlier}{CLUSTER}')
@@ -90,7 +90,7 @@ def test_a_driver_that_does_not_start_ends_it_with_its_log(programs, pod):
     assert programs.calls("example.yaml") == []
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("previous", "current"),
     [("SyntaxError", ""), ("unable to retrieve container logs for containerd://1", "SyntaxError")],
@@ -103,7 +103,7 @@ def test_the_log_is_that_of_a_container_that_has_ended(programs, previous, curre
     assert "last lines of its log\nSyntaxError\n" in make_kind(programs).stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "containers",
     [
@@ -121,7 +121,7 @@ def test_the_log_is_that_of_the_container_that_fails(programs, containers):
     assert "logs bad -c broken" in printed
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_is_never_ready_ends_it_with_its_log(programs):
     common = programs.tree / "manifests" / "kind" / "common.sh"
     common.write_text(common.read_text().replace("patience=180", "patience=0"))
@@ -133,7 +133,7 @@ def test_a_driver_that_is_never_ready_ends_it_with_its_log(programs):
     assert "the log of slow" in done.stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "is_replaced"),
     [("spec: Invalid value: field is immutable", True), ("invalid parameters for driver", False)],
@@ -150,7 +150,7 @@ def test_only_an_example_that_cannot_be_updated_is_deleted(programs, error, is_r
     assert is_replaced or error in done.stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_without_parameters_loses_its_policy(programs):
     refuse = '[ "$5" != exec ] || { echo "profile acme declares no parameters" >&2; exit 2; }'
     programs.add("kubectl", refuse + RUNNING + CLUSTER)
@@ -158,7 +158,7 @@ def test_a_driver_without_parameters_loses_its_policy(programs):
     assert programs.calls("delete validatingadmissionpolicy", "acme.org-parameters")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_example_that_does_not_start_ends_it_with_the_log_of_the_driver(programs):
     programs.add("kubectl", '[ "$6" != pod/user ] || exit 1' + RUNNING + CLUSTER)
     done = make_kind(programs)

@@ -140,7 +140,7 @@ def promtool(tmp_path_factory: pytest.TempPathFactory) -> str:
     return find_promtool(tmp_path_factory.mktemp("promtool"))
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_prometheus_reads_the_queries_of_the_dashboard(promtool: str, tmp_path: Path) -> None:
     queries = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
     rules = [{"record": f"panel:{n}", "expr": query} for n, query in enumerate(queries)]
@@ -152,7 +152,7 @@ def test_prometheus_reads_the_queries_of_the_dashboard(promtool: str, tmp_path: 
     assert f"SUCCESS: {len(queries)} rules found" in done.stdout, done.stderr
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_alerts_are_silent_in_a_healthy_cluster_and_fire_in_an_ill_one(
     promtool: str, tmp_path: Path
 ) -> None:

@@ -113,7 +113,7 @@ NOT_FOUND = "6 No devices were found"
 
 @pytest.mark.parametrize("answer", [LOST, NO_HANDLE, NOT_FOUND])
 @pytest.mark.parametrize("call", ["-lgi", "-pm", "--gpu-reset", "-mig", "-cgi"])
-@pytest.mark.variation(keep=3)
+@pytest.mark.slow(keep=3)
 def test_a_card_that_stops_answering_needs_a_reboot(host, call, answer):
     (host.gpu / "mig").write_text(LAYOUT)
     (host.gpu / "persistence").touch()

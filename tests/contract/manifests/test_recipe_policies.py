@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from dra_operator.repair.prometheus import Alert
-from dra_testing.repair.fleet_simulation import FleetWorld
+from dra_testing.repair.fleet_simulation import FleetSimulation
 from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import build
 from testcluster.errors import Unavailable
@@ -28,50 +28,50 @@ def kustomize(folder):
 
 
 def test_a_changed_recovery_action_gets_a_reset():
-    world = FleetWorld()
-    world.xid(world.cards[0], 149, 154)
-    world.settle("Returned")
-    assert len(world.resets) == 1
+    cluster = FleetSimulation()
+    cluster.report_xid(cluster.cards[0], 149, 154)
+    cluster.run_until_outcomes("Returned")
+    assert len(cluster.resets) == 1
 
 
 @pytest.mark.parametrize("recipe", POLICIES)
 def test_a_card_that_is_lost_again_and_again_gets_two_reboots(recipe):
-    world = FleetWorld(recipe=recipe)
+    cluster = FleetSimulation(recipe=recipe)
 
     def lose_card():
-        world.seconds += 7200
+        cluster.seconds += 7200
         if recipe == "nvidia-alerts":
-            world.alert(world.cards[0], needs="reboot")
+            cluster.alert(cluster.cards[0], needs="reboot")
         else:
-            world.xid(world.cards[0], 79)
+            cluster.report_xid(cluster.cards[0], 79)
 
     for _ in range(2):
         lose_card()
-        world.until(world.asking)
-        world.alerts.clear()
-        world.reboot("node")
-        world.until(lambda: not world.drains)
-        world.run(8)
+        cluster.until(cluster.nodes_needing_reboot)
+        cluster.alerts.clear()
+        cluster.reboot("node")
+        cluster.until(lambda: not cluster.drains)
+        cluster.run(8)
     lose_card()
-    world.settle("Returned", "Returned", "Failed RepeatedFaults")
-    assert len(world.reboot_requests) == 2
+    cluster.run_until_outcomes("Returned", "Returned", "Failed RepeatedFaults")
+    assert len(cluster.reboot_requests) == 2
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("names_the_card", [False, True])
 def test_a_missing_metric_is_in_the_status_and_keeps_no_card_out(names_the_card):
-    world = FleetWorld(recipe="nvidia-alerts")
+    cluster = FleetSimulation(recipe="nvidia-alerts")
     labels = {"blind_to": "smoke"}
     if names_the_card:
-        labels["UUID"] = world.cards[0].uuid
-    world.alerts = [Alert("NvidiaGpuUnmonitored", labels, "no sensor", False, world.now())]
-    world.alert(world.cards[0])
-    world.until(lambda: world.stopped)
-    world.alerts.pop()
-    world.settle("Returned")
+        labels["UUID"] = cluster.cards[0].uuid
+    cluster.alerts = [Alert("NvidiaGpuUnmonitored", labels, "no sensor", False, cluster.now())]
+    cluster.alert(cluster.cards[0])
+    cluster.until(lambda: cluster.stopped)
+    cluster.alerts.pop()
+    cluster.run_until_outcomes("Returned")
     message = "the policy cannot see smoke: alert NvidiaGpuUnmonitored: no sensor"
-    assert world.status["message"] == message
-    assert world.status["conditions"][0]["status"] == "True"
+    assert cluster.status["message"] == message
+    assert cluster.status["conditions"][0]["status"] == "True"
 
 
 @pytest.mark.go
@@ -83,15 +83,15 @@ def test_the_overlay_of_the_page_asks_for_one_reboot_of_a_node_with_gpu_lost(rec
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "kustomization.yaml").write_text(overlay.replace("nvidia-alerts", recipe))
     spec = kustomize(tmp_path / "mine")["DeviceRepairPolicy", recipe]["spec"]
-    world = FleetWorld(8, recipe=recipe, when=spec["when"], dryRun=spec["dryRun"])
-    for card in world.cards:
-        world.fail(card, key="gpu.nvidia.com/gpu-lost", value="")
-    world.until(world.asking)
-    world.run(30)
-    world.reboot("node")
-    world.settle(*["Returned"] * 8)
-    assert len(world.reboot_requests) == 1
-    assert not world.resets
+    cluster = FleetSimulation(8, recipe=recipe, when=spec["when"], dryRun=spec["dryRun"])
+    for card in cluster.cards:
+        cluster.fail(card, key="gpu.nvidia.com/gpu-lost", value="")
+    cluster.until(cluster.nodes_needing_reboot)
+    cluster.run(30)
+    cluster.reboot("node")
+    cluster.run_until_outcomes(*["Returned"] * 8)
+    assert len(cluster.reboot_requests) == 1
+    assert not cluster.resets
 
 
 @pytest.mark.go

@@ -56,7 +56,7 @@ def rule_case(
     }
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
     def xid(number, uuid="a"):
         return series("FI_DEV_XID_ERRORS", f"_x17 {number}x3", err_code=number, UUID=uuid)

@@ -6,7 +6,7 @@ from dra_testing.operator.operator_process import Operator, pod_spec
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 PODS = "/api/v1/namespaces/default/pods"
 

@@ -12,7 +12,7 @@ from dra_testing.programs import process_figures
 from testcluster import kubeconfig
 
 pytestmark = [
-    pytest.mark.variation,
+    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="needs /proc"),
 ]
 

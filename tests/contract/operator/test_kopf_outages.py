@@ -151,8 +151,8 @@ def test_handlers_run_while_an_aggregated_api_is_down(cluster, harness):
     assert [it["api"] for it in replica.events(UNAVAILABLE)] == [name]
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 @each_way
 def test_a_handler_starts_once_its_api_returns(harness, proxy, way, login):
     down = proxy.add(lambda call: call.path.startswith("/apis/apps/"), status=503)
@@ -169,8 +169,8 @@ def test_a_handler_starts_once_its_api_returns(harness, proxy, way, login):
     assert [it["api"] for it in replica.events(UNAVAILABLE)] == ["v1.apps"]
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 @pytest.mark.parametrize("resource", ["deployments", "deployments.apps"])
 def test_handlers_wait_for_the_api_of_an_index_and_for_no_other(harness, proxy, resource):
     is_down = True
@@ -192,8 +192,8 @@ def test_handlers_wait_for_the_api_of_an_index_and_for_no_other(harness, proxy, 
     assert unrelated.used
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("verb", "status"), [("list", 403), ("watch", 403), ("list", 503), ("watch", 404)]
 )
@@ -214,8 +214,8 @@ def test_a_watch_that_kopf_gives_up_is_started_again(harness, proxy, verb, statu
     assert len(replica.events(CANNOT_WATCH)) == 1
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_the_log_names_the_fix_while_kopf_still_retries(harness, proxy):
     refused = proxy.add(lambda call: call.path.endswith("/deployments"), status=403)
     source = WATCHING + IMPATIENT.replace("0.1", "600")
@@ -226,8 +226,8 @@ def test_the_log_names_the_fix_while_kopf_still_retries(harness, proxy):
     assert refused.used == 1
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_the_advice_has_patch_only_for_handlers_that_store_state(harness, proxy):
     handlers = {
         "configmaps": ("index", "list, watch"),
@@ -246,8 +246,8 @@ def test_the_advice_has_patch_only_for_handlers_that_store_state(harness, proxy)
         assert replica.count(f"resources: [{plural}], verbs: [{verbs}]") == 1
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_watch_that_fails_in_one_namespace_counts_until_that_is_deleted(cluster, harness, proxy):
     proxy.add(lambda call: call.path.endswith("/closed/deployments"), status=403)
     command = *KOPF_RUN, "-n", harness.name, "-n", "closed", "-m", "dra_operator.embedded"
@@ -260,8 +260,8 @@ def test_a_watch_that_fails_in_one_namespace_counts_until_that_is_deleted(cluste
         wait_unwatched(replica)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_rejected_write_is_given_up_as_the_users_settings_say(harness, proxy):
     claim = harness.create_claim("refused")
     refused = proxy.add(lambda call: call.write and call.path == claim, status=403)

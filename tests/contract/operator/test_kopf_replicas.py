@@ -19,7 +19,7 @@ from dra_testing.operator.kopf_replica import (
 )
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from dra_testing.operator.kopf_replica import (
 from dra_testing.programs.program import plain_environment
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 
 @pytest.fixture(scope="module")
@@ -119,7 +119,7 @@ def cleaned(**_):
 """
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("way", ["flag", "embedded", "plain"])
 def test_each_kind_of_handler_has_the_meaning_that_kopf_gives_it(harness, way):
     api = harness.cluster.api
@@ -195,7 +195,7 @@ def mutated(warnings, **_):
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["embedded", "plain"])
 def test_so_have_logins_probes_and_admission_handlers(harness, way):
     with Replica(harness, HANDLER + OWN_ACTIVITIES, WAYS[way], probes="kopf") as replica:
@@ -206,7 +206,7 @@ def test_so_have_logins_probes_and_admission_handlers(harness, way):
     assert not replica.count("Unclosed")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_client_reaches_the_operators_cluster_and_verbose_shows_only_its_requests(harness):
     ours = str(harness.cluster.kubeconfig)
     command = *WAYS["embedded"], "--verbose"
@@ -220,7 +220,7 @@ def test_the_client_reaches_the_operators_cluster_and_verbose_shows_only_its_req
     assert not replica.count("/leases")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_flags_of_the_operator_apply_to_its_handlers(harness):
     harness.create_claim("inside")
     with contextlib.closing(HandlersHarness(harness.cluster, harness.folder)) as other:
@@ -247,7 +247,7 @@ def run(folder, command, source="", **environment):
     )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "message"),
     [
@@ -280,7 +280,7 @@ def mine(name, **_):
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["imports handlers", "own kopf", "our registry"])
 def test_a_program_with_handlers_may_call_main(harness, kind):
     sources = {"imports handlers": HANDLER, "own kopf": HANDLER + OWN_KOPF}
@@ -305,7 +305,7 @@ def mine(patch, **_):
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_refused_write_of_a_handler_in_our_registry_holds_up_no_event(harness):
     harness.pod_with("dev-0", "train")
     with Replica(harness, PATCHES_PODS + MAIN, (sys.executable,)) as replica:
@@ -316,7 +316,7 @@ def test_a_refused_write_of_a_handler_in_our_registry_holds_up_no_event(harness)
         )
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_another_module_of_the_operator_gets_a_warning(harness):
     harness.create_claim("c")
     with Replica(harness, HANDLER, (*KOPF_RUN, "-A", "-m", "dra_operator.handlers")) as replica:
@@ -360,7 +360,7 @@ def test_a_lost_lease_ends_the_runner_alone(dra_default_sandbox):
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_it_runs_in_kopfs_runner_for_tests_in_any_order(tmp_path):
     (tmp_path / "handlers.py").write_text(HANDLER)
     command = sys.executable, "-m", "pytest", "-q", "mine.py"

@@ -9,7 +9,7 @@ from dra_operator.process.events import KubeEventRecorder
 from dra_service.kube.client import ApiClient
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 NAMESPACES = "/api/v1/namespaces"
 
 

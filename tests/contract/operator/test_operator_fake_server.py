@@ -125,7 +125,7 @@ def variants(create: Callable[[str], JSON]) -> Iterator[JSON]:
             yield found
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_no_value_of_any_field_affects_other_objects(tmp_path: Path) -> None:
     with evicting(
         tmp_path,

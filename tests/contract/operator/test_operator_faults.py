@@ -270,8 +270,8 @@ def test_a_rule_stays_held_when_other_pods_start_and_when_the_operator_restarts(
         wait_for("all of its pods are evicted", lambda: harness.remaining() == others)
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("restart", [False, True])
 def test_a_confirmation_is_for_one_spec(harness: EvictionHarness, restart: bool) -> None:
     def change(patch: dict[str, Any]) -> None:
@@ -434,8 +434,8 @@ def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
         assert operator.stop() == 0
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_probes_say_that_the_api_server_is_unavailable(harness: EvictionHarness) -> None:
     """A restart would not help, so /healthz succeeds."""
     with proxied(harness) as (proxy, operator):
@@ -602,8 +602,8 @@ def test_an_operator_without_attachers_deletes_expired_taints(harness: EvictionH
         wait_for("the pod is evicted", lambda: harness.remaining() == set())
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_an_expired_taint_of_1037c30_is_deleted(harness: EvictionHarness) -> None:
     file = TEST_DATA / "releases/1037c30/operator/hold-rule.json"
     stored = json.loads(file.read_text())
@@ -614,7 +614,7 @@ def test_an_expired_taint_of_1037c30_is_deleted(harness: EvictionHarness) -> Non
     assert harness.cluster.client.call("GET", f"{harness.rules}/{name}").code == 404
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_uninstalling_removes_the_rules_that_the_operator_had_no_time_to_delete(
     harness: EvictionHarness,
 ) -> None:

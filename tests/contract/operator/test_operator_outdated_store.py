@@ -12,7 +12,7 @@ from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_testing.operator.faulty_operator import (
     BUSY,
     LONG,
-    TroubledOperator,
+    FaultyOperator,
     control_plane,
     error_event,
     list_of,
@@ -34,12 +34,12 @@ def cluster(pytestconfig):
 
 @pytest.fixture
 def harness(cluster, tmp_path):
-    with contextlib.closing(TroubledOperator(cluster, tmp_path)) as made:
+    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
         yield made
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_drain_is_not_done_while_a_silent_watch_hides_its_pod(harness):
     harness.silence(CLAIMS)
     harness.start()
@@ -52,7 +52,7 @@ def test_a_drain_is_not_done_while_a_silent_watch_hides_its_pod(harness):
     assert not harness.pods()
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_drain_is_not_done_while_a_device_of_its_pool_is_in_use_and_unknown(harness):
     harness.silence(CLAIMS)
     harness.silence(SLICES)
@@ -64,8 +64,8 @@ def test_a_drain_is_not_done_while_a_device_of_its_pool_is_in_use_and_unknown(ha
     assert "Done" not in harness.reported_phases()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_drain_is_not_done_while_a_silent_watch_hides_that_its_rule_is_gone(harness):
     harness.proxy.add(
         watch_of(RULES), times=1, rewrite=lambda line: b"\n" if b'"DELETED"' in line else line
@@ -81,8 +81,8 @@ def test_a_drain_is_not_done_while_a_silent_watch_hides_that_its_rule_is_gone(ha
     assert len(harness.cluster.api("GET", harness.rules)["items"]) == 1
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_drain_waits_while_claims_cannot_be_read(harness):
     harness.silence(CLAIMS)
     harness.start()
@@ -98,8 +98,8 @@ def test_a_drain_waits_while_claims_cannot_be_read(harness):
     assert not harness.pods()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_no_reset_starts_under_a_claim_that_came_after_the_drain(harness):
     """The drain is rightly Done. Then a claim that tolerates its taint gets the card."""
     api = harness.cluster.api
@@ -138,8 +138,8 @@ def test_no_reset_starts_under_a_claim_that_came_after_the_drain(harness):
     wait_for("the reset starts", lambda: api("GET", f"{REPAIRS}/pods")["items"], LONG)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_resource_whose_right_comes_later_is_not_synced_before_its_list(harness):
     harness.pod_with("dev-0", "train")
     harness.drain("dev-0", evict=False)
@@ -160,8 +160,8 @@ def test_a_resource_whose_right_comes_later_is_not_synced_before_its_list(harnes
     assert "Done" not in harness.reported_phases()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_the_late_events_of_a_deleted_claim_do_not_hide_its_namesake(harness):
     pods = [f"old-{number}" for number in range(6)]
     backlog = []
@@ -182,8 +182,8 @@ def test_the_late_events_of_a_deleted_claim_do_not_hide_its_namesake(harness):
     harness.wait_evicted("last")
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_the_list_after_an_expired_watch_removes_what_was_deleted(harness):
     def expire_at_deletion(line):
         return error_event(410) if b'"DELETED"' in line else line
@@ -216,8 +216,8 @@ def says(harness, rule, status, text=""):
     return wait_for(f"the condition of {rule} is {status}", probe, LONG)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_rule_is_in_progress_until_its_pod_has_terminated(harness):
     """Also for another instance, and for a rule that comes after the eviction."""
     harness.claim("c", "dev-0")
@@ -238,8 +238,8 @@ def test_a_rule_is_in_progress_until_its_pod_has_terminated(harness):
     says(harness, "second", "False")
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plural", "fault"), [(CLAIMS, "refused"), (PODS, "refused"), (CLAIMS, "silent")]
 )

@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from dra_testing.operator.faulty_operator import LONG, TroubledOperator, control_plane, watch_of
+from dra_testing.operator.faulty_operator import LONG, FaultyOperator, control_plane, watch_of
 from dra_testing.programs import process_figures
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 #: Its arguments are the seconds that its clock is ahead, and the usual command.
 WITH_WRONG_CLOCK = """
@@ -28,7 +28,7 @@ def cluster(pytestconfig):
 
 @pytest.fixture
 def harness(cluster, tmp_path):
-    with contextlib.closing(TroubledOperator(cluster, tmp_path)) as made:
+    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
         yield made
 
 

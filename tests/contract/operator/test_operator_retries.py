@@ -12,7 +12,7 @@ from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_testing.operator.faulty_operator import (
     BUSY,
     LONG,
-    TroubledOperator,
+    FaultyOperator,
     control_plane,
     error_event,
     is_eviction,
@@ -22,7 +22,7 @@ from dra_testing.operator.faulty_operator import (
 from dra_testing.operator.operator_process import DRIVER
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +33,7 @@ def cluster(pytestconfig):
 
 @pytest.fixture
 def harness(cluster, tmp_path):
-    with contextlib.closing(TroubledOperator(cluster, tmp_path)) as made:
+    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
         yield made
 
 
@@ -41,7 +41,7 @@ def gaps(calls):
     return [later.at - earlier.at for earlier, later in itertools.pairwise(calls)]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_all_ends_rightly_while_three_of_ten_requests_are_refused(harness):
     rng = random.Random(1)
     harness.proxy.add(lambda _: rng.random() < 0.3, **BUSY)
@@ -63,7 +63,7 @@ def test_all_ends_rightly_while_three_of_ten_requests_are_refused(harness):
     assert "watch_starts_total 1.0" in harness.process.get("/metrics")[1]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_discovery_repeats_only_the_request_that_was_refused(harness):
     harness.proxy.add(lambda call: call.path == "/version", times=1, **BUSY)
     harness.start()
@@ -71,7 +71,7 @@ def test_discovery_repeats_only_the_request_that_was_refused(harness):
     assert len(reviews) == len({str(call.sent) for call in reviews})
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_blocked_drain_reads_once_for_each_try_and_heeds_retry_after(harness):
     def is_read(call):
         return call.method == "GET" and call.path.startswith(f"{PATH}/")
@@ -89,7 +89,7 @@ def test_a_blocked_drain_reads_once_for_each_try_and_heeds_retry_after(harness):
     assert min(wait_for("two refused reads", lambda: gaps(refused()), LONG)) >= 3
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_401_ends_no_watch(harness):
     """One watch gets it while another waits for its backoff."""
     harness.proxy.add(watch_of(PODS), times=2, status=503)
@@ -103,7 +103,7 @@ def test_a_401_ends_no_watch(harness):
     assert not [record for record in harness.process.records() if record.get("level") == "error"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_test_rule_that_a_policy_refuses_brings_the_advice_to_set_the_mode(harness):
     harness.proxy.add(lambda call: call.write and call.path.endswith(f"/{RULES}"), status=422)
     harness.pod_with("dev-0", "train")
@@ -120,7 +120,7 @@ def cut_in_mid_line():
     return lambda _: next(parts)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_only_the_watch_that_breaks_starts_again(harness):
     """Each rule waits for a change, and the change that follows must arrive."""
     rewrites = [cut_in_mid_line(), lambda _: error_event(500), lambda _: b"<html>\n"]
@@ -140,7 +140,7 @@ def test_only_the_watch_that_breaks_starts_again(harness):
     assert len(harness.calls(list_of(PODS))) == 1
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_watch_that_ends_at_once_is_repeated_after_a_backoff(harness):
     harness.proxy.add(watch_of(CLAIMS), status=200)
     harness.start()
@@ -149,7 +149,7 @@ def test_a_watch_that_ends_at_once_is_repeated_after_a_backoff(harness):
 
 
 @pytest.mark.parametrize("pods", [1, 2], ids=["single pods", "groups"])
-@pytest.mark.variation
+@pytest.mark.slow
 def test_slow_drains_delay_no_other(harness, pods):
     released = threading.Event()
     slow = harness.proxy.add(

@@ -51,7 +51,7 @@ def value(operator: Operator, series: str) -> float:
     return float({name: number for name, _, number in lines}[f"dra_operator_{series}"])
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_liveness_does_not_depend_on_the_names_of_kopfs_tasks(tmp_path: Path) -> None:
     shutil.copytree(Path(kopf.__file__).parent, tmp_path / "kopf")
     changed = [p for p in (tmp_path / "kopf").rglob("*.py") if '"watcher for ' in p.read_text()]

@@ -8,7 +8,7 @@ import pytest
 
 from dra_core.control.maintenance import PATH
 from dra_testing.api import webhooks
-from dra_testing.operator.faulty_operator import LONG, TroubledOperator, control_plane, is_eviction
+from dra_testing.operator.faulty_operator import LONG, FaultyOperator, control_plane, is_eviction
 from dra_testing.operator.operator_process import DRIVER, GROUP
 from testcluster.polling import wait_for
 
@@ -26,7 +26,7 @@ def cluster(pytestconfig):
 
 @pytest.fixture
 def harness(cluster, tmp_path):
-    with contextlib.closing(TroubledOperator(cluster, tmp_path)) as made:
+    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
         yield made
 
 
@@ -79,8 +79,8 @@ def test_a_drain_makes_a_webhook_move_its_workloads(harness):
     assert moved == {"single", "first", "second"}
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_drain_sends_the_real_eviction_that_a_webhook_waits_for(harness):
     def is_refused(call):
         earlier = harness.calls(lambda other: other.path == call.path and other is not call)
@@ -97,8 +97,8 @@ def test_a_drain_sends_the_real_eviction_that_a_webhook_waits_for(harness):
     assert not harness.calls(lambda call: call.dry_run and "/single/" in call.path)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_pod_that_its_budget_refuses_leaves_the_status_still(harness):
     harness.claim("c", "dev-0")
     harness.pod("kept", "c", app="a")
@@ -113,8 +113,8 @@ def test_a_pod_that_its_budget_refuses_leaves_the_status_still(harness):
     assert harness.wait_status("dev-0", "Done")["evicted"]
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_namespace_whose_evictions_hang_delays_neither_a_drain_nor_its_status(harness):
     """It has more pods than may terminate at a time, and they come first."""
     other = harness.neighbour()
@@ -143,8 +143,8 @@ def test_a_namespace_whose_evictions_hang_delays_neither_a_drain_nor_its_status(
     )
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_dry_run_reports_although_evictions_hang(harness):
     other = harness.neighbour()
     harness.pod_with("dev-0", "held")
@@ -157,8 +157,8 @@ def test_a_dry_run_reports_although_evictions_hang(harness):
     harness.wait_status("all", "held: would be evicted")
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_namespace_whose_evictions_hang_leaves_threads_to_others(harness):
     other = harness.neighbour()
     harness.claim("c", "dev-0")
@@ -179,8 +179,8 @@ def test_a_namespace_whose_evictions_hang_leaves_threads_to_others(harness):
     wait_for("nothing is overdue", lambda: harness.metric("eviction_overdue_seconds") == 0)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_namespace_whose_evictions_hang_gives_up_the_share_of_its_pool(harness):
     """One pod may go at a time, and the younger ones come first."""
     other = harness.neighbour()
@@ -197,8 +197,8 @@ def test_a_namespace_whose_evictions_hang_gives_up_the_share_of_its_pool(harness
     assert any(map(evictions_in(other), first_two))
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_namespace_whose_claims_hang_leaves_threads_to_others(harness):
     other = harness.neighbour()
     for number in range(17):
@@ -213,8 +213,8 @@ def test_a_namespace_whose_claims_hang_leaves_threads_to_others(harness):
     harness.process.wait_for("device attached", 18, timeout=LONG)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_write_that_hangs_does_not_keep_the_lease(harness):
     harness.pod_with("dev-0", "held")
     held = harness.hold(is_eviction)
@@ -229,8 +229,8 @@ def test_a_write_that_hangs_does_not_keep_the_lease(harness):
     assert harness.process.process.wait(LONG) == 0
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_late_answer_attaches_no_device_for_a_deleted_claim(harness):
     def late(answer):
         harness.delete_claim("gone")
@@ -247,8 +247,8 @@ def test_a_late_answer_attaches_no_device_for_a_deleted_claim(harness):
     assert not harness.attachments("ready")
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_late_read_before_a_detach_brings_back_no_deleted_claim(harness):
     """The claim is allocated again just before the read, and is gone when the answer comes."""
     path = f"{GROUP}/namespaces/{harness.name}/resourceclaims/c"
@@ -278,8 +278,8 @@ def test_a_late_read_before_a_detach_brings_back_no_deleted_claim(harness):
     assert len(harness.process.events("attachment started")) == 1
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_an_allocation_that_is_withdrawn_again_and_again_names_the_flag(harness):
     harness.start(ATTACHER, f"--attacher-option={DRIVER}:seconds=600")
     harness.claim_to_attach("c", "dev-0")
@@ -296,8 +296,8 @@ def test_an_allocation_that_is_withdrawn_again_and_again_names_the_flag(harness)
     assert len(harness.process.events("allocation withdrawn repeatedly")) == 1
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_request_for_the_lease_without_an_answer_is_repeated_in_time(harness):
     harness.start("--leader-election")
     harness.process.wait_for("became leader", timeout=LONG)
@@ -313,8 +313,8 @@ def test_a_request_for_the_lease_without_an_answer_is_repeated_in_time(harness):
     assert second.at - first.at < 8, "the leader relies on a renewal for 10 s, and has paused for 2"
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_standby_counts_the_duration_of_the_lease_from_the_answer(harness):
     """The other instance renews the Lease for the last time while the read is under way."""
     renewed_at = []
@@ -339,8 +339,8 @@ def test_a_standby_counts_the_duration_of_the_lease_from_the_answer(harness):
     assert taken.at - renewed_at[0] >= 15
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_device_that_returns_while_an_eviction_hangs_loses_no_further_pod(harness):
     harness.claim("shared", "dev-0")
     harness.pod("first", "shared")

@@ -11,7 +11,7 @@ from dra_testing.programs.command_line import resource_slice
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 #: Runs ``FILE python -m dra_operator …`` as if FILE were that of its cgroup.
 WITH_LIMIT = """

@@ -19,7 +19,7 @@ from testcluster.repository import MANIFESTS
 
 pytestmark = [
     pytest.mark.control_plane,
-    pytest.mark.variation,
+    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="needs /proc"),
 ]
 
@@ -138,7 +138,7 @@ def edits_of_a_claim_with_the_former_finalizer(tenant):
         pods_that_name_many_claims,
         claims_with_nested_parameters,
         claims_with_long_owners,
-        pytest.param(edits_of_a_claim_with_the_former_finalizer, marks=pytest.mark.sandbox),
+        pytest.param(edits_of_a_claim_with_the_former_finalizer, marks=pytest.mark.any_cluster),
     ],
 )
 def test_the_others_are_served_also_after_a_restart(create, tenant, start_operator, tmp_path):
@@ -155,7 +155,7 @@ def test_the_others_are_served_also_after_a_restart(create, tenant, start_operat
         assert not [item for item in operator.records() if item.get("level") == "error"]
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_no_object_can_have_the_finalizer_of_the_operator(tenant):
     for item in (large_objects.claim("c"), large_objects.pod("p", ["c"])):
         item["metadata"]["finalizers"] = [FINALIZER]

@@ -6,7 +6,7 @@ from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import EvictionHarness
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 
 def test_a_pod_is_evicted_only_in_a_watched_namespace(make_control_plane, tmp_path):

@@ -36,7 +36,7 @@ def environment():
     assert requests == []
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("selection", ["gets_its_device", "not gets_its_device"])
 def test_the_tests_of_a_new_driver_pass(selection, environment, tmp_path):
     project = tmp_path / "my projects" / "acme"
@@ -48,7 +48,7 @@ def test_the_tests_of_a_new_driver_pass(selection, environment, tmp_path):
     assert done.returncode == 0, done.stdout.decode()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_handler_of_the_readme_labels_a_claim(environment, dra_sandbox, tmp_path):
     steps = sessions.steps(REPOSITORY / "README.md")
     save = next(step for step in steps if step.section == "Add a kopf handler")

@@ -39,7 +39,7 @@ def test_containers_run_or_are_refused_as_on_a_node(dra_sandbox, tmp_path):
     assert dra_sandbox.container("again").read_text("/in") == "found"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_without_it_the_pod_runs_and_the_test_gets_a_warning(tmp_path):
     text = "a node would not start container missing-node of pod default/user: .*check_paths=True"
     with (  # noqa: PT031 - the warning comes when the sandbox stops

@@ -8,7 +8,7 @@ import pytest
 from dra_sandbox.sandbox import SandboxFailed
 from dra_testing.objects.pods import ONE_DEVICE
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 DRIVER = """
 import pathlib, time

@@ -56,7 +56,7 @@ def on_macos(tmp_path):
     return run
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_demo_completes(on_macos):
     assert "Demo completed" in on_macos("dra_cli", "demo")
 
@@ -70,7 +70,7 @@ def test_only_idle_time_counts_against_a_timeout(script, result, on_macos, tmp_p
     assert on_macos("wait", script, PYTHONSAFEPATH="").strip() == result
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_program_that_exits_ends_the_demo_with_its_last_lines(on_macos):
     without = "--without=driver", "--without=fabric"
     printed = on_macos("dra_cli", "demo", *without, status=1, DRA_OPERATOR_LOG_LEVEL="loud")
@@ -78,7 +78,7 @@ def test_a_program_that_exits_ends_the_demo_with_its_last_lines(on_macos):
     assert "'loud'" in printed
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_new_driver_passes_and_no_check_of_mounts_does(on_macos, tmp_path):
     project = tmp_path / "acme"
     assert not dra(["new-driver", "acme", f"--directory={project}"])

@@ -61,7 +61,7 @@ def test_other_commands_print_no_settings(shell_after):
     assert shell_after("sandbox down --name up --wrong") == ["production"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_port_is_taken(shell_after):
     try:
         with socket.create_server(("127.0.0.1", 0)) as taken:

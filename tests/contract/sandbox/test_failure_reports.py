@@ -59,7 +59,7 @@ for number in range(50):
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_failed_test_shows_one_traceback_and_a_count(tmp_path):
     (tmp_path / "broken.py").write_text(DRIVER)
     (tmp_path / "test_broken.py").write_text(TEST)

@@ -13,7 +13,7 @@ from dra_service.process.folders import describe, remove_tree
 from dra_testing.objects.pods import ONE_DEVICE
 from dra_testing.programs.command_line import dra
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 DRIVER = """
 import pathlib, subprocess

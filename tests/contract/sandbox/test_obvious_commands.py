@@ -11,7 +11,7 @@ from dra_service.kube.client import ApiClient
 from testcluster import kubeconfig as kubeconfigs
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 
 def test_the_examples_of_the_help_run_in_the_shell_of_a_sandbox(short_path):

@@ -31,7 +31,7 @@ class TestOnTheSandbox(SchedulingTests):
     """All tests use the same server."""
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_hundred_pods_with_claims_take_seconds(harness: Harness) -> None:
     """Measures CPU time, which does not depend on the load of the machine."""
     for number in range(20):

@@ -29,7 +29,7 @@ def test_a_second_start_leaves_the_running_sandbox_alone(
     assert Sandbox.find("twice") is None
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [["n"], []])
 def test_down_tells_a_shell_that_names_the_sandbox_how_to_leave_it(
     nodes, short_path, monkeypatch, capsys
@@ -79,7 +79,7 @@ def test_a_failed_start_reports_its_cause_and_leaves_no_files() -> None:
         ("exit 3", "it exited with status 3"),
     ],
 )
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 def test_a_start_that_fails_silently_says_how(script, reason, short_path, monkeypatch) -> None:
     python = short_path / "python"
     python.write_text(f"#!/bin/sh\n{script}\n")

@@ -7,7 +7,7 @@ from dra_sandbox.sandbox import SandboxFailed
 from dra_testing.objects import pods
 from dra_testing.programs.command_line import resource_slice
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from dra_service.kube import claim_status
 from dra_service.kube.api_errors import api_error
 from dra_service.kube.claim_status import DRIVER, OPERATOR, UpdateForbidden
 from dra_service.kube.client import ApiClient
-from dra_testing.driver.node_folders import GPU, Claims, Result
+from dra_testing.driver.node_folders import GPU, AllocatedDevice, Claims
 from testcluster.repository import TEST_DATA
 
 RECORDED = TEST_DATA / "driver/claim-that-refuses-patches.json"
@@ -45,7 +45,11 @@ def patch(metadata, *entries):
 
 def test_each_owner_changes_and_removes_only_its_own(control_plane):
     claims = Claims(control_plane, "node")
-    results = [Result("gpu-0"), Result("gpu-1"), Result("nic-0", THEIRS["driver"])]
+    results = [
+        AllocatedDevice("gpu-0"),
+        AllocatedDevice("gpu-1"),
+        AllocatedDevice("nic-0", THEIRS["driver"]),
+    ]
     claim = claims.make(results)
     config = {"source": "FromClaim", "opaque": {"driver": GPU, "parameters": PARAMETERS}}
     claims.allocate(claim, results, [config])

@@ -64,13 +64,13 @@ class Handler(JsonHandler):
     """Notes who asks for the pod. ``statuses`` are the answers before 403 becomes the answer."""
 
     def do_GET(self):  # noqa: N802
-        world, path = self.server.world, self.path.partition("?")[0]
+        servers, path = self.server.servers, self.path.partition("?")[0]
         if found := DISCOVERY.get(path.rpartition("/")[2]):
             return self.answer(200, found)
         server, _, namespace = path.removesuffix("/pods/x").partition("/api/v1/namespaces/")
         if namespace and "/" not in namespace and path.endswith("/pods/x"):
-            world.seen.append(" ".join([server[1:], *self._identity(), namespace]))
-        status = world.statuses.pop(0) if world.statuses else 403
+            servers.seen.append(" ".join([server[1:], *self._identity(), namespace]))
+        status = servers.statuses.pop(0) if servers.statuses else 403
         body = {"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": status}
         return self.answer(status, body, **({"Retry-After": "0"} if status == 429 else {}))
 
@@ -84,19 +84,19 @@ class Handler(JsonHandler):
             for name, value in self.headers.items()
             if name.lower().startswith("impersonate-")
         )
-        if tunnel := self.server.world.proxy.tunnels.pop(self.client_address[1], ""):
+        if tunnel := self.server.servers.proxy.tunnels.pop(self.client_address[1], ""):
             yield f"proxy={tunnel}"
-            self.server.world.proxy.tunnels[self.client_address[1]] = tunnel
+            self.server.servers.proxy.tunnels[self.client_address[1]] = tunnel
 
 
 @contextlib.contextmanager
-def serve(world, certificate, key):
+def serve(servers, certificate, key):
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
-    tls.load_verify_locations(world.values["CA"])
+    tls.load_verify_locations(servers.values["CA"])
     tls.verify_mode = ssl.CERT_OPTIONAL
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.world, server.handle_error = world, lambda *_: None
+        server.servers, server.handle_error = servers, lambda *_: None
         server.socket = tls.wrap_socket(server.socket, True, do_handshake_on_connect=False)
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server.server_port
@@ -134,7 +134,7 @@ def entries(values, *names):
 
 
 @pytest.fixture(scope="module")
-def world(tmp_path_factory):
+def servers(tmp_path_factory):
     folder = tmp_path_factory.mktemp("connections")
     authority = Authority(folder / "pki")
     authority.create()
@@ -178,39 +178,41 @@ def world(tmp_path_factory):
 
 
 @pytest.fixture
-def arrange(world, monkeypatch, tmp_path):
+def arrange(servers, monkeypatch, tmp_path):
     """Writes the kubeconfig of a case and sets its environment. Returns the case with values."""
 
     def changed(entry, changes):
         return {key: value for key, value in (entry | changes).items() if value is not None}
 
     def apply(case):
-        case = json.loads(string.Template(json.dumps(case)).substitute(world.values))
+        case = json.loads(string.Template(json.dumps(case)).substitute(servers.values))
         if "plugin" in case:
             plugin = {"apiVersion": "client.authentication.k8s.io/v1", "command": "./plugin"}
             plugin = changed(plugin | {"interactiveMode": "Never"}, case["plugin"])
             case["user"] = {"token": None, "exec": plugin}
-        content = entries(world.values, "a", "b")
+        content = entries(servers.values, "a", "b")
         for kind in ("cluster", "user", "context"):
             first = content[f"{kind}s"][0]
             first[kind] = changed(first[kind], case.get(kind, {}))
         content = changed(content, case.get("file", {}))
         text = json.dumps(content, indent=case["indent"]) if "indent" in case else None
-        (world.folder / "A").write_text(text or case.get("text", "{}").format(yaml.dump(content)))
+        (servers.folder / "A").write_text(text or case.get("text", "{}").format(yaml.dump(content)))
         preference = {"apiVersion": "kubectl.config.k8s.io/v1beta1", "kind": "Preference"}
-        Path(world.values["KUBERC_FILE"]).write_text(yaml.dump(preference | case.get("kuberc", {})))
-        (world.folder / "runs").write_text("")
+        Path(servers.values["KUBERC_FILE"]).write_text(
+            yaml.dump(preference | case.get("kuberc", {}))
+        )
+        (servers.folder / "runs").write_text("")
         for name in list(os.environ):
             if name.lower().endswith("_proxy") or name.startswith(("KUBE", "SSL_CERT")):
                 monkeypatch.delenv(name)
-        variables = {"HOME": str(world.folder), "KUBECONFIG": world.values["A"]}
+        variables = {"HOME": str(servers.folder), "KUBECONFIG": servers.values["A"]}
         for name, value in changed(variables, case.get("env", {})).items():
             monkeypatch.setenv(name, value)
         monkeypatch.chdir(tmp_path)
         monkeypatch.setattr(sys, "stdin", io.StringIO())
-        world.seen.clear()
-        world.statuses.clear()
-        world.proxy.tunnels.clear()
+        servers.seen.clear()
+        servers.statuses.clear()
+        servers.proxy.tunnels.clear()
         return case
 
     return apply
@@ -221,19 +223,19 @@ def expected(case):
 
 
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.variation(keep=30)
-def test_dra(world, arrange, capsys, name):
+@pytest.mark.slow(keep=30)
+def test_dra(servers, arrange, capsys, name):
     case = arrange(CASES[name])
     assert app.main(["explain", "pod/x", *case.get("flags", ())]) == 1
     said = capsys.readouterr().err
-    assert set(world.seen) == expected(case), said
+    assert set(servers.seen) == expected(case), said
     assert case.get("says", "the role dra-explain") in said
     assert len(said.splitlines()) == 1
 
 
-@pytest.mark.variation(keep=10)
+@pytest.mark.slow(keep=10)
 @pytest.mark.parametrize("name", CASES)
-def test_the_session_of_kopf(world, arrange, name):
+def test_the_session_of_kopf(servers, arrange, name):
     async def ask(client, namespace):
         async with (
             create_session(client, weakref.WeakSet(), lambda r, send: send(r)) as session,
@@ -248,7 +250,7 @@ def test_the_session_of_kopf(world, arrange, name):
     with contextlib.suppress(DraError, aiohttp.ClientError):
         client, namespace = connect(given)
         asyncio.run(ask(client, given["namespace"] or namespace))
-    assert set(world.seen) == expected(case)
+    assert set(servers.seen) == expected(case)
 
 
 @pytest.fixture(scope="module")
@@ -258,11 +260,11 @@ def kubectl():
 
 @pytest.mark.go
 @pytest.mark.parametrize("name", CASES)
-def test_kubectl(kubectl, world, arrange, tmp_path, name):
+def test_kubectl(kubectl, servers, arrange, tmp_path, name):
     case = arrange(CASES[name])
     command = [kubectl, "get", "pod", "x", f"--cache-dir={tmp_path}", *case.get("flags", ())]
     done = subprocess.run(command, input="", capture_output=True, text=True, check=False)
-    assert set(world.seen) == expected(case), done.stderr
+    assert set(servers.seen) == expected(case), done.stderr
 
 
 def ask(client):
@@ -270,36 +272,38 @@ def ask(client):
         client.request("GET", "/api/v1/namespaces/n/pods/x")
 
 
-def test_a_rejected_token_of_a_plugin_is_renewed(world, arrange):
+def test_a_rejected_token_of_a_plugin_is_renewed(servers, arrange):
     arrange({"plugin": {"args": ["count"]}})
     client = ApiClient.connect(None)
-    world.statuses[:] = [200, 200, 401, 200, 401, 401]
+    servers.statuses[:] = [200, 200, 401, 200, 401, 401]
     for _ in range(4):
         ask(client)
-    assert [text.split()[1] for text in world.seen] == [f"token={n}" for n in (1, 1, 1, 2, 2, 3)]
+    assert [text.split()[1] for text in servers.seen] == [f"token={n}" for n in (1, 1, 1, 2, 2, 3)]
 
 
 @pytest.mark.parametrize(("seconds", "runs"), [(120, 1), (-1, 2)])
-def test_a_token_of_a_plugin_is_used_until_it_expires(world, arrange, seconds, runs):
+def test_a_token_of_a_plugin_is_used_until_it_expires(servers, arrange, seconds, runs):
     expiry = datetime.now(UTC) + timedelta(seconds=seconds)
     arrange({"plugin": {"args": ["count", f', "expirationTimestamp": "{expiry:%FT%TZ}"']}})
     client = ApiClient.connect(None)
     ask(client)
     ask(client)
-    assert len(set(world.seen)) == runs
+    assert len(set(servers.seen)) == runs
 
 
-def test_a_token_with_the_zero_time_of_go_never_expires(world, arrange):
+def test_a_token_with_the_zero_time_of_go_never_expires(servers, arrange):
     arrange({"plugin": {"args": ["count", ', "expirationTimestamp": "0001-01-01T00:00:00Z"']}})
-    world.statuses[:] = [429] * 3
+    servers.statuses[:] = [429] * 3
     app.main(["explain", "pod/x"])
-    assert world.seen == ["a token=1 ns-a"] * 4
+    assert servers.seen == ["a token=1 ns-a"] * 4
 
 
 @pytest.mark.parametrize("way", ["request", "get", "kopf"])
-def test_a_changed_file_of_the_authority_is_read_again(world, arrange, monkeypatch, tmp_path, way):
+def test_a_changed_file_of_the_authority_is_read_again(
+    servers, arrange, monkeypatch, tmp_path, way
+):
     async def trusts(session):
-        world.seen.clear()
+        servers.seen.clear()
         path = "/api/v1/namespaces/n/pods/x"
         with contextlib.suppress(DraError, aiohttp.ClientError):
             if way == "kopf":
@@ -307,7 +311,7 @@ def test_a_changed_file_of_the_authority_is_read_again(world, arrange, monkeypat
                     pass
             else:
                 client.get(path) if way == "get" else client.request("GET", path)
-        return bool(world.seen)
+        return bool(servers.seen)
 
     async def rotate():
         async with create_session(client, weakref.WeakSet(), lambda r, send: send(r)) as session:
@@ -322,7 +326,7 @@ def test_a_changed_file_of_the_authority_is_read_again(world, arrange, monkeypat
                 assert await trusts(session) is trusted, content
         await asyncio.sleep(0.01)
 
-    other, right = (Path(world.values[name]).read_text() for name in ("OLD_CA", "CA"))
+    other, right = (Path(servers.values[name]).read_text() for name in ("OLD_CA", "CA"))
     (file := tmp_path / "ca.crt").write_text(other)
     arrange({"cluster": {"certificate-authority-data": None, "certificate-authority": str(file)}})
     monkeypatch.setattr(credentials, "_REREAD", 0.0)
@@ -331,11 +335,11 @@ def test_a_changed_file_of_the_authority_is_read_again(world, arrange, monkeypat
 
 
 @pytest.mark.parametrize(("busy", "requests"), [(1, 2), (20, 11)])
-def test_dra_waits_when_the_server_asks_it_to(world, arrange, busy, requests):
+def test_dra_waits_when_the_server_asks_it_to(servers, arrange, busy, requests):
     arrange({})
-    world.statuses[:] = [429] * busy
+    servers.statuses[:] = [429] * busy
     app.main(["explain", "pod/x"])
-    assert len(world.seen) == requests
+    assert len(servers.seen) == requests
 
 
 @pytest.mark.parametrize(
@@ -348,24 +352,24 @@ def test_dra_waits_when_the_server_asks_it_to(world, arrange, busy, requests):
         ("devices --token=", 200, "--token is empty"),
     ],
 )
-def test_a_failure_names_the_next_step(world, arrange, capsys, *, command, status, advice):
+def test_a_failure_names_the_next_step(servers, arrange, capsys, *, command, status, advice):
     arrange({})
-    world.statuses[:] = [status] * 5
+    servers.statuses[:] = [status] * 5
     assert app.main(command.split()) == 1
     assert advice in capsys.readouterr().err
 
 
-def test_a_pod_uses_its_service_account(world, arrange, monkeypatch, tmp_path):
-    port = world.values["SERVER"].rpartition(":")[2]
+def test_a_pod_uses_its_service_account(servers, arrange, monkeypatch, tmp_path):
+    port = servers.values["SERVER"].rpartition(":")[2]
     pod = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
     arrange({"env": {"KUBECONFIG": None, "HOME": str(tmp_path), **pod}})
     monkeypatch.setattr(kubeconfig, "ACCOUNT", tmp_path)
-    (tmp_path / "ca.crt").symlink_to(world.values["CA"])
+    (tmp_path / "ca.crt").symlink_to(servers.values["CA"])
     (tmp_path / "namespace").write_text("of-pod")
     for token in ("first", "renewed"):
         (tmp_path / "token").write_text(token)
         app.main(["explain", "pod/x", "--request-timeout=5s"])
-    assert world.seen == [" token=first of-pod", " token=renewed of-pod"]
+    assert servers.seen == [" token=first of-pod", " token=renewed of-pod"]
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ import yaml
 from dra_core.errors import InvalidValue
 from dra_service.kube.client import ApiClient
 from dra_testing.api.fault_proxy import JsonHandler
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
 
@@ -141,7 +141,7 @@ def test_each_program_uses_the_first_cluster(server, listed, tmp_path, command):
     listed("missing:a:empty:b")
     module, *arguments = command.split()
     options = {"environment": {"KUBECONFIG": os.environ["KUBECONFIG"]}}
-    with DriverProcess(
+    with Program(
         arguments, tmp_path / "log", program=(sys.executable, "-m", module), **options
     ) as process:
         wait_for("a request", lambda: server.seen, timeout=60)

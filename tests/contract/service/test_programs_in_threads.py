@@ -14,7 +14,7 @@ from dra_testing.driver.node_folders import DriverHarness
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 HOST = """
 import concurrent.futures, gc, logging, os, signal, sys, structlog

@@ -32,7 +32,7 @@ PAGES = [
 REQUESTS = "docs/use/request-devices.md"
 BINDING = "docs/build/binding.md"
 KOPF = "docs/build/kopf.md"
-#: The other pages are variations: they start sandboxes for features that have tests of their own.
+#: The other pages are marked slow: they start sandboxes for features that have tests of their own.
 MARKS = {"docs/use/lint.md": (), "docs/use/cel.md": ()}
 #: Their commands push an image and change a real cluster.
 NOT_RUN = {
@@ -71,7 +71,7 @@ def steps_without_kubectl(page):
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=MARKS.get(page, pytest.mark.variation))
+        pytest.param(page, marks=MARKS.get(page, pytest.mark.slow))
         for page in PAGES
         # The other sections of these two pages depend on those with kubectl.
         if steps_without_kubectl(page) and page not in (REQUESTS, BINDING)
@@ -103,7 +103,7 @@ def test_a_page_that_shows_another_result_fails(text, short_path):
         follow(list(sessions.steps(page)), short_path)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_kopf_handlers_stay_away_from_the_cluster_of_the_shell(dra_sandbox, short_path):
     dra_sandbox.apply(pods.claim("of-the-shell", pods.request("r", "any")))
     before = dra_sandbox.objects("resourceclaims")
@@ -131,7 +131,7 @@ def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(sh
     assert "new claim my-device" in (short_path / "kopf.log").read_text()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_attacher_of_the_page_passes_its_test(short_path):
     save_manifest = next(sessions.steps(REPOSITORY / BINDING))
     assert "3 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
@@ -189,7 +189,7 @@ api.main(profiles={"shared": Shared})
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_request_policy_of_the_page_gives_the_amounts_that_it_names(dra_sandbox, tmp_path):
     my_driver = blocks("README.md", "python")[0].partition("if __name__")[0]
     (policy,) = (code for code in blocks("docs/build/publishing.md", "python") if "Policy" in code)

@@ -59,14 +59,14 @@ def test_the_driver_of_the_readme_gives_a_container_two_devices(folder):
     assert passed == {"two-devices", "two-requests"}
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DRIVERS)
 def test_a_driver_with_several_devices_passes_all_checks(folder, name):
     add_second_device(folder)
     assert "two-devices" in passed_checks(folder, name)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["my_driver.py", "health_driver.py"])
 def test_a_driver_with_one_device_passes_all_checks(folder, name):
     assert "prepare" in passed_checks(folder, name)
@@ -84,7 +84,7 @@ MISTAKES = {
 }
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_the_tests_of_the_page_catch_a_wrong_attacher(folder, mistake):
     save(BINDING, "my_attacher.py", folder)

@@ -161,7 +161,7 @@ def url_with_path(embedded_api):
         server.shutdown()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("kubectl"), reason="needs kubectl")
 def test_the_autoscaler_is_found_if_the_address_of_the_cluster_has_a_path(
     install, embedded_api, url_with_path, tmp_path

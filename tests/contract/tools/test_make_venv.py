@@ -12,7 +12,7 @@ import pytest
 
 from testcluster.repository import REPOSITORY
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 PYTHON = Path(sys.base_prefix) / "bin" / "python3"
 #: Like Debian's python3 without the package python3-venv, which leaves an incomplete environment.

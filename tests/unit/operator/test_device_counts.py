@@ -102,7 +102,7 @@ def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
     assert "dra_operator_devices" not in registry.text()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.soak
 def test_objects_that_are_gone_take_no_memory() -> None:
     """An operator runs for months, and each pod can have claims of its own."""

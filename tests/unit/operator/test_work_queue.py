@@ -49,7 +49,7 @@ def test_a_change_during_the_last_run_is_not_lost(queue, clock):
     assert times_of_runs(queue, clock, lambda _: queue.add("c", changes.pop())) == [0, 1]
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("error", [ApiUnavailable("down"), KeyError("bug")])
 def test_a_key_that_fails_is_retried_and_stops_no_other(queue, clock, error):
     def reconcile(key):

@@ -83,7 +83,7 @@ def server_with_old_ca(tmp_path, monkeypatch):
         server.shutdown()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_manuals_client_accepts_an_old_ca_and_no_other(server_with_old_ca, tmp_path):
     page = (REPOSITORY / "docs/build/kopf.md").read_text()
     documented = {}

@@ -14,7 +14,7 @@ types:
 \t@echo a.py:1: wrong type; exit 1
 unit:
 \t@echo "2 failed, 7 passed, 1 error in 1.20s"; exit 1
-edges:
+integration:
 \t@echo "=== 30 passed, 1 skipped in 61.00s (0:01:01) ==="
 first:
 \t@sleep 0.2; echo $(WORD) >word
@@ -34,7 +34,7 @@ def run(folder, *targets):
 
 
 def test_all_parts_run_and_count_although_one_fails(tmp_path):
-    done = run(tmp_path, "lint", "types", "unit", "edges")
+    done = run(tmp_path, "lint", "types", "unit", "integration")
     assert done.returncode == 1
     assert "a.py:1: wrong type" in done.stdout
     assert "all is tidy" not in done.stdout
@@ -44,13 +44,13 @@ def test_all_parts_run_and_count_although_one_fails(tmp_path):
         "ok make lint",
         "FAILED make types",
         "FAILED make unit 2 failed, 7 passed, 1 error",
-        "ok make edges 30 passed, 1 skipped",
+        "ok make integration 30 passed, 1 skipped",
         "37 passed, 4 failed",
     ]
 
 
 def test_the_output_of_a_part_that_has_passed_comes_on_request(tmp_path):
-    done = run(tmp_path, "--verbose", "lint", "edges")
+    done = run(tmp_path, "--verbose", "lint", "integration")
     assert done.returncode == 0
     assert "all is tidy" in done.stdout
     assert done.stdout.endswith("\n30 passed, 0 failed\n")

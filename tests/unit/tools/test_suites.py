@@ -19,10 +19,10 @@ from dra_testing.plugins.suites import on_version
 
 def test_plain(): pass
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_long(): pass
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("case", "ab")
 def test_table(case): pass
 
@@ -32,14 +32,14 @@ def test_large(): raise SystemError
 @pytest.mark.node
 def test_on_a_node(): pass
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 @pytest.mark.control_plane
 def test_anywhere(): pass
 
 @pytest.mark.parametrize("version", [on_version("1.36.3"), on_version("1.37.2")])
 def test_on(version): pass
 """
-MARKERS = ("variation", "large", "node", "sandbox", "control_plane", "kubernetes_version")
+MARKERS = ("slow", "large", "node", "any_cluster", "control_plane", "kubernetes_version")
 
 
 def run_pytest(folder, arguments):
@@ -64,7 +64,7 @@ def run_pytest(folder, arguments):
     )
 
 
-@pytest.mark.variation(keep=2)
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize(
     ("arguments", "expected", "text"),
     [
@@ -74,7 +74,7 @@ def run_pytest(folder, arguments):
         ("-k long", "long", "1 passed, 8 deselected"),
         ("--collect-only", "", "3/9 tests collected (6 deselected)"),
         ("--suite=quick", "plain table[a] anywhere", "6 deselected"),
-        ("--suite=gate test_a.py::test_plain test_a.py::test_long", "long", "1 deselected"),
+        ("--suite=premerge test_a.py::test_plain test_a.py::test_long", "long", "1 deselected"),
         ("--suite=release --cluster=sandbox", "long table[b]", "7 deselected"),
         ("--suite=release --cluster=kubernetes", "anywhere on[1.37.2] on_a_node", "6 deselected"),
         ("--suite=release --cluster=other-versions", "on[1.36.3]", "8 deselected"),
@@ -87,12 +87,15 @@ def test_the_tests_of_a_run(arguments, expected, text, tmp_path):
     assert text in done.stdout
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
         ("--suite=quick -k plain", "test_anywhere: deselected"),
-        ("--suite=gate test_a.py::test_long test_a.py::test_on_a_node", "move it in tests/gate"),
+        (
+            "--suite=premerge test_a.py::test_long test_a.py::test_on_a_node",
+            "move it in tests/premerge",
+        ),
     ],
 )
 def test_a_suite_that_leaves_out_a_test_says_so(arguments, text, tmp_path):
@@ -101,10 +104,10 @@ def test_a_suite_that_leaves_out_a_test_says_so(arguments, text, tmp_path):
     assert done.returncode == (1 if selection.full_machine() else 0)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_renamed_case_fails_the_gate_also_with_workers(tmp_path):
     tests = "test_a.py::test_long test_a.py::test_table[old]"
-    done = run_pytest(tmp_path, f"-p xdist.plugin -n1 --suite=gate {tests}")
+    done = run_pytest(tmp_path, f"-p xdist.plugin -n1 --suite=premerge {tests}")
     assert done.returncode != 0
     assert "run with WORKERS=0 to see which" in done.stdout
 
@@ -139,7 +142,7 @@ def test_keeps(): new_violations()
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_broken_safety_rule_fails_its_test_unasked(tmp_path):
     (tmp_path / "test_b.py").write_text(BREAKS_A_RULE)
 
@@ -161,7 +164,7 @@ def test_pip_and_uv_install_the_same_tools():
     assert settings["dependency-groups"]["dev"] == [*extra, "pip"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_each_main_feature_names_a_file_of_the_quick_suite():
     """These are the rows of the architecture's table down to binding conditions."""
     page = (REPOSITORY / "docs" / "architecture.md").read_text()

@@ -36,10 +36,10 @@ def test_affinity_and_quotas_limit_the_cpus(membership, files, cpus, tmp_path, m
 
 def test_two_cpus_run_the_unit_tests_in_one_process():
     assert workers("unit", 2) == 0
-    assert workers("edges", 2) == 3
+    assert workers("integration", 2) == 3
 
 
 @pytest.mark.parametrize("cpus", [3, 4, 5, 6, 7, 128])
 def test_more_cpus_get_more_workers_up_to_eight(cpus):
     assert workers("unit", cpus) > 1
-    assert min(cpus, 8) <= workers("unit", cpus) + workers("edges", cpus) <= 8
+    assert min(cpus, 8) <= workers("unit", cpus) + workers("integration", cpus) <= 8

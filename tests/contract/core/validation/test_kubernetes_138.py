@@ -214,7 +214,7 @@ def test_new_fields_round_trip(name):
     assert wire.write(wire.read(VALID[name])) == VALID[name]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_rule_for_all_devices_taints_them():
     devices = a_slice(devices=[{"name": "a"}, {"name": "b"}])
     objects = [devices, device_class(DRIVER, DRIVER), claim("c", request("r")), rule(all=True)]
@@ -224,7 +224,7 @@ def test_a_rule_for_all_devices_taints_them():
     assert "exists in Kubernetes 1.38, but not in 1.37" in dra("lint", objects=[rule(all=True)])
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["devices", "doctor", "explain claim/c"])
 def test_the_tools_say_what_they_do_not_evaluate(command):
     objects = [counters(value="8"), device_class(DRIVER, DRIVER), claim("c", request("r"))]
@@ -233,7 +233,7 @@ def test_the_tools_say_what_they_do_not_evaluate(command):
     assert notice not in dra(*command.split(), objects=[*objects, consuming({"value": "1"})])
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_extended_resource_requests_the_capacity_of_its_class():
     wanted = pod("p", {}, {"a": []})
     wanted["spec"]["containers"][0]["resources"] = {"limits": {"example.com/gpu": "1"}}

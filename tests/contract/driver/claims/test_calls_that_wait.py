@@ -8,11 +8,11 @@ import time
 import grpc
 import pytest
 
-from dra_testing.driver.node_folders import VENDOR, Result, open_gate
+from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
 from dra_testing.driver.prepared_claims import Node, rewrite
 from testcluster.polling import slowdown, wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 SERIALIZED = """
 from dra_driver import api
@@ -31,7 +31,7 @@ def node(short_path, control_plane, start_driver):
 
 
 def skipping(device):
-    return Result(device, VENDOR, skip=("NodeUnprepareResources",))
+    return AllocatedDevice(device, VENDOR, skip=("NodeUnprepareResources",))
 
 
 def serialized(node, *arguments):
@@ -61,7 +61,7 @@ def test_claims_that_skip_unprepare_are_released_once_they_have_ended(node):
     assert unprepared == {f"unprepare {deleted[2]}", f"unprepare {deallocated[2]}"}
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_claim_that_skips_unprepare_stays_while_the_server_does_not_answer_for_it(node):
     with node.outage() as proxy:
         proxy.clear()
@@ -76,7 +76,7 @@ def test_a_claim_that_skips_unprepare_stays_while_the_server_does_not_answer_for
         assert not driver.events("claim orphaned")
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize(("status", "seconds"), [(429, 1), (429, 3), (503, 3)])
 def test_a_read_waits_as_long_as_the_server_says(node, status, seconds):
     with node.outage() as proxy:
@@ -93,7 +93,7 @@ def test_a_read_waits_as_long_as_the_server_says(node, status, seconds):
         assert len([*filter(reads_a_claim, proxy.calls)]) == 4
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_kubelet_learns_in_time_that_the_server_is_busy(node):
     with node.outage() as proxy:
         proxy.clear()
@@ -122,37 +122,37 @@ def test_a_call_that_the_kubelet_gives_up_during_the_read_prepares_nothing(node)
 
 def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped(node):
     serialized(node)
-    gate = node.harness.gate("a")
+    barrier = node.harness.barrier("a")
     slow, given_up, later = node.claim("slow-a"), node.claim("plain-0"), node.claim("plain-0")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", node.harness.calls)
         with node.harness.kubelet().preparing(given_up) as call:
-            wait_for("it waits for its turn", node.harness.record(given_up[2]).exists)
+            wait_for("it waits for its turn", node.harness.checkpoint(given_up[2]).exists)
             call.cancel()
         assert call.code() is grpc.StatusCode.CANCELLED
         assert "is in use" in node.prepare(later)
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result() == ""
     wait_for("its device is free", lambda: node.prepare(later) == "")
     assert node.harness.calls() == [f"prepare {slow[2]}", f"prepare {later[2]}"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_call_that_has_timed_out_takes_its_turn_if_its_pod_still_waits(node):
     driver = serialized(node, "--claim-timeout=2")
-    gate, slow = node.harness.gate("a"), node.claim("slow-a")
+    barrier, slow = node.harness.barrier("a"), node.claim("slow-a")
     queued = waiting, deleted, moved, ended = [node.claims.make(None) for _ in range(4)]
     for number, claim in enumerate(queued):
-        node.claims.allocate(claim, [Result(f"plain-{number}", VENDOR)], pod="p")
+        node.claims.allocate(claim, [AllocatedDevice(f"plain-{number}", VENDOR)], pod="p")
     assert "timed out" in node.prepare(slow)
     assert all("timed out" in a.error for a in node.harness.kubelet().prepare(*queued).values())
-    wait_for("all are queued", lambda: all(node.harness.record(c[2]).exists() for c in queued))
+    wait_for("all are queued", lambda: all(node.harness.checkpoint(c[2]).exists() for c in queued))
     node.claims.delete(deleted[1])
-    node.claims.allocate(moved, [Result("plain-9", VENDOR)], pod="p")
+    node.claims.allocate(moved, [AllocatedDevice("plain-9", VENDOR)], pod="p")
     assert "not started yet" in node.unprepare(ended, timeout=2.0)
 
-    open_gate(gate)
+    open_barrier(barrier)
 
     driver.wait_for("claim operation completed", count=2)
     driver.wait_for("claim operation failed", count=4)
@@ -161,20 +161,20 @@ def test_a_call_that_has_timed_out_takes_its_turn_if_its_pod_still_waits(node):
     assert len(node.harness.calls()) == 2
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next(node):
     driver = serialized(node)
-    gate, slow, ended = node.harness.gate("a"), node.claim("slow-a"), node.claim("plain-0")
+    barrier, slow, ended = node.harness.barrier("a"), node.claim("slow-a"), node.claim("plain-0")
     assert node.prepare(ended) == ""
     with concurrent.futures.ThreadPoolExecutor(2) as pool:
         failing = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", lambda: node.harness.calls()[1])
         queued = pool.submit(node.unprepare, ended)
-        wait_for("it is queued", node.harness.record(ended[2]).with_suffix(".undo").exists)
+        wait_for("it is queued", node.harness.checkpoint(ended[2]).with_suffix(".undo").exists)
         unallocated = node.claims.make(None)
         driver.process.terminate()
         wait_for("the driver stops", lambda: "stopping" in node.prepare(unallocated))
-        gate.write_text("no firmware")
+        barrier.write_text("no firmware")
         assert "no firmware" in failing.result()
         assert "the driver is stopping" in queued.result()
     assert driver.process.wait(60) == 0
@@ -185,10 +185,10 @@ def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next
     assert node.harness.calls()[3:] == [f"unprepare {ended[2]}"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_stops_rejects_at_once_what_it_has_not_begun(node):
     driver = node.start()
-    gate, slow = node.harness.gate("a"), node.claim("slow-a")
+    barrier, slow = node.harness.barrier("a"), node.claim("slow-a")
     kubelet = node.harness.kubelet()
     with kubelet.preparing(slow), concurrent.futures.ThreadPoolExecutor(1) as pool:
         wait_for("the vendor is called", node.harness.calls)
@@ -196,7 +196,7 @@ def test_a_driver_that_stops_rejects_at_once_what_it_has_not_begun(node):
         wait_for("the call has arrived", lambda: node.harness.calls()[1])
         driver.process.terminate()
         assert "the driver is stopping" in queued.result()[slow[2]].error
-        open_gate(gate)
+        open_barrier(barrier)
 
 
 def test_only_two_different_timestamps_make_an_allocation_of_the_same_devices_new(node):
@@ -213,12 +213,12 @@ def test_only_two_different_timestamps_make_an_allocation_of_the_same_devices_ne
     assert calls_at(2) == ["unprepare", "prepare"]
     assert calls_at(None) == calls_at(3) == []
     # An earlier release kept the record of the first allocation for all later pods.
-    rewrite(node.harness.record(claim[2]), lambda data: data.pop("allocatedAt"))
+    rewrite(node.harness.checkpoint(claim[2]), lambda data: data.pop("allocatedAt"))
     assert calls_at(4) == []
     assert calls_at(5) == ["unprepare", "prepare"]
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("restarted", ["kubelet", "both"])
 def test_a_pod_that_joins_after_a_restart_of_the_kubelet_resets_no_running_pod(node, restarted):
     def calls_for(second, *pods):
@@ -242,10 +242,10 @@ def test_a_pod_that_joins_after_a_restart_of_the_kubelet_resets_no_running_pod(n
     assert calls_for(4, "alone") == ["unprepare", "prepare"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_next_pod_does_not_get_the_answer_of_a_call_for_the_previous_allocation(node):
     node.start()
-    gate, claim = node.harness.gate("a"), node.claim(skipping("slow-a"))
+    barrier, claim = node.harness.barrier("a"), node.claim(skipping("slow-a"))
     kubelet = node.harness.kubelet()
     with kubelet.preparing(claim):
         wait_for("the vendor is called", node.harness.calls)
@@ -253,12 +253,12 @@ def test_the_next_pod_does_not_get_the_answer_of_a_call_for_the_previous_allocat
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         call = pool.submit(kubelet.prepare, claim, node.claim("plain-1"))
         wait_for("the call has arrived", lambda: node.harness.calls()[1])
-        open_gate(gate)
+        open_barrier(barrier)
         assert [device.device_name for device in call.result()[claim[2]].devices] == ["plain-0"]
     assert node.devices_in_cdi_file(claim) == ["plain-0"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_one_check_releases_all_ended_claims_that_skip_unprepare(node):
     driver = node.start()
     kept, *ended = [node.claim(skipping(f"plain-{n}")) for n in range(24)]
@@ -274,7 +274,7 @@ def test_one_check_releases_all_ended_claims_that_skip_unprepare(node):
     assert f"unprepare {kept[2]}" not in node.harness.calls()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_many_claims_follow_an_ended_one_at_the_first_attempt(node):
     node.start()
     devices = [skipping(f"plain-{n}") for n in range(8)]
@@ -285,19 +285,21 @@ def test_many_claims_follow_an_ended_one_at_the_first_attempt(node):
             node.claims.delete_all()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_cancelled_call_skips_all_of_its_queued_claims(node):
     driver = serialized(node)
-    gate = node.harness.gate("a")
+    barrier = node.harness.barrier("a")
     slow = node.claim("slow-a")
     queued = [node.claim(f"plain-{number}") for number in range(3)]
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", node.harness.calls)
         with node.harness.kubelet().preparing(*queued):
-            wait_for("all wait", lambda: all(node.harness.record(c[2]).exists() for c in queued))
+            wait_for(
+                "all wait", lambda: all(node.harness.checkpoint(c[2]).exists() for c in queued)
+            )
         node.harness.kubelet().unprepare()  # by now the driver has seen the end of the call
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result() == ""
     driver.wait_for("claim operation failed", count=3)
     assert node.harness.calls() == [f"prepare {slow[2]}"]
@@ -318,7 +320,7 @@ raise SystemExit(api.main(profiles={"vendor": Driver}))
 """
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_cancellation_in_the_vendors_code_fails_only_its_claim(node):
     node.launch(program=(sys.executable, "-c", CANCELLING_VENDOR)).wait_for("serving")
     cancelled = node.claim("plain-0")

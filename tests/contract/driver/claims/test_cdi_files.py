@@ -11,7 +11,7 @@ import pytest
 
 from dra_sandbox.kubelet.cdi_validation import first_mistake
 from dra_testing.driver.prepared_claims import Node
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import build
 from testcluster.cluster import Cluster
 from testcluster.progress import Progress
@@ -22,7 +22,7 @@ READER = build.Target("cdi", takes="some seconds", folder=REPOSITORY / "tests/co
 
 @pytest.mark.control_plane
 def test_each_file_has_the_lowest_version_that_its_content_allows(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
 ) -> None:
     """Device names begin with the UID of the claim, and old versions forbid a digit there."""
     node = Node(short_path, control_plane, start_driver)

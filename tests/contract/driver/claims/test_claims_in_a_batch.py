@@ -19,13 +19,13 @@ from dra_testing.driver.kubelet import channel
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
+    AllocatedDevice,
     Claims,
     DriverHarness,
-    Result,
     SilentServer,
-    open_gate,
+    open_barrier,
 )
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster import kubeconfig
 from testcluster.polling import slowdown, wait_for
@@ -33,9 +33,9 @@ from testcluster.polling import slowdown, wait_for
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 Claim = tuple[str, str, str]
 OTHER = "other.example.com"
 
@@ -45,7 +45,7 @@ def harness(control_plane: Cluster) -> Iterator[DriverHarness]:
     """A driver of simulated GPUs that several tests share."""
     with tempfile.TemporaryDirectory(prefix="drv") as folder:
         made = DriverHarness(Path(folder), control_plane.kubeconfig)
-        with DriverProcess(made.arguments(), made.folder / "log") as driver:
+        with Program(made.arguments(), made.folder / "log") as driver:
             driver.wait_for("serving")
             yield made
 
@@ -58,10 +58,10 @@ def vendor(short_path: Path, control_plane: Cluster) -> DriverHarness:
 
 @pytest.fixture
 def make(control_plane: Cluster) -> Iterator[Callable[..., Claim]]:
-    """``make(place, Result, …)``: a claim with this allocation."""
+    """``make(place, AllocatedDevice, …)``: a claim with this allocation."""
     made: list[tuple[DriverHarness, Claims, Claim]] = []
 
-    def make(at: DriverHarness, *results: Result) -> Claim:
+    def make(at: DriverHarness, *results: AllocatedDevice) -> Claim:
         claims = Claims(control_plane, at.node)
         made.append((at, claims, claims.make(results or None)))
         return made[-1][2]
@@ -73,7 +73,7 @@ def make(control_plane: Cluster) -> Iterator[Callable[..., Claim]]:
         claims.delete_all()
 
 
-def started(driver: DriverProcess) -> DriverProcess:
+def started(driver: Program) -> Program:
     driver.wait_for("serving")
     return driver
 
@@ -101,13 +101,13 @@ def assert_plain(error: str) -> None:
 def test_each_claim_of_a_call_has_its_own_result(
     harness: DriverHarness, make: Callable[..., Claim], version: str
 ) -> None:
-    good = make(harness, Result("gpu-0"))
-    unknown = make(harness, Result("gpu-999"))
-    mixed = make(harness, Result("gpu-1"), Result("nic-0", OTHER, "nic"))
+    good = make(harness, AllocatedDevice("gpu-0"))
+    unknown = make(harness, AllocatedDevice("gpu-999"))
+    mixed = make(harness, AllocatedDevice("gpu-1"), AllocatedDevice("nic-0", OTHER, "nic"))
     unallocated = make(harness)
     gone = ("default", "no-such-claim", str(uuid.uuid4()))
     reborn = (*good[:2], str(uuid.uuid4()))
-    foreign = make(harness, Result("nic-1", OTHER))
+    foreign = make(harness, AllocatedDevice("nic-1", OTHER))
     asked = [good, unknown, mixed, unallocated, gone, reborn, foreign]
 
     answers = harness.kubelet().prepare(*asked, version=version)
@@ -134,7 +134,12 @@ def test_each_claim_of_a_call_has_its_own_result(
 
 
 def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[..., Claim]) -> None:
-    claim = make(harness, Result("gpu-0"), Result("gpu-1"), Result("gpu-1", request="two"))
+    claim = make(
+        harness,
+        AllocatedDevice("gpu-0"),
+        AllocatedDevice("gpu-1"),
+        AllocatedDevice("gpu-1", request="two"),
+    )
 
     answer = harness.kubelet().prepare(claim)[claim[2]]
 
@@ -149,7 +154,11 @@ def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[.
 def test_devices_have_the_name_of_the_main_request(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
-    claim = make(harness, Result("gpu-3", request="gpu/small"), Result("gpu-4", request="more"))
+    claim = make(
+        harness,
+        AllocatedDevice("gpu-3", request="gpu/small"),
+        AllocatedDevice("gpu-4", request="more"),
+    )
 
     answer = harness.kubelet().prepare(claim)[claim[2]]
 
@@ -158,7 +167,11 @@ def test_devices_have_the_name_of_the_main_request(
 
 def test_only_v1_has_share_ids(harness: DriverHarness, make: Callable[..., Claim]) -> None:
     shares = [str(uuid.uuid4()) for _ in range(2)]
-    claim = make(harness, *(Result("gpu-0", share=share) for share in shares), Result("gpu-1"))
+    claim = make(
+        harness,
+        *(AllocatedDevice("gpu-0", share=share) for share in shares),
+        AllocatedDevice("gpu-1"),
+    )
 
     v1 = harness.kubelet().prepare(claim, version="v1")[claim[2]]
     v1beta1 = harness.kubelet().prepare(claim, version="v1beta1")[claim[2]]
@@ -176,7 +189,7 @@ def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
-    claim = make(vendor, Result("plain-0", VENDOR))
+    claim = make(vendor, AllocatedDevice("plain-0", VENDOR))
 
     answers = vendor.kubelet().prepare(claim, claim, claim)
 
@@ -192,9 +205,10 @@ def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start, version: str
 ) -> None:
     driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
-    fine = [make(vendor, Result(f"plain-{n}", VENDOR)) for n in range(2)]
+    fine = [make(vendor, AllocatedDevice(f"plain-{n}", VENDOR)) for n in range(2)]
     wrong = {
-        kind: make(vendor, Result(f"{kind}-0", VENDOR)) for kind in ("bug", "none", "few", "odd")
+        kind: make(vendor, AllocatedDevice(f"{kind}-0", VENDOR))
+        for kind in ("bug", "none", "few", "odd")
     }
 
     answers = vendor.kubelet().prepare(fine[0], *wrong.values(), fine[1], version=version)
@@ -218,7 +232,10 @@ def test_a_driver_that_raises_system_exit_fails_only_that_claim(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
-    fine, wrong = make(vendor, Result("plain-0", VENDOR)), make(vendor, Result("exit-0", VENDOR))
+    fine, wrong = (
+        make(vendor, AllocatedDevice("plain-0", VENDOR)),
+        make(vendor, AllocatedDevice("exit-0", VENDOR)),
+    )
 
     answers = vendor.kubelet().prepare(fine, wrong)
 
@@ -234,8 +251,8 @@ def test_an_error_that_is_not_utf_8_fails_only_that_claim(
     """An error of a vendor may contain such a file name."""
     started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     fine, wrong = (
-        make(vendor, Result("plain-0", VENDOR)),
-        make(vendor, Result("surrogate-0", VENDOR)),
+        make(vendor, AllocatedDevice("plain-0", VENDOR)),
+        make(vendor, AllocatedDevice("surrogate-0", VENDOR)),
     )
 
     answers = vendor.kubelet().prepare(fine, wrong)
@@ -249,7 +266,7 @@ def test_values_of_variables_are_not_logged(
 ) -> None:
     """A traceback is logged, but local variables may contain credentials."""
     driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
-    claim = make(vendor, Result("bug-local", VENDOR))
+    claim = make(vendor, AllocatedDevice("bug-local", VENDOR))
 
     vendor.kubelet().prepare(claim)
 
@@ -260,8 +277,8 @@ def test_values_of_variables_are_not_logged(
     assert not any(frame.get("locals") for frame in exception["frames"])
 
 
-@pytest.mark.variation
-@pytest.mark.variation
+@pytest.mark.slow
+@pytest.mark.slow
 def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -284,7 +301,7 @@ def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     assert not harness.cdi_file(claims[0][2]).exists()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -306,7 +323,7 @@ def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
 def test_unprepare_succeeds_for_unknown_claims(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
-    known = make(harness, Result("gpu-0"))
+    known = make(harness, AllocatedDevice("gpu-0"))
     unknown = ("default", "never-seen", str(uuid.uuid4()))
     harness.kubelet().prepare(known)
 
@@ -322,7 +339,7 @@ def test_unprepare_succeeds_for_unknown_claims(
 def test_an_invalid_uid_fails_only_that_claim(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
-    good = make(harness, Result("gpu-0"))
+    good = make(harness, AllocatedDevice("gpu-0"))
     bad = ["", "../../escape", "a/b", "x" * 129]
 
     prepared = harness.kubelet().prepare(good, *(("default", "claim", uid) for uid in bad))
@@ -336,20 +353,23 @@ def test_an_invalid_uid_fails_only_that_claim(
             assert "UID" in answers[uid].error
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_repeated_prepare_joins_the_running_one(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
-    slow, quick = make(vendor, Result("slow-a", VENDOR)), make(vendor, Result("plain-0", VENDOR))
-    gate = vendor.gate("a")
+    slow, quick = (
+        make(vendor, AllocatedDevice("slow-a", VENDOR)),
+        make(vendor, AllocatedDevice("plain-0", VENDOR)),
+    )
+    barrier = vendor.barrier("a")
 
     # The first call times out, and the kubelet retries.
     answers = vendor.kubelet().prepare(slow, quick, timeout=2.0)
     assert answers[slow[2]].error.endswith("still running; the kubelet will retry")
     assert answers[quick[2]].error == ""
     # Each call has another claim after the slow one, which shows that the call has arrived.
-    others = [make(vendor, Result(f"plain-{n}", VENDOR)) for n in range(1, 9)]
+    others = [make(vendor, AllocatedDevice(f"plain-{n}", VENDOR)) for n in range(1, 9)]
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         again = [pool.submit(vendor.kubelet().prepare, slow, other) for other in others]
         wait_for(
@@ -357,7 +377,7 @@ def test_a_repeated_prepare_joins_the_running_one(
             lambda: {f"prepare {other[2]}" for other in others} <= {*vendor.calls()},
         )
         assert vendor.kubelet().prepare(quick)[quick[2]].error == ""
-        open_gate(gate)
+        open_barrier(barrier)
         joined = {call.result()[slow[2]].SerializeToString() for call in again}
 
     assert len(joined) == 1
@@ -365,15 +385,18 @@ def test_a_repeated_prepare_joins_the_running_one(
     assert vendor.cdi_file(slow[2]).exists()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_driver_that_hangs_keeps_no_call_waiting(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     arguments = vendor.vendor_arguments("--claim-timeout=1")
     started(start_driver(*arguments, **VENDOR_PROGRAM))
-    slow, quick = make(vendor, Result("slow-a", VENDOR)), make(vendor, Result("plain-0", VENDOR))
-    gate = vendor.gate("a")
+    slow, quick = (
+        make(vendor, AllocatedDevice("slow-a", VENDOR)),
+        make(vendor, AllocatedDevice("plain-0", VENDOR)),
+    )
+    barrier = vendor.barrier("a")
     kubelet = vendor.kubelet()
 
     began = time.monotonic()
@@ -386,21 +409,21 @@ def test_a_driver_that_hangs_keeps_no_call_waiting(
     for answers in (first, again):
         assert answers[slow[2]].error.endswith("s, still running; the kubelet will retry")
     assert "an earlier call for this claim has not ended" in undone[slow[2]].error
-    open_gate(gate)
+    open_barrier(barrier)
     wait_for("it is prepared", lambda: kubelet.prepare(slow, timeout=5.0)[slow[2]].error == "")
     assert kubelet.unprepare(slow)[slow[2]].error == ""
     calls = [call for call in vendor.calls() if slow[2] in call]
     assert calls == [f"prepare {slow[2]}", f"unprepare {slow[2]}"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     """Prepare, unprepare, prepare: the claim stays prepared, even if the first one is slow."""
     started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
-    claim = make(vendor, Result("slow-a", VENDOR))
-    gate = vendor.gate("a")
+    claim = make(vendor, AllocatedDevice("slow-a", VENDOR))
+    barrier = vendor.barrier("a")
     kubelet = vendor.kubelet()
 
     first = kubelet.prepare(claim, timeout=1.5)[claim[2]]
@@ -408,9 +431,9 @@ def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         last = pool.submit(kubelet.prepare, claim, timeout=20.0)
         joined = kubelet.prepare(claim, timeout=1.5)[claim[2]]  # the last one is there by now
-        with gate.open("wb"):
-            gate.unlink()
-            gate.write_bytes(b"")  # nobody has to wait any more
+        with barrier.open("wb"):
+            barrier.unlink()
+            barrier.write_bytes(b"")  # nobody has to wait any more
         answer = last.result(25)[claim[2]]
 
     for early in (first, undone, joined):
@@ -427,7 +450,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
         "--http-address=127.0.0.1:0", "--claim-timeout=44", "--log-level=debug"
     )
     driver = started(start_driver(*arguments, **VENDOR_PROGRAM))
-    slow, gate = make(vendor, Result("slow-a", VENDOR)), vendor.gate("a")
+    slow, barrier = make(vendor, AllocatedDevice("slow-a", VENDOR)), vendor.barrier("a")
     named = dra_v1_pb2.Claim(namespace=slow[0], name=slow[1], uid=slow[2])
     request = dra_v1_pb2.NodePrepareResourcesRequest(claims=[named])
     with channel(vendor.service()) as opened:
@@ -440,14 +463,14 @@ def test_130_calls_that_hang_leave_the_driver_alive(
             assert driver.get("/healthz")[0] == 200
             assert not any(call.done() for call in calls)
         finally:
-            open_gate(gate)
+            open_barrier(barrier)
         assert [call.result().claims[slow[2]].error for call in calls] == [""] * 130
 
     def counted(operation: str) -> float:
         series = f'claim_operation_seconds_count{{operation="{operation}",result="done"}} '
         return float(driver.get("/metrics")[1].partition(series)[2].split()[0])
 
-    # The calls share an operation, except those that gRPC hands over only after the gate opened.
+    # The calls share an operation, except those that gRPC hands over only after the barrier opened.
     assert wait_for("the histogram", lambda: counted("prepare")) < len(calls)
     vendor.kubelet().unprepare(slow)
     wait_for("the histogram of unprepare", lambda: counted("unprepare") == 1)

@@ -15,13 +15,13 @@ import pytest
 
 from dra_testing.driver.prepared_claims import Claim, Node
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from dra_testing.sample_drivers import unreliable_driver
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = [pytest.mark.sandbox, pytest.mark.soak, pytest.mark.variation]
+pytestmark = [pytest.mark.any_cluster, pytest.mark.soak, pytest.mark.slow]
 
 SECONDS = 6.0 * FACTOR
 CALLERS, DEVICES = 64, 8
@@ -31,7 +31,7 @@ PATIENCE = 10.0
 
 @pytest.fixture
 def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
 ) -> Iterator[Node]:
     made = Node(short_path, control_plane, start_driver)
     yield made

@@ -29,11 +29,11 @@ from dra_protos import dra_v1_pb2
 from dra_testing.driver.kubelet import channel
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.repository import TEST_DATA
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 DRIVER = DriverName("vendor.example.com")
 RECORD = TEST_DATA / "driver/claim-record-1.json"
@@ -158,9 +158,9 @@ def test_damaged_cdi_specs_of_others_are_problems_and_no_errors(
 
 
 @pytest.mark.soak
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_damaged_requests_affect_no_prepared_claim(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
 ) -> None:
     node = Node(short_path, control_plane, start_driver)
     driver = node.start()

@@ -9,7 +9,7 @@ from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.any_cluster, pytest.mark.slow]
 
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 TEXT = "hot \U0001f525 é \0\x1b\x7f\x80 \x85 \x9f \u2028 \u2029\ufeff\ufffe\uffff \\ud83d\t\n"

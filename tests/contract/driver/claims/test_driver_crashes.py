@@ -21,7 +21,7 @@ import pytest
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.driver.prepared_claims import Claim, Node
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ Point = tuple[str, int]
 
 @pytest.fixture
 def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
 ) -> Iterator[Node]:
     made = Node(short_path, control_plane, start_driver)
     yield made
@@ -55,7 +55,7 @@ def killing(point: Point) -> list[str]:
 
 
 @contextlib.contextmanager
-def traced(driver: DriverProcess, program: Sequence[str]) -> Iterator[None]:
+def traced(driver: Program, program: Sequence[str]) -> Iterator[None]:
     with subprocess.Popen(
         [*program, "-p", str(driver.pid)], stderr=subprocess.PIPE, text=True
     ) as tracer:
@@ -154,13 +154,13 @@ def test_after_a_crash_at_the_start_claims_are_prepared_again(node: Node) -> Non
     names = [node.device_ids(claim) for claim in claims]
     trace = node.harness.folder / "trace"
 
-    def reboot(*tracer: str) -> DriverProcess:
+    def reboot(*tracer: str) -> Program:
         driver.stop()
         node.reboot()
         program = (*tracer, "-D", *VENDOR_PROGRAM["program"])
         return node.launch(program=program)
 
-    def wait(driver: DriverProcess) -> None:
+    def wait(driver: Program) -> None:
         files = [node.harness.cdi_file(claim[2]) for claim in claims]
         wait_for(
             "the claims are prepared again, or a crash",

@@ -7,7 +7,7 @@ import pytest
 from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def test_only_a_new_claim_waits(node):
         assert waiting.result() == ""
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_kubelet_learns_what_the_claim_waits_for(node):
     (node.harness.folder / "scanning").touch()
     node.start("--claim-timeout=1")
@@ -54,7 +54,7 @@ def test_the_kubelet_learns_what_the_claim_waits_for(node):
     assert node.files() == set()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_after_a_reboot_the_recovery_waits_and_delays_no_unprepare(node):
     kept, ended = prepared_before_a_slow_start(node, "plain-0", "plain-1")
     node.reboot()

@@ -13,7 +13,7 @@ from dra_testing.sample_drivers.vendor_driver import VendorDriver
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 NODE = "node-1"
 

@@ -8,13 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from dra_core.wire import weights
-from dra_testing.driver.node_folders import VENDOR, open_gate
+from dra_testing.driver.node_folders import VENDOR, open_barrier
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.objects import large_objects
 from dra_testing.objects.large_objects import compact, peak_mib
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 needs_proc = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
 CHART_LIMIT_MIB = 300
@@ -129,7 +129,7 @@ def test_a_claim_with_32_devices_256_pods_and_64_kib_of_applied_parameters_passe
     assert len(node.device_ids(claim)) == 32
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("left", ["both files", "the checkpoint", "the CDI file"])
 def test_a_prepared_claim_is_served_after_it_has_grown(node, left):
     driver = node.start()
@@ -141,7 +141,7 @@ def test_a_prepared_claim_is_served_after_it_has_grown(node, left):
     if left == "the checkpoint":
         node.reboot()
     if left == "the CDI file":
-        node.harness.record(claim[2]).unlink()
+        node.harness.checkpoint(claim[2]).unlink()
 
     def device_statuses():
         return node.cluster.api("GET", f"{PATH}/grows")["status"].get("devices")
@@ -154,32 +154,32 @@ def test_a_prepared_claim_is_served_after_it_has_grown(node, left):
     wait_for("its status is cleared", lambda: not device_statuses(), 60)
 
 
-def open_gates_once_all_claims_wait(node, driver, gates, calls_before=0):
+def open_barriers_once_all_claims_wait(node, driver, barriers, calls_before=0):
     """Lets the driver hold as many claims as it will, and prepares an ordinary claim meanwhile."""
 
     def waiting():
         in_vendor = len(node.harness.calls()) - calls_before
         return in_vendor + len(driver.events("claim operation waits"))
 
-    wait_for("all claims wait", lambda: waiting() >= len(gates), 180)
+    wait_for("all claims wait", lambda: waiting() >= len(barriers), 180)
     assert node.prepare(node.claim(f"plain-{uuid.uuid4().hex[:8]}")) == ""
-    with ThreadPoolExecutor(len(gates)) as threads:
-        list(threads.map(open_gate, gates))
+    with ThreadPoolExecutor(len(barriers)) as threads:
+        list(threads.map(open_barrier, barriers))
 
 
 @needs_proc
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("build", [with_parameters, with_tolerations])
 def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build):
     claims = [node.allocated(build(f"c{n}"), f"slow-{n}") for n in range(50)]
     assert 0.9 * CLAIM_LIMIT < node.weight(claims[0]) < CLAIM_LIMIT
-    gates = [node.harness.gate(str(n)) for n in range(50)]
+    barriers = [node.harness.barrier(str(n)) for n in range(50)]
 
     driver = node.start("--orphan-interval=1")
     with ThreadPoolExecutor(1) as kubelet:
         errors = kubelet.submit(node.errors, claims)
-        open_gates_once_all_claims_wait(node, driver, gates)
+        open_barriers_once_all_claims_wait(node, driver, barriers)
         assert errors.result() == {""}
     assert peak_mib(driver.pid) < CHART_LIMIT_MIB
     driver.stop()
@@ -187,7 +187,7 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
     node.reboot()
     calls_before = len(node.harness.calls()) + 1  # the ordinary claim is prepared again, too
     driver = node.start("--orphan-interval=1")
-    open_gates_once_all_claims_wait(node, driver, gates, calls_before)
+    open_barriers_once_all_claims_wait(node, driver, barriers, calls_before)
     wait_for("all are recovered", lambda: node.completed(driver, "recover") >= 51, 180)
     node.cluster.api("DELETE", f"{PATH}/c0")
     driver.wait_for("claim orphaned", timeout=600)
@@ -195,7 +195,7 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
 
 
 @needs_proc
-@pytest.mark.variation
+@pytest.mark.slow
 def test_fifty_claims_that_fail_in_one_call_fit_into_the_memory_of_the_chart(node):
     claims = [node.allocated(with_parameters(f"c{n}"), f"invalid-{n}") for n in range(50)]
     driver = node.start()
@@ -205,7 +205,7 @@ def test_fifty_claims_that_fail_in_one_call_fit_into_the_memory_of_the_chart(nod
 
 
 @needs_proc
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_claims_that_have_grown_fit_into_the_memory_after_a_reboot_and_a_restart(node):
     claims = [node.allocated(large_objects.claim(f"c{n}"), f"plain-{n}") for n in range(24)]
@@ -223,7 +223,7 @@ def test_claims_that_have_grown_fit_into_the_memory_after_a_reboot_and_a_restart
 
 
 @needs_proc
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("build", [large_objects.claim_with_parameters, with_long_owner])
 def test_a_driver_that_has_lost_a_device_lists_large_claims_within_its_memory(node, build):
     node.register()

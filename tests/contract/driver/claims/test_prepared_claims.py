@@ -15,10 +15,10 @@ import pytest
 
 from dra_core.claims import cdi, checkpoints
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.driver.node_folders import VENDOR, Result, open_gate
+from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
 from dra_testing.driver.prepared_claims import Node, rewrite
 from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
@@ -26,14 +26,14 @@ from testcluster.repository import TEST_DATA
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 DATA = TEST_DATA / "driver"
 
 
 @pytest.fixture
 def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
 ) -> Iterator[Node]:
     made = Node(short_path, control_plane, start_driver)
     yield made
@@ -67,7 +67,7 @@ def test_the_driver_gets_no_invalid_uid_and_undoes_an_unknown_claim_once(node):
 
 def test_the_kubelet_cannot_prepare_a_claim_of_another_node(node):
     node.start()
-    claim, device = node.claim(), [Result("plain-0", VENDOR, pool="rack")]
+    claim, device = node.claim(), [AllocatedDevice("plain-0", VENDOR, pool="rack")]
     node.claims.allocate(claim, device, node=node.harness.node)
     assert node.prepare(claim) == ""
     node.claims.allocate(claim, device, node="other")
@@ -79,13 +79,13 @@ def test_the_kubelet_cannot_prepare_a_claim_of_another_node(node):
 
 def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
     node.start()
-    gate = node.harness.gate("a")
+    barrier = node.harness.barrier("a")
     first, second = node.claim("slow-a"), node.claim("slow-a")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, first)
         wait_for("the driver prepares", node.harness.calls)
         assert first[2] in node.prepare(second)
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result() == ""
 
 
@@ -94,11 +94,13 @@ def test_claims_share_a_device_by_admin_access_and_shares(node: Node) -> None:
     labels = {"resource.kubernetes.io/admin-access": "true"}
     node.cluster.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": labels}})
     assert node.prepare(node.claim("plain-0")) == ""
-    assert node.prepare(node.claim(Result("plain-0", VENDOR, admin=True))) == ""
+    assert node.prepare(node.claim(AllocatedDevice("plain-0", VENDOR, admin=True))) == ""
     shares = [f"{n}0000000-0000-0000-0000-000000000000" for n in range(2)]
     for share in shares:
-        assert node.prepare(node.claim(Result("plain-1", VENDOR, share=share))) == ""
-    assert "is in use" in node.prepare(node.claim(Result("plain-1", VENDOR, share=shares[0])))
+        assert node.prepare(node.claim(AllocatedDevice("plain-1", VENDOR, share=share))) == ""
+    assert "is in use" in node.prepare(
+        node.claim(AllocatedDevice("plain-1", VENDOR, share=shares[0]))
+    )
     assert "is in use" in node.prepare(node.claim("plain-1"))
 
 
@@ -106,7 +108,9 @@ def test_shares_do_not_consume_more_than_the_device_has(node: Node) -> None:
     """The shared device has 2Gi of memory, and each share consumes 1Gi."""
     node.start("--option=shared=2Gi")
     claims = [
-        node.claim(Result("shared", VENDOR, share=f"{n}0000000-0000-0000-0000-000000000000"))
+        node.claim(
+            AllocatedDevice("shared", VENDOR, share=f"{n}0000000-0000-0000-0000-000000000000")
+        )
         for n in range(3)
     ]
     assert [node.prepare(claim) for claim in claims[:2]] == ["", ""]
@@ -115,7 +119,7 @@ def test_shares_do_not_consume_more_than_the_device_has(node: Node) -> None:
     assert node.prepare(claims[2]) == ""
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_of_50_claims_for_a_device_one_is_prepared(node: Node) -> None:
     node.start()
     claims = [node.claim("plain-0") for _ in range(50)]
@@ -164,7 +168,7 @@ def test_a_claim_with_another_device_is_prepared_anew(node: Node) -> None:
     node.start()
     claim, other = node.claim("plain-0"), node.claim("plain-0")
     assert node.prepare(claim) == ""
-    node.claims.allocate(claim, [Result("plain-1", VENDOR)])
+    node.claims.allocate(claim, [AllocatedDevice("plain-1", VENDOR)])
     assert node.prepare(claim) == ""
     assert node.devices_in_cdi_file(claim) == ["plain-1"]
     assert node.harness.calls() == [f"{v} {claim[2]}" for v in ("prepare", "unprepare", "prepare")]
@@ -173,7 +177,7 @@ def test_a_claim_with_another_device_is_prepared_anew(node: Node) -> None:
 
 def test_parameters_of_the_claim_are_checked_and_take_precedence(node: Node) -> None:
     node.start()
-    device = [Result("configured-0", VENDOR)]
+    device = [AllocatedDevice("configured-0", VENDOR)]
     claim = node.claim()
 
     def prepare(*parameters: tuple[str, Any]) -> str:
@@ -218,7 +222,7 @@ def test_after_a_reboot_deleted_and_moved_claims_have_no_devices(node: Node) -> 
     first.stop()
     node.reboot()
     node.claims.delete(deleted[1])
-    node.claims.allocate(moved, [Result("plain-1", VENDOR, pool="another-node")])
+    node.claims.allocate(moved, [AllocatedDevice("plain-1", VENDOR, pool="another-node")])
 
     node.start()
 
@@ -240,7 +244,7 @@ def test_the_kubelet_gets_cdi_devices_of_other_vendors_after_a_restart_too(node:
     assert len(node.harness.calls()) == 1
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_missing_cdi_files_are_written_again_without_a_call(node: Node) -> None:
     claims = [node.claim(f"plain-{n}") for n in range(3)]
     first = node.start()
@@ -278,23 +282,23 @@ def test_claims_are_prepared_again_if_the_driver_would_do_it_otherwise(node: Nod
 
 def test_a_failed_repeated_prepare_keeps_the_devices_of_a_running_pod(node):
     driver = node.start()
-    claim, gate = node.claim("slow-a"), node.harness.gate("a")
+    claim, barrier = node.claim("slow-a"), node.harness.barrier("a")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, claim)
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result() == ""
     before = node.files()
 
     (node.harness.folder / "suffix").write_text(" of today")
     driver.signal(signal.SIGHUP)
-    gate.write_text("the card does not answer")
+    barrier.write_text("the card does not answer")
     driver.wait_for("claim operation failed")
 
     assert node.harness.calls() == [f"prepare {claim[2]}"] * 2
     assert node.files() == before
     assert claim[2] in node.prepare(node.claim("slow-a"))
-    gate.unlink()
-    gate.write_text("it still does not")
+    barrier.unlink()
+    barrier.write_text("it still does not")
     assert "it still does not" in node.prepare(claim), "the old edits are no answer"
 
 
@@ -366,7 +370,7 @@ def test_a_claim_that_is_prepared_again_keeps_the_counters_of_a_removed_device(n
     (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
     node.start("--option=card=yes")
     assert node.prepare(whole) == ""
-    record = checkpoints.decode(node.harness.record(whole[2]).read_bytes())
+    record = checkpoints.decode(node.harness.checkpoint(whole[2]).read_bytes())
     assert [device.device for device in record.hardware] == ["part-whole"]
 
 
@@ -380,27 +384,27 @@ def test_claims_of_a_driver_without_records_are_kept(node: Node) -> None:
     node.start()
     assert "plain-0 is in use" in node.prepare(node.claim("plain-0"))
     assert node.unprepare(claims[1]) == ""
-    wait_for("a record", node.harness.record(claims[0][2]).exists)
+    wait_for("a record", node.harness.checkpoint(claims[0][2]).exists)
     assert node.device_ids(claims[0]) == names[0]
     assert node.unprepare(claims[0]) == ""
     assert node.files() == set()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", ["of records", "of content"])
 def test_claims_that_share_a_device_are_recovered_without_their_records(
     node: Node, loss: str
 ) -> None:
     shares = [f"{n}0000000-0000-0000-0000-000000000000" for n in range(3)]
-    claims = [node.claim(Result("plain-0", VENDOR, share=share)) for share in shares]
+    claims = [node.claim(AllocatedDevice("plain-0", VENDOR, share=share)) for share in shares]
     first = node.start()
     names = [node.device_ids(claim) for claim in claims[:2]]
     first.kill()
     for claim in claims[:2]:
         if loss == "of records":
-            node.harness.record(claim[2]).unlink()
+            node.harness.checkpoint(claim[2]).unlink()
         else:  # as after a power failure
-            node.harness.record(claim[2]).write_bytes(b"")
+            node.harness.checkpoint(claim[2]).write_bytes(b"")
             node.harness.cdi_file(claim[2]).unlink()
     (node.harness.cdi / f"{node.harness.cdi_file(claims[0][2]).stem}_copy.json").write_text("{}")
 
@@ -410,7 +414,7 @@ def test_claims_that_share_a_device_are_recovered_without_their_records(
     assert [node.device_ids(claim) for claim in claims[:2]] == names
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_two_instances_do_not_prepare_the_same_device(node: Node) -> None:
     """As in a rolling update."""
     for pod in ("old", "new"):
@@ -433,13 +437,13 @@ def test_a_late_prepare_of_the_old_instance_runs_neither_beside_nor_after_the_ne
 ) -> None:
     old = node.start("--pod-uid=old")
     node.start("--pod-uid=new")
-    claim, gate = node.claim("slow-a"), node.harness.gate("a")
+    claim, barrier = node.claim("slow-a"), node.harness.barrier("a")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, claim, "new")
         wait_for("the new instance calls the vendor", node.harness.calls)
         assert "the kubelet will retry" in node.prepare(claim, "old", timeout=2.0)
         old.signal(signal.SIGSTOP)
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result() == ""
     assert node.unprepare(claim, "new") == ""
     old.signal(signal.SIGCONT)
@@ -454,7 +458,7 @@ def test_a_device_can_be_released_by_deleting_the_files_of_its_claim(node: Node)
     node.start()
     first, second = node.claim("plain-0"), node.claim("plain-0")
     assert node.prepare(first) == ""
-    node.harness.record(first[2]).unlink()
+    node.harness.checkpoint(first[2]).unlink()
     node.harness.cdi_file(first[2]).unlink()
     wait_for("the device is free", lambda: node.prepare(second) == "")
 
@@ -466,7 +470,7 @@ def test_a_record_with_unknown_and_missing_fields_is_used(node: Node) -> None:
     names = node.device_ids(claim)
     first.stop()
     node.reboot()
-    path = node.harness.record(claim[2])
+    path = node.harness.checkpoint(claim[2])
 
     def change(data: dict[str, Any]) -> None:
         data |= {"future": {"a": [1]}}
@@ -488,7 +492,7 @@ def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:
     """The file in tests/data is never changed, so later releases must read it."""
     uid = "11111111-2222-3333-4444-555555555555"
     node.start().stop()
-    shutil.copy(DATA / "claim-record-1.json", node.harness.record(uid))
+    shutil.copy(DATA / "claim-record-1.json", node.harness.checkpoint(uid))
     # It would say that the claim does not exist.
     node.harness.credentials = kubeconfig.write(node.harness.folder / "no-api-server")
     node.start()
@@ -497,7 +501,7 @@ def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:
     assert node.harness.calls()[-1] == f"unprepare {uid}"
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("damage", ["empty", "half", "flipped", "version"])
 @pytest.mark.parametrize("with_cdi_file", [True, False])
 def test_a_damaged_record_is_replaced_and_holds_its_devices(
@@ -507,7 +511,7 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     first = node.start()
     names = node.device_ids(claim)
     first.kill()
-    path = node.harness.record(claim[2])
+    path = node.harness.checkpoint(claim[2])
     good = path.read_bytes()
     bad = {
         "empty": b"",
@@ -533,7 +537,7 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     assert node.prepare(other) == ""
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
     deleted, replaced, normal, *unknown = (node.claim(f"plain-{n}") for n in range(6))
     make_node(node.cluster, node.harness.node)

@@ -9,12 +9,12 @@ import shutil
 import pytest
 
 from dra_cli import app
-from dra_testing.driver.node_folders import VENDOR, Result
+from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
 from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
 
-pytestmark = [pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.any_cluster, pytest.mark.slow]
 
 
 @pytest.fixture
@@ -85,11 +85,11 @@ def test_a_record_of_today_has_all_that_143b76f_reads(node):
     (path,) = (path for path in folder.iterdir() if "part-half-0" in path.read_text())
     node.harness.node = node.claims.node = "node-1"
     claim = node.claim("part-half-0")
-    node.claims.allocate(claim, [Result("part-half-0", VENDOR)], node="node-1")
+    node.claims.allocate(claim, [AllocatedDevice("part-half-0", VENDOR)], node="node-1")
     node.start(*OPTIONS)
     assert node.prepare(claim) == ""
 
-    header, body = node.harness.record(claim[2]).read_bytes().splitlines()
+    header, body = node.harness.checkpoint(claim[2]).read_bytes().splitlines()
 
     assert json.loads(header) == {"version": 1, "sha256": hashlib.sha256(body).hexdigest()}
     old = json.loads(path.read_text().replace(path.stem, claim[2]).splitlines()[1])
@@ -105,12 +105,12 @@ def test_claims_of_1037c30_get_records_and_a_deleted_one_is_reported(node):
     for number, claim in enumerate((running, deleted, moved)):
         prepare_as_1037c30(node, claim, f"plain-{number}")
     node.claims.delete(deleted[1])
-    node.claims.allocate(moved, [Result("plain-2", VENDOR, pool="other")], node="other")
+    node.claims.allocate(moved, [AllocatedDevice("plain-2", VENDOR, pool="other")], node="other")
     before = json.loads(node.harness.cdi_file(running[2]).read_text())
 
     driver = node.start("--orphan-interval=0.2", "--http-address=127.0.0.1:0", "--log-level=debug")
 
-    wait_for("a record", node.harness.record(running[2]).exists)
+    wait_for("a record", node.harness.checkpoint(running[2]).exists)
     assert node.device_ids(running) == [f"{before['kind']}={before['devices'][0]['name']}"]
     wait_for("the metric", lambda: "dra_driver_orphaned_claims 2" in driver.get("/metrics")[1])
     wait_for("an Event", lambda: "ClaimOrphaned" in node.event_reasons())
@@ -138,7 +138,7 @@ def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_fol
     assert node.prepare(claim) == ""
     driver.kill()
     node.claims.delete(claim[1])
-    records = node.harness.record(claim[2])
+    records = node.harness.checkpoint(claim[2])
     records.unlink() if lost == "the records" else shutil.rmtree(node.harness.kubelet_root)
 
     driver = node.start()
@@ -156,11 +156,11 @@ def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage
     driver.kill()
     node.harness.cdi_file(ended[2]).unlink()
     node.claims.delete(ended[1])
-    node.claims.allocate(moved, [Result("plain-7", VENDOR)], node=node.harness.node)
+    node.claims.allocate(moved, [AllocatedDevice("plain-7", VENDOR)], node=node.harness.node)
     prepare_as_1037c30(node, moved, "plain-7")
     prepare_as_1037c30(node, forced, "plain-8")
     node.claims.delete(forced[1])
-    record = node.harness.record(same[2])
+    record = node.harness.checkpoint(same[2])
     record.rename(record.with_suffix(".undo"))
     prepare_as_1037c30(node, same, "plain-3")
     if outage:

@@ -7,12 +7,12 @@ import sys
 import pytest
 
 from dra_cli.app import main as dra
-from dra_testing.driver.node_folders import VENDOR, Result, open_gate
+from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 DAEMONS = """
 from dra_driver import api
@@ -44,9 +44,9 @@ def node(short_path, control_plane, start_driver):
 
 
 def prepared_earlier(node, *devices):
-    """Returns a claim for each device. The gates 0 to 9 are open, and no driver runs."""
+    """Returns a claim for each device. The barriers 0 to 9 are open, and no driver runs."""
     for number in range(10):
-        gate(node, number).touch()
+        barrier(node, number).touch()
     driver = node.start()
     claims = [node.claim(device) for device in devices]
     assert not any(map(node.prepare, claims))
@@ -55,17 +55,17 @@ def prepared_earlier(node, *devices):
     return claims
 
 
-def gate(node, number):
-    return node.harness.folder / f"gate-{number}"
+def barrier(node, number):
+    return node.harness.folder / f"barrier-{number}"
 
 
-def close_gates(node, claims):
-    """Returns the gate of each call, for claims with the devices slow-0, slow-1 and so on."""
-    gates = {f"prepare {claim[2]}": gate(node, number) for number, claim in enumerate(claims)}
-    for path in gates.values():
+def close_barriers(node, claims):
+    """Returns the barrier of each call, for claims with the devices slow-0, slow-1 and so on."""
+    barriers = {f"prepare {claim[2]}": barrier(node, number) for number, claim in enumerate(claims)}
+    for path in barriers.values():
         path.unlink()
         os.mkfifo(path)
-    return gates
+    return barriers
 
 
 def restart(node, *arguments):
@@ -88,7 +88,7 @@ def warnings(node):
     return [event["note"] for event in ours if event["reason"] == "ClaimRecoveryFailed"]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_failure_is_reported_once_and_the_doctor_shows_it(node, capsys):
     def findings():
         capsys.readouterr()
@@ -97,7 +97,7 @@ def test_a_failure_is_reported_once_and_the_doctor_shows_it(node, capsys):
         return [item for item in found if item["code"] == "recovery-failed"]
 
     failing, healthy = prepared_earlier(node, "slow-0", "plain-0")
-    gate(node, 0).write_text("the daemon does not start")
+    barrier(node, 0).write_text("the daemon does not start")
     restart(node).wait_for("claim operation failed", count=3)
 
     (note,) = wait_for("an Event", lambda: warnings(node))
@@ -111,7 +111,7 @@ def test_a_failure_is_reported_once_and_the_doctor_shows_it(node, capsys):
     assert findings() == []
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_absent_device_is_not_reported_and_a_bug_is_not_quoted(node):
     prepared_earlier(node, "plain-0")
     (node.harness.folder / "bug").write_text(SECRET)
@@ -124,68 +124,70 @@ def test_an_absent_device_is_not_reported_and_a_bug_is_not_quoted(node):
     assert SECRET not in note
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_stops_begins_no_repeat_and_reports_none(node):
-    gates = close_gates(node, prepared_earlier(node, "slow-0", "slow-1"))
+    barriers = close_barriers(node, prepared_earlier(node, "slow-0", "slow-1"))
     driver = restart(node)
     running = call_number(node, 0)
     driver.process.terminate()
     unallocated = node.claims.make(None)
     wait_for("the driver stops", lambda: "stopping" in node.prepare(unallocated))
-    gates[running].write_text("the daemon was terminated")
+    barriers[running].write_text("the daemon was terminated")
     assert driver.process.wait(60) == 0
     assert node.harness.calls() == [running]
     assert warnings(node) == []
 
 
 def test_new_pods_wait_for_one_repeat(node):
-    gates = close_gates(node, prepared_earlier(node, *(f"slow-{n}" for n in range(6))))
+    barriers = close_barriers(node, prepared_earlier(node, *(f"slow-{n}" for n in range(6))))
     restart(node)
     running = call_number(node, 0)
     kubelet = node.harness.kubelet()
     new = [node.claim("plain-0"), node.claim("plain-1")]
     with kubelet.preparing(new[0]), kubelet.preparing(new[1]):
-        wait_for("both wait", lambda: all(node.harness.record(c[2]).exists() for c in new))
+        wait_for("both wait", lambda: all(node.harness.checkpoint(c[2]).exists() for c in new))
         assert node.harness.calls() == [running]
-        open_gate(gates[running])
+        open_barrier(barriers[running])
         expected = {f"prepare {claim[2]}" for claim in new}
         assert call_number(node, 1) in expected
         assert call_number(node, 2) in expected
     for index in range(3, 8):
-        open_gate(gates[call_number(node, index)])
-    assert sorted(node.harness.calls()) == sorted([*gates, *expected])
+        open_barrier(barriers[call_number(node, index)])
+    assert sorted(node.harness.calls()) == sorted([*barriers, *expected])
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_pod_that_follows_an_ended_claim_waits_for_one_repeat(node):
-    skipping = [Result(f"slow-{n}", VENDOR, skip=("NodeUnprepareResources",)) for n in range(4)]
+    skipping = [
+        AllocatedDevice(f"slow-{n}", VENDOR, skip=("NodeUnprepareResources",)) for n in range(4)
+    ]
     claims = prepared_earlier(node, *skipping)
-    gates = close_gates(node, claims)
+    barriers = close_barriers(node, claims)
     driver = restart(node)
     running = call_number(node, 0)
     number = 0 if claims[3][2] in running else 3
     ended, new = claims[number], node.claim(skipping[number])
     node.claims.delete(ended[1])
     with node.harness.kubelet().preparing(new):
-        wait_for("it waits", node.harness.record(ended[2]).with_suffix(".undo").exists)
-        open_gate(gates[running])
+        wait_for("it waits", node.harness.checkpoint(ended[2]).with_suffix(".undo").exists)
+        open_barrier(barriers[running])
         assert call_number(node, 1) == f"unprepare {ended[2]}"
         assert call_number(node, 2) == f"prepare {new[2]}"
     driver.kill()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_pod_does_not_wait_for_the_queued_repeat_of_its_own_claim(node):
     claims = prepared_earlier(node, "slow-0", "slow-1", "slow-2")
-    gates = close_gates(node, claims)
+    barriers = close_barriers(node, claims)
     restart(node, "--claim-timeout=2")
     running = call_number(node, 0)
     joined = next(claim for claim in reversed(claims) if claim[2] not in running)
     assert "still running" in node.prepare(joined)
     assert node.harness.calls() == [running], "a call that hangs blocks all others"
     for index in range(3):
-        open_gate(gates[call_number(node, index)])
-    assert sorted(node.harness.calls()) == sorted(gates)
+        open_barrier(barriers[call_number(node, index)])
+    assert sorted(node.harness.calls()) == sorted(barriers)
 
 
 def test_an_ended_claim_is_skipped_and_keeps_its_devices(node):
@@ -194,7 +196,7 @@ def test_an_ended_claim_is_skipped_and_keeps_its_devices(node):
     files = node.files()
     node.claims.delete(deleted[1])
     node.claims.deallocate(deallocated)
-    node.claims.allocate(moved, [Result("plain-9", VENDOR)])
+    node.claims.allocate(moved, [AllocatedDevice("plain-9", VENDOR)])
     restart(node).wait_for("claim operation completed", count=4)
 
     call_number(node, 0)
@@ -202,11 +204,11 @@ def test_an_ended_claim_is_skipped_and_keeps_its_devices(node):
     assert node.files() >= files
     assert deleted[2] in node.prepare(node.claim("plain-0"))
     # The kubelet starts the next pod without a call if it still knows the previous one.
-    node.claims.allocate(deallocated, [Result("plain-1", VENDOR)])
+    node.claims.allocate(deallocated, [AllocatedDevice("plain-1", VENDOR)])
     assert call_number(node, 1) == f"prepare {deallocated[2]}"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_outage_does_not_revive_an_ended_claim(node):
     (ended,) = prepared_earlier(node, "plain-0")
     node.claims.delete(ended[1])
@@ -218,7 +220,7 @@ def test_an_outage_does_not_revive_an_ended_claim(node):
     assert node.harness.calls() == []
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [{"silent": True}, {"status": 503}, {"status": 404}], ids=str)
 def test_daemons_come_back_in_an_outage_and_hotplug_reads_no_claim(node, fault):
     claims = prepared_earlier(node, *(f"plain-{n}" for n in range(10)))

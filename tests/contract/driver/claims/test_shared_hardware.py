@@ -12,12 +12,12 @@ import signal
 import pytest
 
 from dra_cli import app
-from dra_testing.driver.node_folders import VENDOR, Result
+from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
 from dra_testing.driver.prepared_claims import Node, rewrite
 from dra_testing.driver.slice_watcher import slices_of
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.sandbox
+pytestmark = pytest.mark.any_cluster
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ CARD = "--option=card=yes"
 
 
 def share(device, number):
-    return Result(device, VENDOR, share=f"{number}0000000-0000-0000-0000-000000000000")
+    return AllocatedDevice(device, VENDOR, share=f"{number}0000000-0000-0000-0000-000000000000")
 
 
 def published(node):
@@ -78,7 +78,7 @@ def test_admin_access_takes_no_counters_and_shares_take_them_once(node):
     node.start(CARD)
     labels = {"resource.kubernetes.io/admin-access": "true"}
     node.cluster.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": labels}})
-    admin = Result("part-whole", VENDOR, admin=True)
+    admin = AllocatedDevice("part-whole", VENDOR, admin=True)
     fitting = admin, share("part-shared", 0), "part-half-0", share("part-shared", 1), admin
     assert [node.prepare(node.claim(device)) for device in fitting] == [""] * 5
     assert "counter 'slots'" in node.prepare(node.claim("part-quarter"))
@@ -89,7 +89,7 @@ def test_admin_access_without_a_share_leaves_a_shared_device_open(node):
     node.start(CARD)
     labels = {"resource.kubernetes.io/admin-access": "true"}
     node.cluster.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": labels}})
-    admin = Result("part-shared", VENDOR, admin=True)
+    admin = AllocatedDevice("part-shared", VENDOR, admin=True)
     assert node.prepare(node.claim(share("part-shared", 0))) == ""
     assert node.prepare(node.claim(admin, admin)) == ""
     assert node.prepare(node.claim(admin, share("part-shared", 1))) == ""
@@ -122,7 +122,7 @@ def test_the_record_keeps_the_counters_of_a_partition_that_is_no_longer_reported
     assert node.prepare(node.claim("part-half-1")) == ""
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
     """So that the scheduler counts what it consumes."""
     held = node.claim("part-half-0")
@@ -142,13 +142,13 @@ def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
     wait_for("it is gone", lambda: {"part-half-0", "plain-0"} & {*published(node)} == {"plain-0"})
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_unknown_counters_count_as_taken(node):
     held, other = node.claim("part-half-0"), node.claim("part-quarter")
     driver = node.start(CARD)
     assert node.prepare(held) == ""
     driver.kill()
-    as_first_records(node.harness.record(held[2]))
+    as_first_records(node.harness.checkpoint(held[2]))
     lose(node, "part-half-0")
 
     driver = node.start(CARD)
@@ -160,11 +160,11 @@ def test_unknown_counters_count_as_taken(node):
     (node.harness.folder / "hidden").unlink()
     driver.signal(signal.SIGHUP)
     wait_for("the counters are known", lambda: node.prepare(other) == "")
-    record = node.harness.record(held[2])
+    record = node.harness.checkpoint(held[2])
     wait_for("the record has them", lambda: b"consumesCounters" in record.read_bytes())
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_cannot_report_its_devices_overruns_nothing(node):
     first = node.claim(share("shared", 0))
     driver = node.start(CARD, "--option=shared=1Gi")
@@ -188,7 +188,9 @@ def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_
         file = node.harness.plugin_dir / "published.json"
         wait_for("the file", lambda: file.exists() and "part-whole" in file.read_text())
     assert node.prepare(whole) == ""
-    kept = {p: p.read_bytes() for p in (node.harness.record(whole[2]), *node.harness.cdi.iterdir())}
+    kept = {
+        p: p.read_bytes() for p in (node.harness.checkpoint(whole[2]), *node.harness.cdi.iterdir())
+    }
     assert [node.unprepare(whole), node.prepare(half), node.prepare(plain)] == ["", "", ""]
     driver.kill()
     verify = ["state", "verify", str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"]
@@ -196,7 +198,7 @@ def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_
     for path, content in kept.items():
         path.write_bytes(content)
     for claim in (whole, half) if counters_in == "published.json" else ():
-        as_first_records(node.harness.record(claim[2]))
+        as_first_records(node.harness.checkpoint(claim[2]))
 
     assert app.main(verify) == 1
 

@@ -9,7 +9,7 @@ from dra_testing.objects.pods import ONE_DEVICE
 from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 ON_A_FULL_DISK = """
 import sys

@@ -13,7 +13,7 @@ from dra_testing.objects import pods
 from dra_testing.programs.command_line import dra, resource_slice
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 NODE = "node-1"
 

@@ -168,7 +168,7 @@ def test_a_new_set_is_published_and_shared_by_old_pods(machine: Machine) -> None
     wait_for("the third pod runs", lambda: waiting in machine.running(), 60.0)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_pods_leave_an_unplugged_device_and_it_returns_clean(machine: Machine) -> None:
     line = Line()
     sets = {"line": {"nodes": [line.path], "unplugged": {"evictAfter": "0s"}}}
@@ -193,7 +193,7 @@ def test_pods_leave_an_unplugged_device_and_it_returns_clean(machine: Machine) -
     line.unplug()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_stick_of_the_page_reaches_its_pod_which_leaves_when_another_gets_its_number(
     short_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -221,7 +221,7 @@ def test_the_stick_of_the_page_reaches_its_pod_which_leaves_when_another_gets_it
         assert sandbox.container("stick").devices["/dev/stick"]["hostPath"] == "/dev/ttyUSB5"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_pod_gets_a_device_of_another_vendors_cdi_spec(machine: Machine) -> None:
     machine.configure(card={"cdi": "vendor.example.com/card=*", "env": {"CARD": "yes"}})
     machine.apply_classes()
@@ -242,7 +242,7 @@ def test_a_pod_gets_a_device_of_another_vendors_cdi_spec(machine: Machine) -> No
     wait_for("they disappear with the spec", lambda: machine.devices() == {}, 60.0)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_gpu_is_withheld_while_another_driver_has_it(machine: Machine) -> None:
     uuids = [f"01000100-0000-0000-0000-00000000000{n}" for n in range(3)]
     names = [f"gpu-{uuid}" for uuid in uuids]

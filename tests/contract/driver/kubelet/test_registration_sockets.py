@@ -20,20 +20,20 @@ import pytest
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
+    AllocatedDevice,
     Claims,
     DriverHarness,
-    Result,
     interrupted,
-    open_gate,
+    open_barrier,
     run_to_end,
 )
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 
 POD_1, POD_2 = "0b1d5f0a-8f2f-4c39-9d0c-7a1e5c2b9f01", "f3a7c6de-1c55-4f7e-8a39-2c1f0e4d5b02"
 #: Too long for a socket path together with the UID of a pod.
@@ -53,13 +53,13 @@ def vendor(short_path: Path, control_plane: Cluster) -> DriverHarness:
 
 @pytest.fixture
 def slow_claim(vendor: DriverHarness, control_plane: Cluster) -> Iterator[tuple[str, str, str]]:
-    """A claim whose device waits for the gate 'a'."""
+    """A claim whose device waits for the barrier 'a'."""
     claims = Claims(control_plane, vendor.node)
-    yield claims.make([Result("slow-a", VENDOR)])
+    yield claims.make([AllocatedDevice("slow-a", VENDOR)])
     claims.delete_all()
 
 
-def serving(driver: DriverProcess) -> DriverProcess:
+def serving(driver: Program) -> Program:
     driver.wait_for("serving")
     return driver
 
@@ -116,13 +116,13 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
 ) -> None:
     harness = DriverHarness(short_path, control_plane.kubeconfig)
     claims = Claims(control_plane, harness.node)
-    claim = claims.make([Result("gpu-0")])
+    claim = claims.make([AllocatedDevice("gpu-0")])
     program = interrupted("STOP")  # it goes on when it is told to
     first = serving(start_driver(*harness.arguments(), program=program))
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(harness.kubelet().prepare, claim)
         try:
-            wait_for("a file is half written", harness.unfinished_records)
+            wait_for("a file is half written", harness.unfinished_checkpoints)
             wait_for("the process is stopped", lambda: stopped(first.pid), forgiving=(OSError,))
 
             if pod_uid:
@@ -130,7 +130,7 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
             else:
                 assert run_to_end(harness.arguments()).returncode == 2
 
-            assert harness.unfinished_records()
+            assert harness.unfinished_checkpoints()
         finally:
             first.signal(signal.SIGCONT)
 
@@ -150,36 +150,36 @@ def test_an_unfinished_file_of_a_killed_process_is_removed(
 ) -> None:
     harness = DriverHarness(short_path, control_plane.kubeconfig)
     claims = Claims(control_plane, harness.node)
-    claim = claims.make([Result("gpu-0")])
+    claim = claims.make([AllocatedDevice("gpu-0")])
     program = interrupted("KILL")
     first = serving(start_driver(*harness.arguments(), program=program))
     with pytest.raises(grpc.RpcError):
         harness.kubelet().prepare(claim, timeout=10)
     assert first.process.wait(10) == -signal.SIGKILL
-    assert harness.unfinished_records()
+    assert harness.unfinished_checkpoints()
 
     serving(start_driver(*harness.arguments()))
 
-    wait_for("the claim is unprepared", lambda: not harness.record(claim[2]).exists())
-    assert list(harness.cdi.iterdir()) == harness.unfinished_records() == []
+    wait_for("the claim is unprepared", lambda: not harness.checkpoint(claim[2]).exists())
+    assert list(harness.cdi.iterdir()) == harness.unfinished_checkpoints() == []
     claims.delete_all()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_of_two_processes_that_start_at_the_same_time_one_serves(
     harness: DriverHarness, start_driver: Start, tmp_path: Path
 ) -> None:
     for attempt in range(10):
         # Both read their settings from a FIFO, so that they continue at the same time.
-        gates = [tmp_path / f"gate-{attempt}-{i}" for i in range(2)]
+        barriers = [tmp_path / f"barrier-{attempt}-{i}" for i in range(2)]
         both = []
-        for gate in gates:
-            os.mkfifo(gate)
-            both.append(start_driver(*harness.arguments(f"--config={gate}")))
-        with gates[0].open("wb"), gates[1].open("wb"):
+        for barrier in barriers:
+            os.mkfifo(barrier)
+            both.append(start_driver(*harness.arguments(f"--config={barrier}")))
+        with barriers[0].open("wb"), barriers[1].open("wb"):
             pass
 
-        def ended(both: list[DriverProcess] = both) -> list[DriverProcess]:
+        def ended(both: list[Program] = both) -> list[Program]:
             return [driver for driver in both if driver.process.poll() is not None]
 
         (loser,) = wait_for("one of them ends", ended)
@@ -192,11 +192,11 @@ def test_of_two_processes_that_start_at_the_same_time_one_serves(
         assert winner.stop() == 0
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:
-    gate = vendor.gate("a")
+    barrier = vendor.barrier("a")
     driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(vendor.kubelet().prepare, slow_claim)
@@ -209,7 +209,7 @@ def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
         )
         assert vendor.registration().exists(), "a kubelet would hang up"
         assert not running.done()
-        open_gate(gate)
+        open_barrier(barrier)
         answer = running.result(20)[slow_claim[2]]
 
     assert answer.error == ""
@@ -220,36 +220,36 @@ def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     assert list(vendor.registry.iterdir()) == []
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_sigterm_lets_a_prepare_finish_for_which_the_kubelet_no_longer_waits(
     vendor, start_driver, slow_claim
 ):
-    gate = vendor.gate("a")
+    barrier = vendor.barrier("a")
     driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     with vendor.kubelet().preparing(slow_claim):
         wait_for("the driver prepares", vendor.calls)
         driver.signal(signal.SIGTERM)
     with pytest.raises(subprocess.TimeoutExpired):
         driver.process.wait(8)
-    open_gate(gate)
+    open_barrier(barrier)
     assert driver.process.wait(20) == 0
     assert vendor.cdi_file(slow_claim[2]).exists()
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_repeated_sigterm_does_not_interrupt_the_stop(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:
-    gate = vendor.gate("a")
+    barrier = vendor.barrier("a")
     driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(vendor.kubelet().prepare, slow_claim)
         wait_for("the driver prepares", vendor.calls)
         for _ in range(20_000):
             driver.signal(signal.SIGTERM)
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result(20)[slow_claim[2]].error == ""
 
     assert driver.process.wait(20) == 0

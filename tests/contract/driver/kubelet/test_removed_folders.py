@@ -16,21 +16,21 @@ import pytest
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
+    AllocatedDevice,
     Claims,
     DriverHarness,
-    Result,
-    open_gate,
+    open_barrier,
     run_to_end,
 )
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 
 
 class Served:
@@ -133,10 +133,10 @@ def test_a_removed_plugin_folder_is_created_and_locked_again(served: Served) -> 
 def slow_claim(
     short_path: Path, control_plane: Cluster
 ) -> Iterator[tuple[DriverHarness, str, str, str]]:
-    """A claim whose device waits for the gate 'a'."""
+    """A claim whose device waits for the barrier 'a'."""
     harness = DriverHarness(short_path, control_plane.kubeconfig, VENDOR)
     claims = Claims(control_plane, harness.node)
-    yield harness, *claims.make([Result("slow-a", VENDOR)])
+    yield harness, *claims.make([AllocatedDevice("slow-a", VENDOR)])
     claims.delete_all()
 
 
@@ -144,7 +144,7 @@ def test_claims_are_prepared_after_the_whole_kubelet_root_was_removed(
     slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start
 ) -> None:
     harness, namespace, name, uid = slow_claim
-    (harness.folder / "gate-a").touch()
+    (harness.folder / "barrier-a").touch()
     driver = start_driver(*harness.vendor_arguments(), **VENDOR_PROGRAM)
     driver.wait_for("serving")
     harness.kubelet_root.rename(harness.folder / "removed")
@@ -155,14 +155,14 @@ def test_claims_are_prepared_after_the_whole_kubelet_root_was_removed(
 
     wait_for("a kubelet can find the driver", harness.registration().is_socket)
     assert harness.kubelet().prepare((namespace, name, uid))[uid].error == ""
-    assert harness.record(uid).exists()
+    assert harness.checkpoint(uid).exists()
 
 
 def test_a_running_prepare_ends_although_its_socket_was_removed(
     slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start
 ) -> None:
     harness, *claim = slow_claim
-    gate = harness.gate("a")
+    barrier = harness.barrier("a")
     driver = start_driver(*harness.vendor_arguments(), **VENDOR_PROGRAM)
     driver.wait_for("serving")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
@@ -177,6 +177,6 @@ def test_a_running_prepare_ends_although_its_socket_was_removed(
             lambda: "the driver is stopping" in harness.kubelet().unprepare(other)[other[2]].error,
             forgiving=(grpc.RpcError,),  # gRPC may reuse the connection to the replaced server
         )
-        open_gate(gate)
+        open_barrier(barrier)
         assert running.result(20)[claim[2]].error == ""
     assert driver.process.wait(20) == 0

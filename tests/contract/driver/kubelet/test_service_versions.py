@@ -18,11 +18,11 @@ from dra_protos import (
 )
 from dra_testing.driver.kubelet import channel
 from dra_testing.driver.node_folders import DriverHarness, SilentServer
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 HANGING = 64
 HEALTH: dict[str, tuple[Any, Any]] = {
@@ -45,22 +45,22 @@ def harness(short_path: Path, server: SilentServer) -> DriverHarness:
 
 
 @pytest.fixture
-def driver(harness, server, tmp_path, request) -> Iterator[DriverProcess]:
+def driver(harness, server, tmp_path, request) -> Iterator[Program]:
     profile = f"--profile={getattr(request, 'param', 'gpu')}"
     arguments = harness.arguments("--log-level=debug", profile, f"--driver-name={harness.driver}")
-    with DriverProcess(arguments, tmp_path / "driver.log") as process:
+    with Program(arguments, tmp_path / "driver.log") as process:
         process.wait_for("serving")
         yield process
         server.close()  # who waits for an answer ends now, and the driver with them
 
 
-def loud(driver: DriverProcess) -> list[dict[str, Any]]:
+def loud(driver: Program) -> list[dict[str, Any]]:
     """All records above debug, and lines that are not records."""
     return [record for record in driver.records() if record.get("level") != "debug"]
 
 
 def test_the_driver_announces_its_versions_newest_first(
-    harness: DriverHarness, driver: DriverProcess
+    harness: DriverHarness, driver: Program
 ) -> None:
     info = harness.kubelet().info()
 
@@ -75,7 +75,7 @@ def test_the_driver_announces_its_versions_newest_first(
     ]
 
 
-def test_all_announced_versions_are_served(harness: DriverHarness, driver: DriverProcess) -> None:
+def test_all_announced_versions_are_served(harness: DriverHarness, driver: Program) -> None:
     kubelet = harness.kubelet()
     for name in kubelet.info().supported_versions:
         version, _, service = name.partition(".")
@@ -98,7 +98,7 @@ def test_all_announced_versions_are_served(harness: DriverHarness, driver: Drive
 @pytest.mark.parametrize("version", HEALTH)
 @pytest.mark.parametrize("driver", ["cpu"], indirect=True)
 def test_without_health_checks_calls_of_the_service_are_rejected_without_log_messages(
-    harness: DriverHarness, driver: DriverProcess, version: str
+    harness: DriverHarness, driver: Program, version: str
 ) -> None:
     assert list(harness.kubelet().info().supported_versions) == [
         "v1.DRAPlugin",
@@ -122,7 +122,7 @@ def test_without_health_checks_calls_of_the_service_are_rejected_without_log_mes
 
 
 def test_registration_answers_within_a_second_while_prepares_hang(
-    harness: DriverHarness, driver: DriverProcess, server: SilentServer
+    harness: DriverHarness, driver: Program, server: SilentServer
 ) -> None:
     kubelet = harness.kubelet()
     uids = [f"uid-{number}" for number in range(HANGING)]
@@ -142,7 +142,7 @@ def test_registration_answers_within_a_second_while_prepares_hang(
 
 
 def test_a_rejected_registration_is_logged_and_the_driver_continues(
-    harness: DriverHarness, driver: DriverProcess
+    harness: DriverHarness, driver: Program
 ) -> None:
     kubelet = harness.kubelet()
     reason = "plugin gpu.example.com is registered twice"

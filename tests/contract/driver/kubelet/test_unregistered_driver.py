@@ -24,7 +24,7 @@ def sandbox(request):
         yield sandbox
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_driver, short_path):
     def start(*flags):
         return start_driver(
@@ -64,7 +64,7 @@ def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_dri
     wait_for("the finding is gone", lambda: "not-registered" not in findings())
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_it_creates_no_slice_that_no_kubelet_would_delete(sandbox, start_driver, short_path):
     driver = start_driver(
         *("--node-name=node-1", f"--kubeconfig={sandbox.kubeconfig}", "--registration-timeout=600"),

@@ -19,10 +19,10 @@ from dra_testing.driver.cluster_publisher import (
     POD_UID,
     ClusterPublisherHarness,
 )
-from dra_testing.driver.node_folders import Claims, Result
+from dra_testing.driver.node_folders import AllocatedDevice, Claims
 from dra_testing.driver.publisher_process import SLICES, devices, names, numbered
 from dra_testing.plugins.suites import on_version
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -58,10 +58,10 @@ def server(control_plane: Cluster) -> Cluster:
 
 @pytest.fixture
 def harness(server: Cluster, short_path: Path, tmp_path: Path) -> Iterator[ClusterPublisherHarness]:
-    started: list[DriverProcess] = []
+    started: list[Program] = []
 
-    def start(*arguments: str, **options: Any) -> DriverProcess:
-        process = DriverProcess(arguments, **options)
+    def start(*arguments: str, **options: Any) -> Program:
+        process = Program(arguments, **options)
         started.append(process)
         return process
 
@@ -253,7 +253,7 @@ def test_a_removed_device_stays_until_its_claim_is_deleted(
     publisher = harness.run(pool(2), more=("--rescan-interval=0.2",))
     publisher.wait_until_published()
     claims = Claims(harness.cluster, "fabric")
-    _, claim, _ = claims.make([Result("d-1", DRIVER)])
+    _, claim, _ = claims.make([AllocatedDevice("d-1", DRIVER)])
     try:
         publisher.change_pools(pool(1))
         key = f"{DRIVER}/removed"

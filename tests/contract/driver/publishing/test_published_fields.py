@@ -16,7 +16,7 @@ import pytest
 from dra_core.wire import dropped_fields
 from dra_testing.driver.publisher_process import FEATURE, PublishingHarness, devices, numbered
 from dra_testing.plugins.suites import on_version
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import start
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
@@ -159,7 +159,7 @@ def param(server: tuple[str, Cluster]) -> str:
 
 @pytest.fixture
 def harness(
-    server: tuple[str, Cluster], short_path: Path, start_driver: Callable[..., DriverProcess]
+    server: tuple[str, Cluster], short_path: Path, start_driver: Callable[..., Program]
 ) -> Iterator[PublishingHarness]:
     made = PublishingHarness(server[1], short_path, start_driver)
     yield made
@@ -272,7 +272,7 @@ def test_node_allocatable_resources_have_the_field_of_the_version(
 
 
 def test_a_node_that_does_not_declare_the_feature(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> None:
     """1.37 forbids the whole slice then; the devices are published without the mapping."""
     harness = PublishingHarness(control_plane, short_path, start_driver)
@@ -318,7 +318,7 @@ def test_a_change_raises_the_generation_of_a_pool_of_one_slice(harness: Publishi
 
 
 def test_devices_with_long_selectors_fit_into_etcd(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> None:
     nodes = {"key": "name", "operator": "In", "values": [f"{n:063}" for n in range(250)]}
     selector = {"nodeSelectorTerms": [{"matchExpressions": [nodes]}]}

@@ -9,11 +9,11 @@ import pytest
 
 from dra_testing.driver.publisher_process import SLICES, PublishingHarness, names, numbered
 from dra_testing.plugins.suites import on_version
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 
 def start(harness: PublishingHarness, count: int) -> None:
@@ -34,7 +34,7 @@ def server(control_plane: Cluster) -> Cluster:
 
 @pytest.fixture
 def harness(
-    server: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+    server: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> Iterator[PublishingHarness]:
     made = PublishingHarness(server, short_path, start_driver)
     yield made
@@ -49,7 +49,7 @@ class TestOnEveryVersion:
         found: Cluster = request.getfixturevalue(request.param)
         return found
 
-    @pytest.mark.variation(keep=1)
+    @pytest.mark.slow(keep=1)
     def test_a_pool_grows_without_a_wrong_state(self, harness: PublishingHarness) -> None:
         start(harness, 300)
         slices = harness.slices()
@@ -79,9 +79,9 @@ class TestOnEveryVersion:
         assert len(harness.slices()) == 4
         assert harness.watcher.now.generation == 2
 
-    @pytest.mark.variation(keep=1)
+    @pytest.mark.slow(keep=1)
     def test_profile_gpu_publishes_its_devices(
-        self, harness: PublishingHarness, start_driver: Callable[..., DriverProcess]
+        self, harness: PublishingHarness, start_driver: Callable[..., Program]
     ) -> None:
         start_driver(
             "--option=count=1",
@@ -134,7 +134,7 @@ def test_an_empty_pool_has_one_slice(harness: PublishingHarness) -> None:
     assert len(harness.slices()) == 1
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
     start(harness, 300)
@@ -150,7 +150,7 @@ def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
     assert len(harness.driver.events("pool published")) == 1
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize(
     "which", [slice(0, 1), slice(1, 2), slice(0, 3)], ids=["first", "middle", "all"]
 )

@@ -14,13 +14,13 @@ import pytest
 
 from dra_testing.driver.cluster_publisher import ClusterPublisherHarness, install
 from dra_testing.driver.publisher_process import PublishingHarness, devices, numbered
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
-Start = Callable[..., DriverProcess]
+Start = Callable[..., Program]
 
 
 @pytest.fixture

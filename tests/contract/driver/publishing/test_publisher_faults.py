@@ -19,7 +19,7 @@ import pytest
 from dra_testing.api.fault_proxy import Call, Rule
 from dra_testing.driver.publisher_process import PublishingHarness, devices, names, numbered
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import slowdown, wait_for
 
@@ -31,7 +31,7 @@ CHANGES = 25 * FACTOR
 
 @pytest.fixture
 def harness(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> Iterator[PublishingHarness]:
     made = PublishingHarness(control_plane, short_path, start_driver)
     yield made
@@ -362,7 +362,7 @@ def test_an_empty_pool_is_not_a_failed_discovery(harness: PublishingHarness) -> 
 
 
 def test_shared_pools_and_pools_of_nodes_are_independent(
-    harness: PublishingHarness, short_path: Path, start_driver: Callable[..., DriverProcess]
+    harness: PublishingHarness, short_path: Path, start_driver: Callable[..., Program]
 ) -> None:
     """One of two nodes also publishes a pool for all nodes."""
     (short_path / "other").mkdir()

@@ -10,7 +10,7 @@ import pytest
 
 from dra_testing.driver.publisher_process import SLICES, PublishingHarness, devices, numbered
 from dra_testing.driver.slice_watcher import make_node
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.control_plane
 
 @pytest.fixture
 def harness(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> Iterator[PublishingHarness]:
     made = PublishingHarness(control_plane, short_path, start_driver)
     yield made
@@ -38,7 +38,7 @@ def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublishingHarne
     harness.wait_for("d-0", "d-1", timeout=5.0)
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 @pytest.mark.parametrize(
     "others", [[], [{"name": "broken", "devices": None}]], ids=["alone", "broken"]
 )

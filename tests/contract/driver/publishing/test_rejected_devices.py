@@ -10,7 +10,7 @@ from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.objects import pods
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 NODE, DRIVER = "node-1", "pools.example.com"
 GOOD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3"}}}

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from dra_testing.driver.kubelet import Kubelet
-from dra_testing.driver.node_folders import Claims, Result
+from dra_testing.driver.node_folders import AllocatedDevice, Claims
 from dra_testing.driver.publisher_process import DRIVER, PublishingHarness, devices, numbered
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -27,7 +27,7 @@ JSON = dict[str, Any]
 
 @pytest.fixture
 def harness(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> Iterator[PublishingHarness]:
     made = PublishingHarness(control_plane, short_path, start_driver)
     yield made
@@ -43,7 +43,7 @@ def claims(harness: PublishingHarness) -> Iterator[Claims]:
 
 def allocate(claims: Claims, device: str, pool: str = "") -> tuple[str, str, str]:
     """An allocated claim that is not prepared."""
-    return claims.make([Result(device, DRIVER, pool=pool)])
+    return claims.make([AllocatedDevice(device, DRIVER, pool=pool)])
 
 
 def kubelet(harness: PublishingHarness) -> Kubelet:
@@ -232,8 +232,8 @@ def taints_of(harness: PublishingHarness, name: str) -> set[str]:
     return {f"{t['key']}={t.get('value', '')}:{t['effect']}" for t in found}
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("lifted", [True, False], ids=["lifted", "holds"])
 def test_a_restored_device_has_the_taints_that_it_had_last(
     harness: PublishingHarness, claims: Claims, lifted: bool
@@ -255,7 +255,7 @@ def test_a_restored_device_has_the_taints_that_it_had_last(
     assert taints_of(harness, "x") == expected
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_taint_with_an_invalid_value_has_its_effect(
     harness: PublishingHarness, claims: Claims
 ) -> None:
@@ -269,7 +269,7 @@ def test_a_taint_with_an_invalid_value_has_its_effect(
     wait_for("an Event has the value", lambda: "published as" in str(harness.events()))
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_the_taints_of_an_invalid_device_in_use_follow_the_driver(
     harness: PublishingHarness, claims: Claims
 ) -> None:

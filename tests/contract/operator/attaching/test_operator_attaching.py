@@ -141,7 +141,7 @@ def test_a_pod_is_bound_once_its_device_is_attached(
     )
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_pod_gets_another_device_after_a_failure(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -170,8 +170,8 @@ def test_a_pod_gets_another_device_after_a_failure(
     assert {"DeviceTainted", "DeviceAttachFailed"} < set(harness.events("a"))
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
     allow_admin_access(harness)
     harness.slice(2)
@@ -187,8 +187,8 @@ def test_a_workload_uses_the_attachment_of_a_monitor(operator, fabric, harness):
     assert not harness.taints()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation(keep=1)
+@pytest.mark.any_cluster
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("tainted", [broken_in_slice, broken])
 @pytest.mark.parametrize("reason", ["Attached", "Attaching"])
 def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(
@@ -205,8 +205,8 @@ def test_a_waiting_pod_gets_another_device_if_its_own_is_tainted(
     assert not harness.taints()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_tainted_device_is_replaced_while_the_pod_waits_for_another_claim(
     operator, fabric, harness
 ):
@@ -226,8 +226,8 @@ def test_a_tainted_device_is_replaced_while_the_pod_waits_for_another_claim(
         wait_for("it has the other", lambda: fabric.attached() == {"fab-1": "a"}, timeout=60)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_device_is_attached_if_the_scheduler_would_choose_it_again(operator, harness):
     harness.slice(2)
     expired = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0}
@@ -241,8 +241,8 @@ def test_a_device_is_attached_if_the_scheduler_would_choose_it_again(operator, h
         assert not failures()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_taint_leaves_the_claim_of_a_bound_pod_alone(operator, fabric, harness):
     harness.slice(2)
     harness.pod("a")
@@ -255,8 +255,8 @@ def test_a_taint_leaves_the_claim_of_a_bound_pod_alone(operator, fabric, harness
         assert fabric.attached() == {"fab-0": "a", "fab-1": "b"}
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_device_is_detached_if_the_next_tenant_is_seen_first(cluster, fabric, harness, tmp_path):
     """A new list has this order, too: the cache learns last which claims are gone."""
     is_late = threading.Event()
@@ -294,8 +294,8 @@ def test_a_device_is_detached_if_the_next_tenant_is_seen_first(cluster, fabric, 
             assert not harness.taints()
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 @pytest.mark.parametrize(("holder", "held"), [("share", 3), ("monitor", 1)])
 def test_a_pod_gets_the_free_device_beside_those_held_on_another_node(
     operator, fabric, harness, holder, held
@@ -312,8 +312,8 @@ def test_a_pod_gets_the_free_device_beside_those_held_on_another_node(
     assert {record["reason"] for record in failures} == {"AttachedForOtherClaim"}
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_the_only_device_moves_to_another_node_once_it_is_detached(operator, fabric, harness):
     harness.slice(1, allowMultipleAllocations=True)
     harness.pod("holder", node="node-a")
@@ -582,7 +582,7 @@ def test_a_missing_permission_is_logged_once(
         assert len(errors) == 1
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarness) -> None:
     harness.slice(2)
     harness.pod("a")

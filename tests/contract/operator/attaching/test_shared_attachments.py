@@ -40,7 +40,7 @@ def end_pod(api, name):
     wait_for(f"{name} is gone", lambda: api.call("GET", f"{CLAIMS}/{name}").code == 404, 60)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_node_confirms_the_device_for_each_claim(dra_sandbox, fabric):
     api = Api(dra_sandbox.url)
     labels = {"resource.kubernetes.io/admin-access": "true"}

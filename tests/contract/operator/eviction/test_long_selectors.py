@@ -9,7 +9,7 @@ from dra_testing.operator.operator_process import GROUP, NODE, EvictionHarness, 
 from testcluster import fixtures
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 #: Runs ``FILE python -m dra_operator …``. It creates FILE at the first selector, and parses that
 #: again and again until FILE is gone, as if a tenant had selectors without end.

@@ -66,8 +66,8 @@ def scheduled(operator: Operator, harness: EvictionHarness, pod: str) -> dict[st
     return [r for r in records if r["pod"] == f"{harness.name}/{pod}"][-1]
 
 
-@pytest.mark.variation(keep=1)
-@pytest.mark.sandbox
+@pytest.mark.slow(keep=1)
+@pytest.mark.any_cluster
 def test_a_rule_on_a_device_evicts_its_pods_and_no_others(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -103,8 +103,8 @@ def test_an_evicted_pod_has_the_condition_disruption_target(
     wait_for("an Event", lambda: harness.events("slow") == [EVICTED])
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation(keep=1)
+@pytest.mark.any_cluster
+@pytest.mark.slow(keep=1)
 def test_a_taint_in_a_slice_evicts_with_effect_no_execute_only(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -172,7 +172,7 @@ def test_deleting_a_rule_in_time_cancels_the_eviction(
     wait_for("the other pod is evicted", lambda: harness.remaining() == {"kept"})
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_budget_can_block_an_eviction(operator: Operator, harness: EvictionHarness) -> None:
     harness.claim("c", "dev-0")
     harness.pod("guarded", "c", app="web")
@@ -363,8 +363,8 @@ def test_tolerations(operator: Operator, harness: EvictionHarness) -> None:
     assert harness.remaining() == kept
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation(keep=1)
+@pytest.mark.any_cluster
+@pytest.mark.slow(keep=1)
 def test_a_rule_that_is_too_wide_is_held_until_it_is_confirmed(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -384,8 +384,8 @@ def test_a_rule_that_is_too_wide_is_held_until_it_is_confirmed(
     wait_for("all are gone", lambda: harness.remaining() == set())
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_the_pods_of_a_held_rule_are_evicted_because_of_other_taints(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -406,8 +406,8 @@ def test_the_pods_of_a_held_rule_are_evicted_because_of_other_taints(
     assert harness.condition("wide")["reason"] == "Held"
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_pod_of_two_held_rules_is_evicted_when_it_no_longer_tolerates_a_third(
     operator: Operator, harness: EvictionHarness
 ) -> None:

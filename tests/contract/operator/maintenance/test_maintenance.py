@@ -223,7 +223,7 @@ def test_twenty_pods_move_without_exceeding_their_budget(admin: Admin) -> None:
     assert f"{GPUS} free, {GPUS} used" in admin.dra("devices")
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) -> None:
     pods = admin.deploy(4)
     printed = admin.dra("drain", "--node=node-1", "--dry-run")
@@ -329,8 +329,8 @@ def test_a_pod_that_tolerates_the_taint_is_reported(admin: Admin) -> None:
     assert admin.running_on("node-1") == pods
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_devices_come_and_go_under_two_maintenances(admin: Admin) -> None:
     admin.maintain("typo", {"expression": "device.drivr == 'a'"})
     old = f"device.attributes['{admin.driver}'].firmware == 1"
@@ -363,7 +363,7 @@ def test_a_device_in_use_is_drained_although_it_is_not_published(admin: Admin) -
     assert admin.pods() == []
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 @pytest.mark.parametrize(
     ("spec", "field"),
     [
@@ -391,7 +391,7 @@ APPLIED_NULL = {
 }
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 @pytest.mark.parametrize(
     ("mistake", "named"),
     [
@@ -438,8 +438,8 @@ def test_a_terminal_is_asked_before_most_pods_are_evicted(admin: Admin) -> None:
         assert ("[y/N]" in printed) == (typed == "y")
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_terminal_is_asked_before_a_pod_is_lost(admin: Admin) -> None:
     admin.use_own_driver()
     admin.slice("node-1", "only")
@@ -451,8 +451,8 @@ def test_a_terminal_is_asked_before_a_pod_is_lost(admin: Admin) -> None:
     assert admin.read("pods", "bare")
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_running_a_drain_again_keeps_its_deadline(admin: Admin) -> None:
     def drain(*flags: str) -> str:
         printed = admin.dra("drain", "--node=node-2", "--name=m", *flags)
@@ -468,8 +468,8 @@ def test_running_a_drain_again_keeps_its_deadline(admin: Admin) -> None:
     assert f"context {context} " in admin.dra("undrain", "--name=m")
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_drain_of_a_whole_driver_from_143b76f_continues(admin: Admin) -> None:
     stored, rule = (
         json.loads((RELEASED / f"{name}.json").read_text())
@@ -489,8 +489,8 @@ def test_a_drain_of_a_whole_driver_from_143b76f_continues(admin: Admin) -> None:
     assert admin.api("GET", f"{PATH}/{name}")["spec"] == stored["spec"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("by", ["expression", "node"])
 def test_a_drain_is_not_done_while_a_device_in_use_cannot_be_judged(admin: Admin, by: str) -> None:
     """The driver of node-1 is down, and the name of its pool does not tell the node."""
@@ -508,9 +508,9 @@ def test_a_drain_is_not_done_while_a_device_in_use_cannot_be_judged(admin: Admin
     assert admin.pods() == []
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 @pytest.mark.usefixtures("deleting")
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_deadline_spares_a_claim_that_new_pods_would_join(admin: Admin) -> None:
     admin.claim("shared", admin.request())
     pods = admin.deploy(2, {"name": "gpu", "resourceClaimName": "shared"})
@@ -548,8 +548,8 @@ def test_a_drain_by_uuid_holds_the_card_and_not_its_name(admin: Admin) -> None:
     assert not admin.tainted()
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> None:
     admin.use_own_driver()
     publish_cards(admin, a_0="GPU-A", whole="GPU-A")
@@ -561,8 +561,8 @@ def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> Non
     assert admin.dra("undrain", "GPU-A").count("deleted") == 2
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("selector", [{"device": "a"}, {"uuid": "GPU-A"}])
 @pytest.mark.parametrize("name", ["a", "GPU-A"])
 def test_only_its_name_ends_a_repair(admin: Admin, selector: JSON, name: str) -> None:
@@ -600,8 +600,8 @@ def never_free(admin: Admin, *devices: str) -> Iterator[None]:
         assert set(devices) <= {rule["spec"]["deviceSelector"]["device"] for rule in rules.values()}
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_one_of_several_devices_returns_alone(admin: Admin) -> None:
     settings = "--reason=new fans", "--wait", "--deadline=8h", "--max-terminating=2"
     admin.dra("drain", "node-1/gpu-0", "node-1/gpu-1", "node-1/gpu-2", "--name=fans", *settings)
@@ -622,8 +622,8 @@ def test_one_of_several_devices_returns_alone(admin: Admin) -> None:
     assert list(maintenances(admin)) == ["fans"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("names", [("a", "b"), ("GPU-A", "GPU-B")])
 def test_a_device_that_is_not_published_stays_out_when_another_returns(admin: Admin, names) -> None:
     publish_cards(admin, a="GPU-A", b="GPU-B")
@@ -647,8 +647,8 @@ def start_dra(admin, *words):
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.usefixtures("deleting")
 def test_a_test_pod_outlasts_the_return_of_another_device_and_its_next_drain(admin):
     admin.use_own_driver()
@@ -671,8 +671,8 @@ def test_a_test_pod_outlasts_the_return_of_another_device_and_its_next_drain(adm
     assert "deletionTimestamp" not in admin.read("pods", "burn-in")["metadata"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 @pytest.mark.parametrize("flags", [(), ("--name=fans",)])
 def test_several_undrains_at_once_succeed_and_the_first_drain_undoes_them(admin, flags):
     admin.slice("node-1", "a", "b", "c")
@@ -686,8 +686,8 @@ def test_several_undrains_at_once_succeed_and_the_first_drain_undoes_them(admin,
         assert admin.tainted() == ["a", "b", "c"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_drain_that_waits_names_a_returned_device(admin):
     (pod,) = admin.deploy(1)
     used = f"node-1/{admin.devices(pod)['gpu']}"
@@ -699,8 +699,8 @@ def test_a_drain_that_waits_names_a_returned_device(admin):
     assert f"returned {used} to service; the drain of the other devices goes on" in printed
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_pod_with_a_returned_and_a_remaining_device_is_still_evicted(admin):
     admin.use_own_driver()
     admin.slice("node-1", "a", "b", "c")
@@ -714,8 +714,8 @@ def test_a_pod_with_a_returned_and_a_remaining_device_is_still_evicted(admin):
     assert [pod["metadata"]["name"] for pod in admin.pods()] == ["spared"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_retried_undrain_of_a_node_leaves_its_broken_device_out(admin):
     admin.use_own_driver()
     admin.slice("node-1", "a", "b")
@@ -730,8 +730,8 @@ def test_a_retried_undrain_of_a_node_leaves_its_broken_device_out(admin):
     assert admin.devices("next") == {"gpu": "b"}
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_retried_undrain_of_a_driver_leaves_the_drain_of_a_node(admin):
     admin.slice("node-1", "a")
     admin.slice("node-2", "b")
@@ -743,8 +743,8 @@ def test_a_retried_undrain_of_a_driver_leaves_the_drain_of_a_node(admin):
         assert admin.tainted() == ["a"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_the_end_of_a_repeated_drain_names_the_device_that_stays_out(admin):
     admin.slice("node-1", "a", "b", "c")
     admin.dra("drain", "a", "b", "c", "--name=fans")
@@ -780,7 +780,7 @@ def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:
     assert "a field of spec.devices is null" in printed
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_items_can_only_be_removed(admin: Admin) -> None:
     first, *others = ({"node": "a", "device": f"d-{number}"} for number in range(128))
     admin.maintain("m", first, *others)
@@ -820,8 +820,8 @@ def test_uninstalling_during_a_drain_leaves_no_rule(pytestconfig, tmp_path):
         assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_evictions_stop_when_new_pods_join_a_tainted_claim(
     pytestconfig: pytest.Config, tmp_path: Path
 ) -> None:
@@ -886,8 +886,8 @@ def test_if_the_scheduler_ignores_rules_evictions_stop(
         admin.wait_status("m", "in spite of the taint", phase="Draining")
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_cordon_leaves_pods_alone_until_a_drain_or_its_deadline(admin: Admin) -> None:
     pods = admin.deploy(2)
     printed = admin.dra("cordon", "--node=node-1", "--reason=new firmware")
@@ -909,8 +909,8 @@ def test_a_cordon_leaves_pods_alone_until_a_drain_or_its_deadline(admin: Admin) 
     assert "drains these devices already" in admin.dra("cordon", "--node=node-2")
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_an_interrupted_drain_says_that_it_goes_on(admin: Admin) -> None:
     admin.deploy(1)
     command = [sys.executable, "-m", "dra_cli", "drain", "--node=node-1", "--wait", "--name=slow"]
@@ -956,8 +956,8 @@ def test_a_job_without_retries_gets_a_warning_and_the_job_of_the_manual_survives
         admin.api("DELETE", f"{jobs}?propagationPolicy=Background")
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_the_status_names_the_scheduler_that_ignored_the_taint(admin):
     assert "Done" in admin.dra("cordon", "node-1/gpu-0", "--name=m")
     claims = f"{RESOURCES}/namespaces/{admin.name}/resourceclaims"

@@ -9,7 +9,7 @@ from testcluster import fixtures
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
 
-pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox, pytest.mark.variation]
+pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

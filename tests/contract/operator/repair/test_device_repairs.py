@@ -63,7 +63,7 @@ def pass_the_test(cluster):
     cluster.api("PATCH", path, {"status": {"phase": "Succeeded"}})
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
     def asks_for_reboot():
         conditions = cluster.api("GET", "/api/v1/nodes/a")["status"].get("conditions", ())
@@ -97,7 +97,7 @@ def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
     assert (summary["uuid"], summary["faults"], len(summary["repairs"])) == (card.uuid, 1, 2)
 
 
-@pytest.mark.sandbox
+@pytest.mark.any_cluster
 def test_start_says_what_is_wrong_before_it_creates_anything(cluster, tmp_path):
     def error(*arguments):
         done = run(cluster, "start", *arguments)

@@ -12,26 +12,31 @@ import pytest
 from dra_core.model import reduced
 from dra_core.wire.pods import condition_of
 from dra_testing.programs.earlier_release import unpack_or_skip
-from dra_testing.repair.fleet_simulation import CLIENTS, HOUR, FleetWorld
+from dra_testing.repair import card_simulation
+from dra_testing.repair.fleet_simulation import CLIENTS, HOUR, FleetSimulation
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 #: What belongs to one instance of the operator, and not to the cluster.
 OWN = {"controller", "drainer", "store", "queue", "confirmations", "metrics", "events", "_numbers"}
+FORMER_MODULES = {"dra_core.model.usage": reduced, "dra_testing.card_world": card_simulation}
+#: Runs with the code of the release, whose simulation has other names for modules and methods.
 RELEASED = """
 import itertools, pickle, sys
 from pathlib import Path
 import dra_operator
 from dra_testing.fleet_world import FleetWorld
 sys.modules["dra_core.model.reduced"] = sys.modules["dra_core.model.usage"]  # renamed since
+sys.modules["dra_testing.repair.card_simulation"] = sys.modules["dra_testing.card_world"]
 file = Path(sys.argv[1])
 assert Path(dra_operator.__file__).is_relative_to(file.parent)
 state, number = pickle.loads(file.read_bytes())
-world = FleetWorld()
-vars(world).update(state, _numbers=itertools.count(number))
-world.restart()
+cluster = FleetWorld()
+vars(cluster).update(state, _numbers=itertools.count(number))
+cluster.restart()
 exec(sys.argv[2])
-file.write_bytes(pickle.dumps(({key: vars(world)[key] for key in state}, next(world._numbers))))
+state = {key: vars(cluster)[key] for key in state}
+file.write_bytes(pickle.dumps((state, next(cluster._numbers))))
 """
 
 
@@ -51,21 +56,21 @@ def released_090(tmp_path_factory):
 
 
 def runner_of(release, root):
-    """Returns a function that runs statements on a world under that commit, and then upgrades."""
+    """Returns a function that runs statements on a cluster under that commit, and upgrades."""
     unpack_or_skip(release, root)
     folders = "cli", "core", "operator", "service", "sandbox", "tests/support", "tests/cluster"
     environment = os.environ | {"PYTHONPATH": ":".join(str(root / name) for name in folders)}
-    file = root / "world.pickle"
+    file = root / "cluster.pickle"
 
-    def run(world, statements):
-        state = {key: value for key, value in vars(world).items() if key not in OWN}
-        file.write_bytes(pickle.dumps((state, next(world._numbers))))
+    def run(cluster, statements):
+        state = {key: value for key, value in vars(cluster).items() if key not in OWN}
+        file.write_bytes(pickle.dumps((state, next(cluster._numbers))))
         command = [sys.executable, "-c", RELEASED, file, statements]
         subprocess.run(command, env=environment, check=True)
-        with mock.patch.dict(sys.modules, {"dra_core.model.usage": reduced}):  # its former name
+        with mock.patch.dict(sys.modules, FORMER_MODULES):
             state, number = pickle.loads(file.read_bytes())  # noqa: S301 - our own file
-        vars(world).update(state, _numbers=itertools.count(number))
-        world.restart()
+        vars(cluster).update(state, _numbers=itertools.count(number))
+        cluster.restart()
 
     return run
 
@@ -73,69 +78,73 @@ def runner_of(release, root):
 @pytest.mark.parametrize("moment", ["rules", "stopped", "resets", "tested"])
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
 def test_a_repair_goes_on_with_nothing_done_twice(released, direction, moment):
-    world = FleetWorld()
-    world.xid(world.cards[0], 48)
+    cluster = FleetSimulation()
+    cluster.report_xid(cluster.cards[0], 48)
     if direction == "upgrade":
-        released(world, f"world.until(lambda: world.{moment})")
+        released(cluster, f"cluster.until(lambda: cluster.{moment})")
     else:
-        world.until(lambda: getattr(world, moment))
-        released(world, "world.settle('Returned')")
-    world.settle("Returned")
-    assert (len(world.resets), len(world.tested), world.drains) == (1, 1, {})
-    assert [name for name, _ in world.stopped] == list(CLIENTS)
+        cluster.until(lambda: getattr(cluster, moment))
+        released(cluster, "cluster.settle('Returned')")
+    cluster.run_until_outcomes("Returned")
+    assert (len(cluster.resets), len(cluster.tested), cluster.drains) == (1, 1, {})
+    assert [name for name, _ in cluster.stopped] == list(CLIENTS)
 
 
 @pytest.mark.parametrize("role", ["holder", "repair", "test"])
 def test_a_pod_without_the_annotation_for_karpenter_is_not_run_again(released_090, role):
-    world = FleetWorld()
-    world.xid(world.cards[0], 48)
-    released_090(world, f"world.until(lambda: world.live({role!r}))")
-    (pod,) = world.live(role)
+    cluster = FleetSimulation()
+    cluster.report_xid(cluster.cards[0], 48)
+    released_090(cluster, f"cluster.until(lambda: cluster.live({role!r}))")
+    (pod,) = cluster.live(role)
     assert "karpenter.sh/do-not-disrupt" not in pod["metadata"]["annotations"]
-    world.settle("Returned")
-    assert (len(world.resets), len(world.tested), world.violations) == (1, 1, [])
+    cluster.run_until_outcomes("Returned")
+    assert (len(cluster.resets), len(cluster.tested), cluster.violations) == (1, 1, [])
 
 
 def test_a_rollback_in_mid_backoff_returns_no_card_and_it_stays_failed(released):
-    world = FleetWorld()
-    world.xid(world.cards[0], 48)
-    world.until(lambda: world.live("test"))
-    world.delete_pods_on("node")
-    world.settle("Failed TestFailed")
-    released(world, "world.skip(3600)")
-    world.wait(HOUR)
-    assert (world.outcomes(), world.held()) == (["Failed TestFailed"], {"gpu-0"})
-    assert world.metric("repairs_failed", waits_for="person") == 1
+    cluster = FleetSimulation()
+    cluster.report_xid(cluster.cards[0], 48)
+    cluster.until(lambda: cluster.live("test"))
+    cluster.delete_pods_on("node")
+    cluster.run_until_outcomes("Failed TestFailed")
+    released(cluster, "cluster.skip(3600)")
+    cluster.wait(HOUR)
+    assert (cluster.outcomes(), cluster.tainted_devices()) == (["Failed TestFailed"], {"gpu-0"})
+    assert cluster.metric("repairs_failed", waits_for="person") == 1
 
 
 def test_a_rollback_after_a_request_gave_way_repeats_no_reboot(released):
-    world = FleetWorld(1, nodes=("a", "b"))
-    for card in world.cards:
-        world.xid(card, 79)
-    world.wait(1900)
-    assert world.asking() == ["b"]
-    world.reboot("a")  # the late answer
-    world.broken.add(world.cards[0])
-    released(world, "world.run(30); world.reboot('b'); world.skip(1200)")
-    assert world.outcomes() == ["Failed TestFailed", "Returned"]
-    assert (len(world.reboot_requests), world.asking(), world.violations) == (2, [], [])
+    cluster = FleetSimulation(1, nodes=("a", "b"))
+    for card in cluster.cards:
+        cluster.report_xid(card, 79)
+    cluster.wait(1900)
+    assert cluster.nodes_needing_reboot() == ["b"]
+    cluster.reboot("a")  # the late answer
+    cluster.broken.add(cluster.cards[0])
+    released(cluster, "cluster.run(30); cluster.reboot('b'); cluster.skip(1200)")
+    assert cluster.outcomes() == ["Failed TestFailed", "Returned"]
+    assert (len(cluster.reboot_requests), cluster.nodes_needing_reboot(), cluster.violations) == (
+        2,
+        [],
+        [],
+    )
 
 
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
 def test_a_node_that_waits_for_its_reboot_gets_one_and_each_card_its_test(released_030, direction):
-    world = FleetWorld(3, recipe="nvidia-alerts", maxFailed=3)
-    for card in world.cards:
-        world.alert(card, needs="reboot")
-    wait = "world.wait(120); assert len(world.held()) == 3 and world.asking()"
-    boot = "world.wait(60); world.alerts.clear(); world.boot('node'); world.wait(600)"
+    cluster = FleetSimulation(3, recipe="nvidia-alerts", maxFailed=3)
+    for card in cluster.cards:
+        cluster.alert(card, needs="reboot")
+    wait = "cluster.wait(120); assert len(cluster.held()) == 3 and cluster.asking()"
+    boot = "cluster.wait(60); cluster.alerts.clear(); cluster.boot('node'); cluster.wait(600)"
     if direction == "upgrade":
-        released_030(world, wait)
-        world.wait(60)
-        finished = [condition_of(item.data, "Finished")["status"] for item in world.history()]
+        released_030(cluster, wait)
+        cluster.wait(60)
+        finished = [condition_of(item.data, "Finished")["status"] for item in cluster.history()]
         assert finished == ["True"] * 3
         exec(boot)  # noqa: S102
     else:
         exec(wait)  # noqa: S102
-        released_030(world, boot)
-    assert world.outcomes() == ["Returned"] * 3
-    assert (len(world.reboot_requests), len(world.tested), world.violations) == (1, 3, [])
+        released_030(cluster, boot)
+    assert cluster.outcomes() == ["Returned"] * 3
+    assert (len(cluster.reboot_requests), len(cluster.tested), cluster.violations) == (1, 3, [])

@@ -64,8 +64,8 @@ def gpus(count, *, failed):
     return [{"name": f"gpu-{number}", "taints": taints} for number in range(count)]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_the_brake_holds_when_200_devices_fail_at_once(running):
     (cluster, operator), name = running, "many.example.com"
     nodes = [f"node-{number:02}" for number in range(20)]
@@ -105,8 +105,8 @@ def test_the_brake_holds_when_200_devices_fail_at_once(running):
     cluster.api("DELETE", maintenance.PATH)
 
 
-@pytest.mark.sandbox
-@pytest.mark.variation
+@pytest.mark.any_cluster
+@pytest.mark.slow
 def test_a_mass_fault_is_confirmed_and_a_deleted_node_frees_the_brake(running):
     (cluster, _), name = running, "mass.example.com"
     for node in ("mass-a", "mass-b"):
@@ -191,8 +191,8 @@ def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path, 
     assert "--runtime-config" in status["message"]
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_without_an_operator_a_drain_says_so_at_once():
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
         publish(
@@ -207,8 +207,8 @@ def test_without_an_operator_a_drain_says_so_at_once():
             process.kill()
 
 
-@pytest.mark.variation
-@pytest.mark.sandbox
+@pytest.mark.slow
+@pytest.mark.any_cluster
 def test_a_drain_notices_a_dead_operator_and_trusts_no_old_status(monkeypatch):
     monkeypatch.setattr(drain_progress, "_SILENT", 1.0)
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:

@@ -17,7 +17,7 @@ NAMESPACE = "/api/v1/namespaces/dragoman-repair"
 LONG = 180.0
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cordoned", [False, True], ids=["by itself", "on a cordoned node"])
 def test_a_repair_whose_test_pod_is_deleted_goes_on(is_cordoned):
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:

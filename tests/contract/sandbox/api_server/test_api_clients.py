@@ -21,7 +21,7 @@ from testcluster import kubeconfig
 from testcluster.api import Api
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_kubernetes_package(embedded_api: Api) -> None:
     configuration = kubernetes.client.Configuration()
     configuration.host = embedded_api.url

@@ -97,13 +97,13 @@ def cards(tmp_path_factory):
         yield run
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("check", [c for c in suite.CHECKS if c not in NEED_MORE])
 def test_a_driver_without_a_bug_passes(cards, check):
     assert cards("Cache", check) == Result(check, "passed")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("variant", "check", "message"),
     [pytest.param(*b, id=b[0], marks=pytest.mark.large if b[0] in RARE else ()) for b in BUGS],
@@ -115,7 +115,7 @@ def test_a_bug_fails_its_check(cards, variant, check, message):
     assert (result.outcome, result.message[: len(message)]) == ("failed", message)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_setup_must_come_back_after_a_restart(tmp_path):
     (tmp_path / "variant").write_text("Good")
     with trial_of_cards(tmp_path, planted_bugs.VolatileCards) as trial:
@@ -123,7 +123,7 @@ def test_setup_must_come_back_after_a_restart(tmp_path):
     assert message.startswith("a restart of the driver undoes the hardware's setup")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_hangs_fails_one_check_only(tmp_path):
     (tmp_path / "variant").write_text("Hangs")
     with trial_of_cards(tmp_path) as trial:
@@ -134,7 +134,7 @@ def test_a_driver_that_hangs_fails_one_check_only(tmp_path):
         assert suite.run(trial, "data") == Result("data", "skipped", "the driver prepares no claim")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_an_invalid_device_fails_the_slices(tmp_path):
     (tmp_path / "variant").write_text("InvalidDevice")
     with trial_of_cards(tmp_path) as trial:
@@ -143,7 +143,7 @@ def test_an_invalid_device_fails_the_slices(tmp_path):
     assert "Not_Valid" in text
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_serialized_calls_do_not_race(tmp_path, monkeypatch):
     monkeypatch.setattr("dra_sandbox.checks.sharing._RACERS", 2)
     monkeypatch.setattr("dra_sandbox.checks.sharing._RACES", 1)
@@ -152,7 +152,7 @@ def test_serialized_calls_do_not_race(tmp_path, monkeypatch):
         assert suite.run(trial, "side-by-side") == Result("side-by-side", "passed")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_unknown_health_is_no_failure(tmp_path, monkeypatch):
     monkeypatch.setattr("dra_sandbox.checks.reports._UNKNOWN_TIMEOUT", 0.1)
     (tmp_path / "variant").write_text("HealthUnknown")
@@ -180,7 +180,7 @@ def variant(tmp_path, monkeypatch):
     return command
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("flag", ["--mount-namespace", "--no-mount-namespace"])
 def test_a_mount_that_stays_is_named(variant, flag):
     if os.geteuid():
@@ -198,7 +198,7 @@ def test_a_mount_that_stays_is_named(variant, flag):
     assert ("it is a mount point" in done.err) == (flag == "--no-mount-namespace")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_shell_commands_show_and_reset_the_hardware(variant, tmp_path):
     slots = shlex.quote(str(tmp_path / "slots"))
     hooks = (
@@ -224,7 +224,7 @@ def test_the_command_prints_a_line_for_each_check(tmp_path):
     assert "registered with the kubelet" in log.read_text()
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_program_that_exits_passes_nothing():
     done, found = conformance("--", "sh", "-c", 'echo "no card on $NODE_NAME"')
     assert done.status == 1
@@ -234,7 +234,7 @@ def test_a_program_that_exits_passes_nothing():
     assert set(found.values()) == {"skipped the driver does not start, or publishes no device"}
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
@@ -257,7 +257,7 @@ def test_wrong_arguments_are_named(arguments, error):
 @pytest.mark.parametrize(
     ("profile", "flags"),
     [
-        pytest.param(["net"], [], marks=pytest.mark.variation, id="net"),
+        pytest.param(["net"], [], marks=pytest.mark.slow, id="net"),
         *(
             pytest.param(profile, flags, marks=pytest.mark.large, id="-".join(profile))
             for profile, flags in [
@@ -281,7 +281,7 @@ def test_our_profiles_pass(profile, flags):
     assert (done.status, found["reboot"]) == (0, "passed"), found
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_gate_that_is_off_is_named_with_the_ways_to_turn_it_on():
     _, found = conformance("--only=slices", "--", *DRIVER, "--profile", "cpu")
     assert found["slices"].startswith("failed")
@@ -307,7 +307,7 @@ def test_a_driver_in_go_is_judged_by_the_same_checks():
     assert found["exclusive-devices"] == found["side-by-side"] == found["reboot"] == "passed"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_slice_that_the_api_server_refuses_is_named():
     """Drivers in Go tell that only their log."""
     spec = {"driver": "x.example.com", "allNodes": True, "devices": [{"name": "Not_Valid"}]}

@@ -19,7 +19,7 @@ from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers import bare_driver
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 #: The class in ``bare_driver``, the check that finds its bug, and a part of the message.
 BUGS = [

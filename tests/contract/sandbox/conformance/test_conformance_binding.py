@@ -106,7 +106,7 @@ def run(variant, *flags):
     return done.status, results
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_whose_unprepare_raises_fails_under_pytest(tmp_path):
     (tmp_path / "test_project.py").write_text(PROJECT)
     command = [sys.executable, "-m", "pytest", "-k", "slices_are_valid or leaves_nothing"]
@@ -125,7 +125,7 @@ def test_the_checks_set_the_conditions_and_then_find_a_bug(monkeypatch):
 
 
 @pytest.mark.parametrize("variant", ["Good", "Confirms"])
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_checks_set_only_what_the_driver_does_not_and_say_so_once(variant):
     status, (first, *others) = run(variant)
     assert first.startswith(WARNING)
@@ -133,19 +133,19 @@ def test_the_checks_set_only_what_the_driver_does_not_and_say_so_once(variant):
     assert status == 0
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_driver_that_attaches_by_itself_gets_no_help():
     assert run("Attaches") == (0, ["passed"] * 3)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_failure_condition_is_not_overridden():
     status, results = run("Breaks")
     assert results[0].startswith("failed dev-0 has the binding failure condition Broken")
     assert status == 1
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_operator_can_be_the_controller():
     assert run("Good", f"{OPERATOR} --attacher my.example.com=delay") == (0, ["passed"] * 3)
 
@@ -161,7 +161,7 @@ def test_the_operator_can_be_the_controller():
         ),
     ],
 )
-@pytest.mark.variation
+@pytest.mark.slow
 def test_conditions_that_a_controller_leaves_unmet_fail_the_run(flags, cause):
     status, (first, *others) = run("Good", "--timeout=20s", f"{OPERATOR} {flags}")
     assert first.startswith(
@@ -172,7 +172,7 @@ def test_conditions_that_a_controller_leaves_unmet_fail_the_run(flags, cause):
     assert status == 1
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_request_that_no_device_fits_fails():
     _, results = run("Good", "--request={selectors: [{cel: {expression: 'false'}}]}")
     assert results[0].startswith("failed no device of the driver can be allocated")

@@ -7,7 +7,7 @@ import pytest
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.programs.command_line import dra
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 FOUR, ALL = "{count: 4}", "{allocationMode: All}"
 FOR_ANY_NUMBER = ["answer", "two-devices", "first-available", "other-driver", "admin-access"]

@@ -9,7 +9,7 @@ from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.programs.command_line import dra
 
 pytestmark = [
-    pytest.mark.variation,
+    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="daemons are found in /proc"),
 ]
 

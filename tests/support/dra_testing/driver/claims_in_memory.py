@@ -132,7 +132,7 @@ class ClaimsHarness:
         results = asyncio.run(method([ClaimReference("team", name, name)], 60, lambda: True))
         return results[name].error
 
-    def record(self, name):
+    def checkpoint(self, name):
         return self.folder / "plugin" / "claims" / f"{name}.json"
 
     def cdi_file(self, name):

@@ -13,7 +13,7 @@ from typing import Any
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.driver.publisher_process import PROGRAM, SLICES, write
 from dra_testing.driver.slice_watcher import Watcher, driver_kubeconfig, make_node, slices_of
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
@@ -48,7 +48,7 @@ class Publisher:
 
     name: str
     file: Path
-    process: DriverProcess
+    process: Program
 
     def change_pools(self, *pools: JSON) -> None:
         """Report other pools, and discover them now."""
@@ -73,7 +73,7 @@ class Publisher:
 
 
 class ClusterPublisherHarness:
-    def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., DriverProcess]) -> None:
+    def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., Program]) -> None:
         self.cluster = cluster
         self.folder = folder
         self._start = start
@@ -110,7 +110,7 @@ class ClusterPublisherHarness:
         )
         return Publisher(name, file, process)
 
-    def run_profile(self) -> DriverProcess:
+    def run_profile(self) -> Program:
         """Start profile ports like the shipped Deployment."""
         return self._start(
             "--no-node",
@@ -134,7 +134,7 @@ class ClusterPublisherHarness:
         self._nodes.append(name)
         return name
 
-    def node_instance(self, node: str, *pools: JSON) -> DriverProcess:
+    def node_instance(self, node: str, *pools: JSON) -> Program:
         """Start an instance of the same driver on a node."""
         folder = self.folder / node
         folder.mkdir(exist_ok=True)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import grpc
 
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, Result
+from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, AllocatedDevice
 from dra_testing.driver.prepared_claims import Claim, Node
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.sample_drivers import faulty_driver
@@ -38,7 +38,7 @@ class Workload:
     """One allocation of a claim, with its pods."""
 
     claim: Claim
-    results: list[Result]
+    results: list[AllocatedDevice]
     number: int
     #: Whether the claim outlives its pods, unlike one from a template.
     is_named: bool
@@ -52,7 +52,7 @@ class Workload:
     call: tuple[str, Future[str]] | None = None
 
 
-class TroubledNode:
+class FaultyNode:
     def __init__(self, node: Node, mode: Mode, rng):
         self.node, self.mode, self.rng = node, mode, rng
         node.register()
@@ -114,7 +114,9 @@ class TroubledNode:
         results = []
         for device in devices:
             share = str(uuid.uuid4()) if device == "shared" else None
-            results.append(Result(device, VENDOR, share=share, admin=admin, skip=self.mode.skip))
+            results.append(
+                AllocatedDevice(device, VENDOR, share=share, admin=admin, skip=self.mode.skip)
+            )
         self._allocate(self._take_claim(), results)
 
     def _take_claim(self):

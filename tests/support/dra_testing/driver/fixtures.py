@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import structlog
 
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 
 _numbers = itertools.count(1)
 
@@ -32,13 +32,13 @@ def short_path() -> Iterator[Path]:
 
 
 @pytest.fixture
-def start_driver(tmp_path: Path) -> Iterator[Callable[..., DriverProcess]]:
+def start_driver(tmp_path: Path) -> Iterator[Callable[..., Program]]:
     """Start driver processes; all are gone when the test ends."""
-    started: list[DriverProcess] = []
+    started: list[Program] = []
 
-    def start(*arguments: str, log: Path | None = None, **options: Any) -> DriverProcess:
+    def start(*arguments: str, log: Path | None = None, **options: Any) -> Program:
         file = log or tmp_path / f"driver-{next(_numbers)}.log"
-        process = DriverProcess(arguments, file, **options)
+        process = Program(arguments, file, **options)
         started.append(process)
         return process
 

@@ -135,16 +135,16 @@ class DriverHarness:
     def cdi_file(self, uid: str) -> Path:
         return self.cdi / f"k8s.{self.driver}-claim_{uid}.json"
 
-    def record(self, uid: str) -> Path:
-        """The record of a claim that is prepared."""
+    def checkpoint(self, uid: str) -> Path:
+        """The checkpoint of a claim that is prepared."""
         return self.plugin_dir / "claims" / f"{uid}.json"
 
-    def unfinished_records(self) -> list[Path]:
+    def unfinished_checkpoints(self) -> list[Path]:
         return list((self.plugin_dir / "claims").glob("*.tmp"))
 
-    def gate(self, name: str) -> Path:
-        """A FIFO for which a device ``slow-<name>`` waits; see :func:`open_gate`."""
-        path = self.folder / f"gate-{name}"
+    def barrier(self, name: str) -> Path:
+        """A FIFO for which a device ``slow-<name>`` waits; see :func:`open_barrier`."""
+        path = self.folder / f"barrier-{name}"
         os.mkfifo(path)
         return path
 
@@ -160,13 +160,13 @@ def interrupted(signal: str) -> tuple[str, ...]:
     return ("strace", "-D", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync", "-e", at, *PROGRAM)
 
 
-def open_gate(path: Path) -> None:
-    """Let the device that waits for a gate continue; blocks until there is one."""
+def open_barrier(path: Path) -> None:
+    """Let the device that waits for a barrier continue; blocks until there is one."""
     path.write_bytes(b"")
 
 
 @dataclass(frozen=True)
-class Result:
+class AllocatedDevice:
     """An allocation result. ``request`` may be ``main/sub``. An empty ``pool`` means the node's."""
 
     device: str
@@ -186,7 +186,7 @@ class Claims:
     node: str
     _made: list[str] = field(default_factory=list)
 
-    def make(self, results: Sequence[Result] | None) -> tuple[str, str, str]:
+    def make(self, results: Sequence[AllocatedDevice] | None) -> tuple[str, str, str]:
         """Create a claim with this allocation, or without one; returns namespace, name and UID."""
         name = f"claim-{uuid.uuid4().hex[:12]}"
         body = {
@@ -205,7 +205,7 @@ class Claims:
     def allocate(
         self,
         claim: tuple[str, str, str],
-        results: Sequence[Result],
+        results: Sequence[AllocatedDevice],
         config: Sequence[Any] = (),
         node: str = "",
         *,
@@ -249,7 +249,7 @@ class Claims:
         for name in list(self._made):
             self.delete(name)
 
-    def _results(self, results: Sequence[Result]) -> list[dict[str, Any]]:
+    def _results(self, results: Sequence[AllocatedDevice]) -> list[dict[str, Any]]:
         found = []
         for one in results:
             entry: dict[str, Any] = {
@@ -278,7 +278,7 @@ def _consumer(pod: str) -> dict[str, str]:
     return {**kind, "name": pod, "uid": str(uuid.uuid4())}
 
 
-def _requests(results: Sequence[Result]) -> list[dict[str, Any]]:
+def _requests(results: Sequence[AllocatedDevice]) -> list[dict[str, Any]]:
     """Requests that match the results."""
     by_name: dict[str, dict[str, Any]] = {}
     for request in [r.request for r in results] or ["gpu"]:

@@ -12,9 +12,15 @@ from typing import Any
 
 from dra_core.claims import checkpoints
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
+from dra_testing.driver.node_folders import (
+    VENDOR,
+    VENDOR_PROGRAM,
+    AllocatedDevice,
+    Claims,
+    DriverHarness,
+)
 from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 
 Claim = tuple[str, str, str]
@@ -23,16 +29,16 @@ Claim = tuple[str, str, str]
 class Node:
     """Claims are allocated to this node. ``start`` is the fixture ``start_driver``."""
 
-    def __init__(self, folder: Path, cluster: Cluster, start: Callable[..., DriverProcess]) -> None:
+    def __init__(self, folder: Path, cluster: Cluster, start: Callable[..., Program]) -> None:
         self.cluster = cluster
         self.harness = DriverHarness(folder, cluster.kubeconfig, VENDOR)
         self.claims = Claims(cluster, self.harness.node)
         self._start = start
 
-    def launch(self, *arguments: str, **options: Any) -> DriverProcess:
+    def launch(self, *arguments: str, **options: Any) -> Program:
         return self._start(*self.harness.vendor_arguments(*arguments), **(VENDOR_PROGRAM | options))
 
-    def start(self, *arguments: str) -> DriverProcess:
+    def start(self, *arguments: str) -> Program:
         driver = self.launch(*arguments)
         driver.wait_for("serving", timeout=60.0)
         return driver
@@ -53,9 +59,9 @@ class Node:
             yield proxy
         self.harness.credentials = before
 
-    def claim(self, *devices: str | Result) -> Claim:
+    def claim(self, *devices: str | AllocatedDevice) -> Claim:
         """An allocated claim; a name is that of a device of this node."""
-        results = [Result(d, VENDOR) if isinstance(d, str) else d for d in devices]
+        results = [AllocatedDevice(d, VENDOR) if isinstance(d, str) else d for d in devices]
         return self.claims.make(results)
 
     def prepare(self, claim: Claim, pod_uid: str = "", timeout: float = 45.0) -> str:

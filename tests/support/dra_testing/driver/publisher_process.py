@@ -20,7 +20,7 @@ from dra_testing.driver.slice_watcher import (
     make_node,
     slices_of,
 )
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -62,7 +62,7 @@ def write(file: Path, content: JSON) -> None:
 
 
 class PublishingHarness:
-    def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., DriverProcess]) -> None:
+    def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., Program]) -> None:
         self.cluster = cluster
         self.node = f"publisher-{next(_numbers)}"
         make_node(cluster, self.node)
@@ -71,7 +71,7 @@ class PublishingHarness:
         self.folder = folder
         self.file = folder / "pools.json"
         self._start = start
-        self.driver: DriverProcess
+        self.driver: Program
 
     # -- the driver
 
@@ -86,7 +86,7 @@ class PublishingHarness:
     def write(self, content: JSON) -> None:
         write(self.file, content)
 
-    def run(self, *more: str, rescan: float = 60.0) -> DriverProcess:
+    def run(self, *more: str, rescan: float = 60.0) -> Program:
         """Start another driver process."""
         number = next(_numbers)
         self.driver = self._start(
@@ -104,7 +104,7 @@ class PublishingHarness:
         )
         return self.driver
 
-    def start(self, *pools: JSON | list[JSON], rescan: float = 60.0) -> DriverProcess:
+    def start(self, *pools: JSON | list[JSON], rescan: float = 60.0) -> Program:
         """Start a driver that reports these pools."""
         self.set_pools(*pools)
         return self.run(rescan=rescan)

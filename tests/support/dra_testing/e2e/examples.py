@@ -15,7 +15,7 @@ import yaml
 from dra_driver import api
 from dra_sandbox.cluster import Cluster
 from dra_testing.objects import pods
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.repository import MANIFESTS
 
 FOLDER = MANIFESTS / "examples"
@@ -112,7 +112,7 @@ class Drivers:
                 if item["spec"]["driver"] == name:
                     self._cluster.delete("resourceslices", item["metadata"]["name"])
             log = self._folder / f"{name}-{time.monotonic_ns()}.log"
-            self._running[name] = DriverProcess([*flags, *self._arguments], log), flags
+            self._running[name] = Program([*flags, *self._arguments], log), flags
         for process, _ in self._running.values():
             process.wait_for("registered with the kubelet", timeout=60)
             process.wait_for("pool published", timeout=60)

@@ -17,7 +17,7 @@ from dra_fabric_client import Attachment, Client
 from dra_testing.objects import pods
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import GROUP, NamespaceHarness, Operator
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
@@ -69,7 +69,7 @@ def _configure_scheduler(cluster: Cluster) -> None:
     cluster.start_component("kube-scheduler")
 
 
-class FabricProcess(DriverProcess):
+class FabricProcess(Program):
     def __init__(self, log: Path, *arguments: str) -> None:
         program = (sys.executable, "-m", "dra_sandbox.fabric")
         super().__init__(["--listen=127.0.0.1:0", *arguments], log, program=program)

@@ -47,7 +47,7 @@ def error_event(code):
     return json.dumps({"type": "ERROR", "object": status}).encode() + b"\n"
 
 
-class TroubledOperator(EvictionHarness):
+class FaultyOperator(EvictionHarness):
     """Its pool has the devices dev-0 to dev-19."""
 
     def __init__(self, cluster, folder):

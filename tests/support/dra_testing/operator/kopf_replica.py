@@ -9,7 +9,7 @@ import sys
 from dra_testing.operator import operator_process
 from dra_testing.operator.faulty_operator import LONG
 from dra_testing.operator.operator_process import NAMESPACE, EvictionHarness
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import fixtures
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
@@ -46,7 +46,7 @@ def settings(kubeconfig, **more):
     }
 
 
-class Replica(DriverProcess):
+class Replica(Program):
     """``get`` asks the address that ``probes`` names: the operator's, or kopf's ``--liveness``."""
 
     def __init__(

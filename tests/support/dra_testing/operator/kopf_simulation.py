@@ -51,47 +51,47 @@ class ApiServer(BaseHTTPRequestHandler):
         self.answer({"status": {"allowed": True}})
 
     def do_GET(self):
-        world = self.server.world
+        simulation = self.server.simulation
         url = urlsplit(self.path)
         query = dict(parse_qsl(url.query))
-        if url.path == "/api/v1/pods" and world.refuses(query):
+        if url.path == "/api/v1/pods" and simulation.refuses(query):
             self.answer({"kind": "Status", "code": 500}, status=500)
         elif url.path != "/api/v1/pods":
             self.answer(DISCOVERY.get(url.path, {}), status=200 if url.path in DISCOVERY else 404)
         elif "watch" in query:
-            world.watched_from = query["resourceVersion"]
-            self.watch(world)
+            simulation.watched_from = query["resourceVersion"]
+            self.watch(simulation)
         elif query["limit"] == str(PAGE):
-            self.page(world, query.get("continue"))
+            self.page(simulation, query.get("continue"))
         else:
-            self.answer({"metadata": {"resourceVersion": "2"}, "items": world.pods})
+            self.answer({"metadata": {"resourceVersion": "2"}, "items": simulation.pods})
 
-    def page(self, world, token):
-        first, begun = json.loads(token) if token else (0, world.now)
+    def page(self, simulation, token):
+        first, begun = json.loads(token) if token else (0, simulation.now)
         if not token:
-            world.lists += 1
-        elif world.hangs:
-            world.ended.wait()
+            simulation.lists += 1
+        elif simulation.hangs:
+            simulation.ended.wait()
             return
-        elif world.now > begun + world.expiry:
-            world.on_expiry()
+        elif simulation.now > begun + simulation.expiry:
+            simulation.on_expiry()
             self.answer({"kind": "Status", "code": 410, "reason": "Expired"}, status=410)
             return
         metadata = {"resourceVersion": "1"}
-        if first + PAGE < len(world.pods):
+        if first + PAGE < len(simulation.pods):
             metadata["continue"] = json.dumps([first + PAGE, begun])
-        self.answer({"metadata": metadata, "items": world.pods[first : first + PAGE]})
+        self.answer({"metadata": metadata, "items": simulation.pods[first : first + PAGE]})
 
-    def watch(self, world):
-        events = [{"type": "ADDED", "object": item} for item in world.backlog]
-        world.backlog = []
+    def watch(self, simulation):
+        events = [{"type": "ADDED", "object": item} for item in simulation.backlog]
+        simulation.backlog = []
         if events:
             self.answer(*events)
             return
         self.send_response(200)
         self.end_headers()
-        world.watching.set()
-        world.ended.wait()
+        simulation.watching.set()
+        simulation.ended.wait()
 
     def answer(self, *documents, status=200):
         body = "".join(f"{json.dumps(item)}\n" for item in documents).encode()
@@ -105,7 +105,7 @@ class ApiServer(BaseHTTPRequestHandler):
         pass
 
 
-class World:
+class KopfSimulation:
     def __init__(self, api):
         self.now = 0.0
         self.pods = [pod(number) for number in range(3 * PAGE)]
@@ -159,7 +159,7 @@ def running(tmp_path, monkeypatch):
             "users": [{"name": "u", "user": {}}],
         }
         (tmp_path / "config").write_text(json.dumps(config))
-        made = server.world = World(ApiClient.connect(tmp_path / "config", "test"))
+        made = server.simulation = KopfSimulation(ApiClient.connect(tmp_path / "config", "test"))
         for module in (watches, watch_requests, reflector):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: made.now))
         monkeypatch.setattr(watches, "_CHECK_INTERVAL", 0.001)

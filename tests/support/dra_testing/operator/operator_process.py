@@ -15,7 +15,7 @@ from typing import Any
 
 from dra_core.repair import device_repair, repair_policy
 from dra_testing.objects import pods
-from dra_testing.programs.program import DriverProcess
+from dra_testing.programs.program import Program
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -39,7 +39,7 @@ def install(cluster: Cluster) -> None:
     cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": NODE}})
 
 
-class Operator(DriverProcess):
+class Operator(Program):
     """A running operator. ``prefix`` is a command that starts it, for example with limits."""
 
     def __init__(

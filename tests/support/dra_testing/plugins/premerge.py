@@ -1,4 +1,4 @@
-"""Reads ``tests/gate``: the lists of the tests that ``.ci/run`` adds to ``make test``."""
+"""Reads ``tests/premerge``: the lists of the tests that ``.ci/run`` adds to ``make test``."""
 
 import functools
 import re
@@ -10,7 +10,7 @@ from testcluster.repository import REPOSITORY
 @functools.cache
 def entries():
     found = []
-    for file in sorted((REPOSITORY / "tests" / "gate").glob("*.txt")):
+    for file in sorted((REPOSITORY / "tests" / "premerge").glob("*.txt")):
         found += [line for line in file.read_text().splitlines() if line and line[0] != "#"]
     return found
 

@@ -115,7 +115,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def _select(config: pytest.Config, items: list[pytest.Item]) -> None:
     suite = config.getoption("--suite")
-    if suite == "gate":
+    if suite == "premerge":
         _report_unused_arguments(config, items)
     if suite:
         chosen = suites.of_suite(items, suite, config.getoption("cluster", None))
@@ -129,12 +129,12 @@ def _select(config: pytest.Config, items: list[pytest.Item]) -> None:
 
 
 def _report_unused_arguments(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """A test that starts to need another cluster must not drop out of the gate unnoticed."""
+    """A test that starts to need another cluster must not drop out of the premerge unnoticed."""
     cluster = config.getoption("cluster")
     tests = [item.nodeid for item in items if cluster in suites.clusters(item)]
     for argument in config.args:
         if not any(suites.selects(argument, test) for test in tests):
-            reason = f"it has no test for --cluster={cluster}; move it in tests/gate"
+            reason = f"it has no test for --cluster={cluster}; move it in tests/premerge"
             config.stash[_WHOLE].not_run[argument] = reason
 
 
@@ -195,9 +195,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatu
         terminalreporter.section(f"not run: {len(run.not_run)}")
         for name, why in sorted(run.not_run.items()):
             terminalreporter.line(f"{name}: {why}")
-    if config.getoption("--suite") == "gate" and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+    if (
+        config.getoption("--suite") == "premerge"
+        and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED
+    ):
         # Workers do not pass on which argument they have not found.
-        hint = "a test in tests/gate may have been renamed; run with WORKERS=0 to see which"
+        hint = "a test in tests/premerge may have been renamed; run with WORKERS=0 to see which"
         terminalreporter.line(hint, red=True)
     if config.getoption("--seconds-by-file"):
         terminalreporter.section("seconds by file (of one worker)")

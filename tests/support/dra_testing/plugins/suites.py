@@ -1,12 +1,12 @@
 """Which tests a run selects. ``--suite`` says how many, and ``--cluster`` says where they run.
 
-* ``quick``: the tests that need only Python, without the variations.
-* ``gate``: the tests that a list in ``tests/gate`` names, unless ``quick`` has run them.
+* ``quick``: the tests that need only Python, without the slow ones.
+* ``premerge``: the tests that a list in ``tests/premerge`` names, unless ``quick`` has run them.
 * ``release``: all tests that ``quick`` leaves out, except those marked ``large``.
 * ``soak``: the tests that are marked ``soak`` or ``large``.
 
 Without ``--suite`` and ``--cluster``, pytest runs the quick suite and builds nothing. A test that
-is named, by its file or by ``-k``, also runs if it is a variation. If it needs another cluster, it
+is named, by its file or by ``-k``, also runs if it is slow. If it needs another cluster, it
 is skipped with the flag that would run it.
 """
 
@@ -18,7 +18,7 @@ import pytest
 
 from testcluster import versions
 
-NAMES = ("quick", "gate", "release", "soak")
+NAMES = ("quick", "premerge", "release", "soak")
 #: Fixtures that start a control plane.
 _CLUSTER_FIXTURES = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
 _HOW_TO_RUN = {
@@ -45,7 +45,7 @@ def clusters(item: pytest.Item) -> list[str]:
     if not _needs_cluster(item):
         return ["kubernetes" if "go" in marks else "sandbox"]
     real = "other-versions" if _needs_other_version(item) else "kubernetes"
-    if "sandbox" in marks:
+    if "any_cluster" in marks:
         return ["sandbox", real]
     return [real]
 
@@ -89,7 +89,7 @@ def _quick(items: list[pytest.Item]) -> set[pytest.Item]:
             continue
         function = item.nodeid.partition("[")[0]
         cases[function] += 1
-        marker = item.get_closest_marker("variation")
+        marker = item.get_closest_marker("slow")
         if marker is None or cases[function] <= marker.kwargs.get("keep", 0):
             chosen.add(item)
     return chosen

@@ -13,7 +13,7 @@ def values(metrics: MetricSet, prefix: str = "dra_operator_") -> dict[str, float
 
 
 def scraped(process, prefix):
-    """Like :func:`values`, for a DriverProcess. The labels are in the order of their names."""
+    """Like :func:`values`, for a Program. The labels are in the order of their names."""
     status, text = process.get("/metrics")
     assert status == 200
     return _by_name(text_string_to_metric_families(text), prefix)

@@ -29,7 +29,7 @@ def plain_environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
     return base | {"PYTHONWARNINGS": "error"} | dict(more or {})
 
 
-class DriverProcess:
+class Program:
     """A running ``dra-driver``, or another program of dragoman that logs one JSON object a line."""
 
     def __init__(

@@ -11,7 +11,7 @@ from dra_core.repair.repair_policy import Policy
 from dra_core.repair.repair_waits import waits_for
 from dra_core.wire.pods import is_deleting
 from dra_operator.repair.prometheus import Alert
-from dra_testing.repair.fleet_simulation import FleetWorld
+from dra_testing.repair.fleet_simulation import FleetSimulation
 from dra_testing.repair.nvidia_simulation import ALERT, HARMLESS
 
 IN_KERNEL_LOG = (79, 119, 120)
@@ -19,7 +19,7 @@ IN_KERNEL_LOG = (79, 119, 120)
 WINDOW = 300
 
 
-class MonitoredWorld(FleetWorld):
+class AlertSimulation(FleetSimulation):
     def __init__(self, cards=3, **options):
         #: By node: the second, the card and the number of each Xid that DCGM knows or will read.
         self.xids = defaultdict(list)
@@ -29,7 +29,7 @@ class MonitoredWorld(FleetWorld):
         self.booted_at = {}
         super().__init__(cards, recipe="nvidia-alerts", **options)
 
-    def xid(self, card, *numbers):
+    def report_xid(self, card, *numbers):
         for number in numbers:
             self.xids[card.node].append((self.seconds, card, number))
             if number not in HARMLESS:

@@ -1,7 +1,7 @@
 """Nodes with cards in the shapes of NVIDIA's driver, under the real drain and repair controllers.
 
-Names follow the minor number and the MIG layout. The world knows the hardware behind each name, and
-notes in ``violations`` what must never happen to it.
+Names follow the minor number and the MIG layout. The simulation knows the hardware behind each
+name, and notes in ``violations`` what must never happen to it.
 """
 
 import itertools
@@ -22,7 +22,13 @@ from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
 from dra_testing.objects import pods
 from dra_testing.programs.command_line import resource, resource_slice
-from dra_testing.repair.repair_simulation import V1, World, copied, health_status, workload
+from dra_testing.repair.repair_simulation import (
+    V1,
+    RepairSimulation,
+    copied,
+    health_status,
+    workload,
+)
 
 DRIVER, XID = "gpu.nvidia.com", "gpu.nvidia.com/xid"
 ADDRESS = "resource.kubernetes.io/pciBusID"
@@ -77,7 +83,7 @@ class Card:
         return self.taint["effect"] != "None"
 
 
-class CardWorld(World):
+class CardSimulation(RepairSimulation):
     def __init__(self, *layouts, nodes=("node",), **spec):
         self.nodes = set(nodes)
         self.cards = [Card(n, at, at, kind) for n in nodes for at, kind in enumerate(layouts)]
@@ -202,7 +208,7 @@ class CardWorld(World):
     def card_of(self, node, name):
         return next((c for c in self.cards if c.node == node and name in c.names), None)
 
-    def held(self):
+    def tainted_devices(self):
         """The names with a rule, of published devices."""
         selectors = (rule["spec"]["deviceSelector"] for rule in self.rules.values())
         return {s["device"] for s in selectors if self.card_of(s["pool"], s["device"])}

@@ -13,7 +13,7 @@ from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.process.resources import CLAIMS
 from dra_testing.repair.card_simulation import DRIVER
-from dra_testing.repair.nvidia_simulation import OWNER, NvidiaWorld
+from dra_testing.repair.nvidia_simulation import OWNER, NvidiaSimulation
 from dra_testing.repair.repair_simulation import copied, workload
 
 CLIENTS = ("exporter", "agent", "plugin")
@@ -22,7 +22,7 @@ HOUR = 3600
 DAY = 24 * HOUR
 
 
-class FleetWorld(NvidiaWorld):
+class FleetSimulation(NvidiaSimulation):
     def __init__(self, cards=2, *, nodes=("node",), max_rebooting_nodes=1, **spec):
         #: By node and DaemonSet: its pod, and the second at which that was created or evicted.
         self.clients, self._changed = {}, {}
@@ -101,17 +101,17 @@ class FleetWorld(NvidiaWorld):
             self.run(1, job)
         raise AssertionError(f"not reached: {self.status}")
 
-    def settle(self, *outcomes):
+    def run_until_outcomes(self, *outcomes):
         self.until(lambda: self.outcomes() == list(outcomes))
         self.run(8)
         assert (self.outcomes(), self.violations) == (list(outcomes), [])
 
     # -- hardware
 
-    def xid(self, card, *numbers):
+    def report_xid(self, card, *numbers):
         if 79 in numbers:
             self.lost.add(card)
-        super().xid(card, *numbers)
+        super().report_xid(card, *numbers)
 
     def works(self, name):
         card = self.reset_by.get(name)
@@ -181,7 +181,7 @@ class FleetWorld(NvidiaWorld):
             self.clients.pop((node, name), None)
             del self._changed[node, name]
 
-    def asking(self):
+    def nodes_needing_reboot(self):
         return sorted(node for node, item in self.conditions.items() if item["status"] == "True")
 
     # -- DaemonSets, scheduler and kubelet
@@ -347,5 +347,7 @@ class FleetWorld(NvidiaWorld):
             self.conditions[name] = condition
             if condition["status"] == "True":
                 self.reboot_requests.append((condition["message"].split()[1], self.boots[name]))
-            if len(self.nodes.intersection(self.asking())) > self.max_rebooting_nodes:
-                self.violations.append(f"too many nodes ask for a reboot: {self.asking()}")
+            if len(self.nodes.intersection(self.nodes_needing_reboot())) > self.max_rebooting_nodes:
+                self.violations.append(
+                    f"too many nodes ask for a reboot: {self.nodes_needing_reboot()}"
+                )

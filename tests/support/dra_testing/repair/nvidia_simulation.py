@@ -1,7 +1,7 @@
 """Cards under one of our recipes, with a driver that taints and restarts as NVIDIA's does.
 
 An Xid overwrites the taint of its card. Only a restart of the driver lifts taints, and it lifts all
-of the node. The world knows which hardware is ``broken``, whatever its taint says.
+of the node. The simulation knows which hardware is ``broken``, whatever its taint says.
 """
 
 import functools
@@ -9,7 +9,7 @@ import functools
 import yaml
 
 from dra_operator.repair.prometheus import Alert, Answer
-from dra_testing.repair.card_simulation import DRIVER, CardWorld
+from dra_testing.repair.card_simulation import DRIVER, CardSimulation
 from dra_testing.repair.repair_simulation import SPEC, copied
 from testcluster.repository import MANIFESTS
 
@@ -32,7 +32,7 @@ def _spec_of(recipe):
     return yaml.safe_load((RECIPES / recipe / "policy.yaml").read_text())["spec"]
 
 
-class NvidiaWorld(CardWorld):
+class NvidiaSimulation(CardSimulation):
     def __init__(self, *layouts, recipe="nvidia-taints", nodes=("node",), **spec):
         given = copied(_spec_of(recipe))
         given["test"]["deviceClassName"] = "gpu"
@@ -56,7 +56,7 @@ class NvidiaWorld(CardWorld):
             self._polled = list(self.alerts), self.problem
             self.controller.queue_all()
 
-    def xid(self, card, *numbers):
+    def report_xid(self, card, *numbers):
         """The operator's watch sees each version of the slice, but it has no step in between."""
         for number in numbers:
             self.fail(

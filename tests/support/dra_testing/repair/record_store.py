@@ -48,7 +48,7 @@ def _matches(labels, selector):
 
 
 class RecordStore:
-    """A part of a world, which has ``records``."""
+    """A part of a simulation, which has ``records``."""
 
     def device_repairs(self, selector):
         with self._request():

@@ -36,7 +36,7 @@ class Crash(BaseException):
     pass
 
 
-class World(RecordStore):
+class RepairSimulation(RecordStore):
     """Has ``cards`` of two devices each, on one node; ``gpu-3-0`` and ``gpu-3-1`` are card 3."""
 
     namespace = "repair"

@@ -30,7 +30,7 @@ _TIMERS = {
 }
 
 
-class TroubledDriver(VendorDriver):
+class FaultyDriver(VendorDriver):
     OPTIONS = (
         *VendorDriver.OPTIONS,
         api.Option("skip", "", "the calls that the kubelet skips"),
@@ -77,7 +77,7 @@ class TroubledDriver(VendorDriver):
         return (self._folder / trouble).exists()
 
 
-class SerializedDriver(TroubledDriver):
+class SerializedDriver(FaultyDriver):
     SERIALIZE_CALLS = True
 
     def _work(self):
@@ -100,4 +100,4 @@ if __name__ == "__main__":
         mock.patch(timer, seconds).start()
     mock.patch("dra_service.process.backoff.Backoff.delay", return_value=0.3).start()
     sys.addaudithook(refuse_new_files)
-    raise SystemExit(api.main(profiles={"vendor": TroubledDriver, "serialized": SerializedDriver}))
+    raise SystemExit(api.main(profiles={"vendor": FaultyDriver, "serialized": SerializedDriver}))

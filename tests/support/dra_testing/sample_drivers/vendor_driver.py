@@ -69,7 +69,7 @@ class VendorDriver:
     SUMMARY: ClassVar[str] = "for tests"
     DRIVER_NAME: ClassVar[str] = "vendor.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("folder", "/", "folder of gates and calls"),
+        api.Option("folder", "/", "folder of barriers and calls"),
         api.Option("count", "1", "number of devices", int),
         api.Option("shared", "", "memory of the device 'shared', which several claims can have"),
         api.Option("card", "", "if not empty, there are the partitions 'part-…' of a card"),
@@ -158,7 +158,7 @@ class VendorDriver:
                 data = {"suffix": self._suffix} if self._suffix != "none" else None
                 return api.PreparedDevice(api.ContainerEdits(env={"VENDOR": rest}), data=data)
             case "slow":  # until the test opens the FIFO; fails with what it writes
-                if error := (self._folder / f"gate-{rest}").read_text():
+                if error := (self._folder / f"barrier-{rest}").read_text():
                     raise api.PreparationFailed(error)
                 return api.ContainerEdits(env={"VENDOR": result.device})
             case "bug":

@@ -94,7 +94,7 @@ def test_all_commands_have_the_same_limits(command, tmp_path, monkeypatch, capsy
     assert "4000000 additional values" in error(f"a0: &a0 x\n{aliases}")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_lint_takes_a_file_as_large_as_the_dump_of_5000_nodes(tmp_path, capsys):
     (tmp_path / "a.json").write_text(json.dumps(yaml.safe_load(CLASS)) + " " * 72 * 10**6)
     assert app.main(["lint", str(tmp_path / "a.json")]) == 0
@@ -110,7 +110,7 @@ def test_the_limit_of_depth_is_exact(alias, levels, errors, tmp_path):
     assert (len(read), len(found)) == (1 - errors, errors)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_yaml_needs_no_more_memory_than_json(tmp_path):
     def item(n):
         attributes = {"model": {"string": "A100"}, "index": {"int": n}}
@@ -182,7 +182,7 @@ def test_millions_of_values_without_keys_are_refused_before_they_are_built(item,
     assert "2000000 values without a key" in dra("lint", "-", stdin=item * 2_000_001).err
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_lack_of_memory_is_one_line(tmp_path):
     (tmp_path / "a.json").write_text("[" + '{"a":[[[]]]},' * 10**6 + "0]")
     code = (

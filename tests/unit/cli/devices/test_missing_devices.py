@@ -221,8 +221,8 @@ def doctor_blames(tmp_path, *objects):
     "obstacle",
     [
         "is in use",
-        pytest.param("is tainted", marks=pytest.mark.variation),
-        pytest.param("where the pod cannot run", marks=pytest.mark.variation),
+        pytest.param("is tainted", marks=pytest.mark.slow),
+        pytest.param("where the pod cannot run", marks=pytest.mark.slow),
     ],
 )
 @pytest.mark.parametrize("case", CLUSTERS)

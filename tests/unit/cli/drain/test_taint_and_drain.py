@@ -539,7 +539,7 @@ def test_the_warnings_need_no_permission(cluster, tmp_path, resource):
     assert ("volcano" in done.err) == (resource == "/jobs")
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_drain_without_an_operator_says_that_the_devices_are_in_service(cluster):
     done = cluster.dra("drain gpu-2 --name=m --timeout=1s")
     assert done.status == 1

@@ -132,7 +132,7 @@ def test_stateful_sets_of_many_sizes_each_learn_where_they_lack_cpu():
 
 
 @pytest.mark.soak
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(soak.cases(12, 12)))
 def test_workloads_that_differ_in_one_field_get_what_they_would_get_alone(number):
     draw = random.Random(f"{SEED} {number}")

@@ -52,7 +52,7 @@ def convert(host, tmp_path, capsys):
     return run
 
 
-@pytest.mark.variation(keep=2)
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("text", PLUGINS, ids=lambda text: text.partition("\n")[0])
 def test_a_file_of_the_plugin_gives_what_it_gives_unconverted(host, convert, text):
     text = text.partition("\n")[2]

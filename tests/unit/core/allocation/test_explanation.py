@@ -872,7 +872,7 @@ def test_manifests_are_explained_without_the_objects_of_a_cluster(version: str) 
     assert explain_pod(pod(FROM_TEMPLATE), cluster).details[0].code is Code.FITS
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_output_of_kubectl_for_a_large_cluster_is_read(tmp_path: Path) -> None:
     file = tmp_path / "cluster.json"
     items = [node(), resource_slice({"name": "a"}), resource_claim("mine", wanted())]

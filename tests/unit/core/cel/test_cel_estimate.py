@@ -204,7 +204,7 @@ def test_the_least_cost_of_an_expression() -> None:
     assert estimate_cost(compiled(f"{searched} || true")) == CostEstimate(4, 53)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_deep_expressions_need_no_deep_stack() -> None:
     node: Node = Const(0, 1)
     for identifier in range(1, 50_001):

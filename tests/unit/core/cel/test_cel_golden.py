@@ -72,7 +72,7 @@ def _fact_difference(line: JSON, ours: JSON) -> str:
     return ""
 
 
-@pytest.mark.variation(keep=1)
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("name", golden_answers.names())
 def test_golden_answers(name: str) -> None:
     lines = list(golden_answers.read(name))

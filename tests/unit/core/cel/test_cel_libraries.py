@@ -25,7 +25,7 @@ def url(text: str) -> UrlValue:
 # -- regular expressions --
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "pattern", "first", "found"),
     [

@@ -567,7 +567,7 @@ _NESTED: dict[str, tuple[int, Callable[[int], str]]] = {
 }
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", _NESTED)
 def test_the_deepest_of_each_kind(kind: str) -> None:
     most, make = _NESTED[kind]
@@ -578,7 +578,7 @@ def test_the_deepest_of_each_kind(kind: str) -> None:
         assert 0 < at < len(make(more))
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "count"),
     [
@@ -665,7 +665,7 @@ def _deep_in_the_stack(work: Callable[[], object], room: int) -> None:
     down(sys.getrecursionlimit() - len(inspect.stack(0)) - room)
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", _NESTED)
 def test_deep_expressions_take_no_room_on_the_stack(kind: str) -> None:
     most, make = _NESTED[kind]
@@ -675,7 +675,7 @@ def test_deep_expressions_take_no_room_on_the_stack(kind: str) -> None:
     assert sys.getrecursionlimit() == limit
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [
@@ -716,7 +716,7 @@ def test_long_texts_are_not_parsed() -> None:
     assert len(str(caught.value)) < 300
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_macros_do_not_multiply_the_tree_without_end() -> None:
     parse("a" + ".optMap(x, x)" * 10)
     parse("[" + f"{'a' + '.optMap(x, x)' * 9}, " * 10 + "]")
@@ -730,7 +730,7 @@ def test_parsing_ends_after_a_hundred_issues() -> None:
     assert len(issues("[" + "for," * 300 + "]")) == 100
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_a_selector_takes_less_time_than_the_parse_tree_of_cel_python():
     def seconds(read):
         begin = time.process_time()

@@ -69,7 +69,7 @@ def test_the_cost_limit_ends_the_evaluation_even_beside_true() -> None:
     assert short.cost == whole.cost
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_the_cost_limit_holds_for_an_expression_with_a_high_estimate() -> None:
     costly = f"{TEN}.all(d, {TEN}.all(e, {LOOPS.replace('a + b', 'd + e + a + b')}))"
     program = compile_selector(costly)
@@ -88,7 +88,7 @@ def test_the_cost_limit_holds_for_an_expression_with_a_high_estimate() -> None:
         "cel.bind(a, lists.range(9000), {all}.map(x, google.protobuf.ListValue{values: a}) != [])",
     ],
 )
-@pytest.mark.variation
+@pytest.mark.slow
 def test_evaluations_that_need_more_memory_than_they_cost_are_rejected(made: str) -> None:
     """cel-go shares memory here, or takes gigabytes."""
     program = compile_selector(
@@ -109,7 +109,7 @@ def test_the_cost_limit_holds_for_a_device_beyond_the_limits_of_the_api() -> Non
     assert program.matches(device(model="abcdef" * 10))
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "expression",
     [

@@ -37,7 +37,7 @@ from dra_core.cel.values import Duration, Map, Timestamp, Uint
 from dra_core.model.devices import Device
 from dra_core.names import DeviceName
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 COUNT: Final = 400
 SEED: Final = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))

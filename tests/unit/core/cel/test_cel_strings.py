@@ -149,7 +149,7 @@ def test_there_is_no_reverse() -> None:
     assert "reverse" not in {overload.function for overload in strings.OVERLOADS}
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "args"),
     [
@@ -176,7 +176,7 @@ def test_the_longest_result() -> None:
     assert len(call("join", ["a" * 10_000] * 1000)) == bounds.MAX_TEXT
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_nested_lists_have_a_size_limit() -> None:
     nested: Value = [1]
     for _ in range(64):

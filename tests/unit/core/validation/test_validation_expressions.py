@@ -117,7 +117,7 @@ class TestCost:
         cost = compile_selector(above).max_cost
         assert f"costs up to {cost} units, but the limit is 1000000" in problem.detail
 
-    @pytest.mark.variation
+    @pytest.mark.slow
     def test_exactly_the_limit(self) -> None:
         """Expressions whose cost is the limit, one less and one more, according to cel-go."""
         asked = [line for line in golden_answers.read("near-limit") if MAX_COST in _near(line)]

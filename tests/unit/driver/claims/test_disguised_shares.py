@@ -36,4 +36,4 @@ def test_the_rest_of_the_device_is_prepared_for_others(node, amount):
 
     assert prepare_share(node, "other", "79G") == ""
     assert "too little 'memory' capacity left" in prepare_share(node, "third", "1")
-    assert amount in node.record("odd").read_text()
+    assert amount in node.checkpoint("odd").read_text()

@@ -79,7 +79,7 @@ def test_a_delayed_change_starts_once_it_can_be_made_without_a_pause(
     assert len(harness.api.writes) == 3 * slices
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize("slices", [60, int(BURST)])
 def test_a_delayed_pool_is_published_before_others(harness: PublisherHarness, slices: int) -> None:
     for serial in range(12):
@@ -289,7 +289,7 @@ def test_a_change_that_fails_halfway_is_continued_without_a_pause(
     assert serials(harness) == {3}
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.soak
 @pytest.mark.parametrize("interval", [0.25, 0.75, 1.0, 1.5, 2.5, 3.0])
 def test_a_pool_is_complete_half_of_the_time_however_often_it_changes(

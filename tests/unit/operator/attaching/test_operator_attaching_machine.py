@@ -31,7 +31,7 @@ from dra_testing.operator.attaching_simulation import (
 )
 from dra_testing.plugins.soak import FACTOR, cases
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 NAMES, DEVICES, NODES = ("a", "b", "c"), ("gpu-0", "gpu-1", "gpu-2"), ("node-1", "node-2")
 OTHERS = (EXTERNAL, "example.com/other")

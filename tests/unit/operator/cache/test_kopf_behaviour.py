@@ -12,7 +12,7 @@ from testcluster.polling import wait_for
 
 
 @pytest.fixture
-def world(tmp_path, monkeypatch):
+def simulation(tmp_path, monkeypatch):
     with running(tmp_path, monkeypatch) as made:
         yield made
 
@@ -21,58 +21,60 @@ def without_devices(number, version=1):
     return pod(number, version) | {"spec": {}}
 
 
-def delivered(world):
+def delivered(simulation):
     """Returns the names of the pods that kopf gives to the handler, up to pod-1."""
-    handle = world.store.handle = Mock(wraps=world.store.handle)
-    world.run_until_watching()
-    wait_for("the last pod", lambda: world.handled["pod-1"])
+    handle = simulation.store.handle = Mock(wraps=simulation.store.handle)
+    simulation.run_until_watching()
+    wait_for("the last pod", lambda: simulation.handled["pod-1"])
     return [call.args[2]["metadata"]["name"] for call in handle.call_args_list]
 
 
-def test_it_reads_a_list_with_the_method_json(world):
-    world.pods = [without_devices(0), pod(1)]
-    assert delivered(world) == ["pod-1"]
+def test_it_reads_a_list_with_the_method_json(simulation):
+    simulation.pods = [without_devices(0), pod(1)]
+    assert delivered(simulation) == ["pod-1"]
 
 
-def test_it_reads_a_watch_with_the_method_iter_chunked(world):
-    world.pods = []
-    world.backlog = [without_devices(0, 2), pod(1, 3)]
-    assert delivered(world) == ["pod-1"]
+def test_it_reads_a_watch_with_the_method_iter_chunked(simulation):
+    simulation.pods = []
+    simulation.backlog = [without_devices(0, 2), pod(1, 3)]
+    assert delivered(simulation) == ["pod-1"]
 
 
-def test_it_resumes_a_watch_from_a_bookmark_that_has_only_a_version(world):
-    world.pods = []
-    world.backlog = [without_devices(0, 7)]
-    world.run_until_watching()
-    assert world.watched_from == "7"
+def test_it_resumes_a_watch_from_a_bookmark_that_has_only_a_version(simulation):
+    simulation.pods = []
+    simulation.backlog = [without_devices(0, 7)]
+    simulation.run_until_watching()
+    assert simulation.watched_from == "7"
 
 
-def test_it_begins_one_list_anew_after_a_payload_error(world):
+def test_it_begins_one_list_anew_after_a_payload_error(simulation):
     def never_again():
-        world.expiry = float("inf")
+        simulation.expiry = float("inf")
 
-    world.pods = list(map(without_devices, range(PAGE + 1)))
-    world.expiry = -1
-    world.on_expiry = never_again
+    simulation.pods = list(map(without_devices, range(PAGE + 1)))
+    simulation.expiry = -1
+    simulation.on_expiry = never_again
     starts = Mock()
-    world.watches.on_start.append(starts)
-    world.run_until_watching()
-    assert (world.lists, starts.call_count) == (2, 1)
+    simulation.watches.on_start.append(starts)
+    simulation.run_until_watching()
+    assert (simulation.lists, starts.call_count) == (2, 1)
 
 
 @pytest.mark.parametrize("parameter", ["continue", "watch"])
 def test_it_repeats_a_failed_request_without_a_pause_or_limit_of_its_own(
-    world, monkeypatch, parameter
+    simulation, monkeypatch, parameter
 ):
     monkeypatch.setattr(retries, "BACKOFF", Backoff(0, 0))
     refusals = [True] * 40
-    world.pods = list(map(without_devices, range(PAGE + 1)))
-    world.refuses = lambda query: parameter in query and refusals and refusals.pop()
-    world.run_until_watching()
-    assert (world.lists, refusals) == (1, [])
+    simulation.pods = list(map(without_devices, range(PAGE + 1)))
+    simulation.refuses = lambda query: parameter in query and refusals and refusals.pop()
+    simulation.run_until_watching()
+    assert (simulation.lists, refusals) == (1, [])
 
 
-def test_its_warning_of_missing_resources_has_the_words_that_the_operator_filters(world, caplog):
-    world.pods = []
-    world.run_until_watching()
+def test_its_warning_of_missing_resources_has_the_words_that_the_operator_filters(
+    simulation, caplog
+):
+    simulation.pods = []
+    simulation.run_until_watching()
     assert any(kopf_settings.UNRESOLVED in str(record.msg) for record in caplog.records)

@@ -23,7 +23,7 @@ from dra_testing.operator.bulk_objects import (
     slice_body,
 )
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 COUNT = 500
 

@@ -56,7 +56,7 @@ def document(path):
     return {"metadata": {"resourceVersion": "1"}, "items": [thing]}
 
 
-class World:
+class Simulation:
     """An API server in memory, and a kopf with a handler for the things of each API."""
 
     def __init__(self, threads, logs):
@@ -129,13 +129,13 @@ class World:
 
 
 @pytest.fixture
-def world(monkeypatch):
+def simulation(monkeypatch):
     monkeypatch.setattr(failed_watches, "_PAUSE", TICK)
     monkeypatch.setattr(unavailable_apis, "_PERIOD", TICK)
     monkeypatch.setattr(hooks, "Supervisor", lambda *_, **__: Mock(fault=""))
     monkeypatch.setattr("kopf._core.intents.registries._default_registry", kopf.OperatorRegistry())
     with capture_logs() as logs, ThreadPoolExecutor(1) as threads:
-        made = World(threads, logs)
+        made = Simulation(threads, logs)
         monkeypatch.setattr("kopf._cogs.clients.api.get", made.get)
         monkeypatch.setattr("kopf._cogs.clients.api.stream", made.stream)
         monkeypatch.setattr(errors, "check_response", made.check_response)
@@ -155,56 +155,56 @@ def world(monkeypatch):
         ("/things?watch", "error event"),
     ],
 )
-def test_a_handler_starts_when_its_api_returns_and_delays_no_other(world, suffix, fault):
-    world.faults[FIRST + suffix] = fault
-    world.start()
-    world.until(lambda: world.handled == {OTHER_VERSION, OTHER_GROUP})
-    world.until_repeated(FIRST + suffix)
+def test_a_handler_starts_when_its_api_returns_and_delays_no_other(simulation, suffix, fault):
+    simulation.faults[FIRST + suffix] = fault
+    simulation.start()
+    simulation.until(lambda: simulation.handled == {OTHER_VERSION, OTHER_GROUP})
+    simulation.until_repeated(FIRST + suffix)
 
-    world.faults.clear()
-    world.until(lambda: FIRST in world.handled)
-    assert world.settings.networking.error_backoffs == [0], "the handlers' writes are retried"
+    simulation.faults.clear()
+    simulation.until(lambda: FIRST in simulation.handled)
+    assert simulation.settings.networking.error_backoffs == [0], "the handlers' writes are retried"
 
 
 @pytest.mark.parametrize("order", [APIS, APIS[::-1]])
-def test_apis_return_one_by_one_and_a_new_outage_ends_no_watch(world, order):
-    world.faults = dict.fromkeys(APIS, 503)
-    world.start()
+def test_apis_return_one_by_one_and_a_new_outage_ends_no_watch(simulation, order):
+    simulation.faults = dict.fromkeys(APIS, 503)
+    simulation.start()
     for api in order:
-        world.until_repeated(api)
-        del world.faults[api]
-        world.until(lambda api=api: api in world.handled)
-        world.faults[api] = 503
+        simulation.until_repeated(api)
+        del simulation.faults[api]
+        simulation.until(lambda api=api: api in simulation.handled)
+        simulation.faults[api] = 503
 
-    scans = world.requests.count("/apis")
-    world.faults.clear()
-    world.until(lambda: world.requests.count("/apis") >= scans + 2)
-    assert [world.requests.count(f"{api}/things") for api in APIS] == [1, 1, 1]
+    scans = simulation.requests.count("/apis")
+    simulation.faults.clear()
+    simulation.until(lambda: simulation.requests.count("/apis") >= scans + 2)
+    assert [simulation.requests.count(f"{api}/things") for api in APIS] == [1, 1, 1]
 
 
-def test_a_forbidden_watch_is_logged_once_and_so_is_its_return(world):
+def test_a_forbidden_watch_is_logged_once_and_so_is_its_return(simulation):
     path = f"{FIRST}/things?watch"
-    world.faults[path] = 403
-    world.start()
-    world.until_repeated(path)
-    world.faults.clear()
-    world.until(lambda: FIRST in world.handled)
-    logged = [entry["event"] for entry in world.logs if entry["event"].startswith("handlers")]
+    simulation.faults[path] = 403
+    simulation.start()
+    simulation.until_repeated(path)
+    simulation.faults.clear()
+    simulation.until(lambda: FIRST in simulation.handled)
+    logged = [entry["event"] for entry in simulation.logs if entry["event"].startswith("handlers")]
     assert logged == ["handlers cannot watch a resource", "handlers watch the resource again"]
 
 
-def test_handlers_wait_for_the_api_of_an_index(world):
+def test_handlers_wait_for_the_api_of_an_index(simulation):
     @kopf.index(FIRST, "things")
     async def names(name, **_):
         return name
 
-    world.faults[FIRST] = 503
-    world.start()
-    world.until_repeated(FIRST)
-    assert not [path for path in world.requests if "things" in path]
+    simulation.faults[FIRST] = 503
+    simulation.start()
+    simulation.until_repeated(FIRST)
+    assert not [path for path in simulation.requests if "things" in path]
 
-    world.faults.clear()
-    world.until(lambda: world.handled == set(APIS))
+    simulation.faults.clear()
+    simulation.until(lambda: simulation.handled == set(APIS))
 
 
 def test_what_is_changed_for_the_handlers_does_not_reach_the_kopf_of_the_operator():

@@ -711,7 +711,7 @@ def test_other_errors_are_retried_too() -> None:
     assert harness.events == [("u1", EVICTED)]
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error",
     [

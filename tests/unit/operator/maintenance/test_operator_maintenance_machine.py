@@ -19,7 +19,7 @@ from dra_service.process.retries import BACKOFF
 from dra_testing.operator.drain_simulation import NAMED, Operator, Server
 from dra_testing.plugins.soak import FACTOR, cases
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 
 class Machine(RuleBasedStateMachine):

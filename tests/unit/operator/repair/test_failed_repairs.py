@@ -6,24 +6,24 @@ from dra_cli.outputs import repair_history
 from dra_core.repair.repair_waits import next_step
 from dra_core.wire.pods import condition_of
 from dra_operator.repair.observed import Answers, NotRead
-from dra_testing.repair.fleet_simulation import HOUR, FleetWorld
+from dra_testing.repair.fleet_simulation import HOUR, FleetSimulation
 
 
 def waiting_for(what):
-    world = FleetWorld(max_rebooting_nodes=None if what == "person" else 1)
-    world.has_registry = what != "retry"
+    cluster = FleetSimulation(max_rebooting_nodes=None if what == "person" else 1)
+    cluster.has_registry = what != "retry"
     if what == "vendor":
-        world.dead.add(world.cards[0])
-    world.xid(world.cards[0], 79 if what in ("reboot", "person") else 48)
+        cluster.dead.add(cluster.cards[0])
+    cluster.report_xid(cluster.cards[0], 79 if what in ("reboot", "person") else 48)
     for _ in range(40):
-        if not world.status["failed"]:
-            world.wait(20)
-    return world
+        if not cluster.status["failed"]:
+            cluster.wait(20)
+    return cluster
 
 
-def finished(world):
+def finished(cluster):
     results = "returned", "failed", "cancelled"
-    return [world.metric("repairs_finished_total", result=result) for result in results]
+    return [cluster.metric("repairs_finished_total", result=result) for result in results]
 
 
 @pytest.mark.parametrize(
@@ -31,31 +31,31 @@ def finished(world):
     [("retry", False), ("reboot", False), ("vendor", True), ("person", True)],
 )
 def test_all_say_the_same_and_the_repair_is_counted_once(what, is_finished):
-    world = waiting_for(what)
-    (record,) = world.history()
+    cluster = waiting_for(what)
+    (record,) = cluster.history()
     condition = condition_of(record.data, "Finished")
     assert condition["status"] == str(is_finished)
     assert condition["message"].startswith(f"waits for {what}")
     assert bool(record.completed_at) == is_finished
-    assert world.metric("repairs_failed", waits_for=what) == 1
-    assert finished(world) == [0, is_finished, 0]
+    assert cluster.metric("repairs_failed", waits_for=what) == 1
+    assert finished(cluster) == [0, is_finished, 0]
     _, row = repair_history.repair_rows([repair_history.summary(record)], wide=False)
     assert row[4] == f"Failed ({record.reason}), waits for {what}"
 
-    world.cards[0].taint = None
-    world.drains.clear()
-    world.wait(60)
-    assert finished(world) == [0, 1, 0]
-    assert condition_of(world.history()[0].data, "Finished")["status"] == "True"
+    cluster.cards[0].taint = None
+    cluster.drains.clear()
+    cluster.wait(60)
+    assert finished(cluster) == [0, 1, 0]
+    assert condition_of(cluster.history()[0].data, "Finished")["status"] == "True"
 
 
-@pytest.mark.variation
+@pytest.mark.slow
 def test_retries_count_as_one_repair():
-    world = waiting_for("retry")
-    world.wait(HOUR)
-    world.has_registry = True
-    world.wait(2 * HOUR)
-    assert finished(world) == [1, 0, 0]
+    cluster = waiting_for("retry")
+    cluster.wait(HOUR)
+    cluster.has_registry = True
+    cluster.wait(2 * HOUR)
+    assert finished(cluster) == [1, 0, 0]
 
 
 def test_the_status_of_a_dead_card_offers_no_way_to_return_it():

@@ -6,113 +6,113 @@ import pytest
 
 from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable
 from dra_operator.process.resources import MAINTENANCES, POLICIES, SLICES
-from dra_testing.repair.fleet_simulation import FleetWorld
+from dra_testing.repair.fleet_simulation import FleetSimulation
 from dra_testing.repair.repair_simulation import copied
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 
 def blocked_by_budget(**spec):
-    world = FleetWorld(**spec)
-    world.schedule(world.cards[0])
-    world.budget_open = False
-    world.xid(world.cards[0], 48)
-    world.run(10)
-    return world
+    cluster = FleetSimulation(**spec)
+    cluster.schedule(cluster.cards[0])
+    cluster.budget_open = False
+    cluster.report_xid(cluster.cards[0], 48)
+    cluster.run(10)
+    return cluster
 
 
 @pytest.mark.parametrize("error", [ApiForbidden, ApiNotFound, ApiUnavailable])
 def test_a_policy_that_cannot_be_read_is_paused_and_a_persons_drain_is_not(error):
-    world = blocked_by_budget(drain={"deadline": "20s"})
-    other = world.schedule(world.cards[1])
-    world.admin_drain("by-hand", world.cards[1])
-    world.read_policy = Mock(side_effect=error("no"))
-    world.budget_open = True
-    world.run(30)
-    assert world.evictions == [other]
-    assert {rule["spec"]["taint"]["effect"] for rule in world.rules.values()} == {"NoSchedule"}
-    del world.read_policy
-    world.settle("Returned")
+    cluster = blocked_by_budget(drain={"deadline": "20s"})
+    other = cluster.schedule(cluster.cards[1])
+    cluster.admin_drain("by-hand", cluster.cards[1])
+    cluster.read_policy = Mock(side_effect=error("no"))
+    cluster.budget_open = True
+    cluster.run(30)
+    assert cluster.evictions == [other]
+    assert {rule["spec"]["taint"]["effect"] for rule in cluster.rules.values()} == {"NoSchedule"}
+    del cluster.read_policy
+    cluster.run_until_outcomes("Returned")
 
 
 def test_a_dry_run_stops_a_drain_before_the_store_knows_of_it():
-    world = blocked_by_budget()
-    world.lagging.add(POLICIES)
-    world.change(dryRun=True)
-    world.budget_open = True
-    world.run(20)
-    assert not world.evictions
+    cluster = blocked_by_budget()
+    cluster.lagging.add(POLICIES)
+    cluster.change(dryRun=True)
+    cluster.budget_open = True
+    cluster.run(20)
+    assert not cluster.evictions
 
 
 @pytest.mark.parametrize("limit", [0, 1], ids=["cordon", "repair"])
 def test_a_maintenance_that_the_store_lacks_is_not_taken_for_deleted(limit):
-    world = FleetWorld(maxUnavailable=limit)
-    world.lagging.add(MAINTENANCES)
-    world.xid(world.cards[0], 48, 45)
-    world.run(30)
-    assert (len(world.created), len(world.status["latched"])) == (1, 1)
-    world.expire_watch(MAINTENANCES)
-    world.change(maxUnavailable=1)
-    world.settle("Returned")
+    cluster = FleetSimulation(maxUnavailable=limit)
+    cluster.lagging.add(MAINTENANCES)
+    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.run(30)
+    assert (len(cluster.created), len(cluster.status["latched"])) == (1, 1)
+    cluster.expire_watch(MAINTENANCES)
+    cluster.change(maxUnavailable=1)
+    cluster.run_until_outcomes("Returned")
 
 
 def test_no_reset_starts_under_a_maintenance_that_the_store_lacks():
-    world = FleetWorld()
-    world.xid(world.cards[0], 48)
-    world.until(lambda: world.stopped)
-    world.lagging.add(MAINTENANCES)
-    world.admin_drain("firmware", world.cards[0])
-    world.run(20)
-    assert not world.live("repair")
-    assert not world.resets
+    cluster = FleetSimulation()
+    cluster.report_xid(cluster.cards[0], 48)
+    cluster.until(lambda: cluster.stopped)
+    cluster.lagging.add(MAINTENANCES)
+    cluster.admin_drain("firmware", cluster.cards[0])
+    cluster.run(20)
+    assert not cluster.live("repair")
+    assert not cluster.resets
 
 
 def test_no_card_returns_while_the_store_lacks_its_newest_slice():
-    world = FleetWorld()
-    world.xid(world.cards[0], 48)
-    world.until(lambda: world.outcomes() == ["Returning"])
-    world.lagging.add(SLICES)
-    world.xid(world.cards[0], 48, 45)
-    world.run(20)
-    assert world.held() == {"gpu-0"}
-    world.lagging.clear()
-    world.settle("Returned")
-    assert (len(world.resets), world.broken) == (2, set())
+    cluster = FleetSimulation()
+    cluster.report_xid(cluster.cards[0], 48)
+    cluster.until(lambda: cluster.outcomes() == ["Returning"])
+    cluster.lagging.add(SLICES)
+    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.run(20)
+    assert cluster.tainted_devices() == {"gpu-0"}
+    cluster.lagging.clear()
+    cluster.run_until_outcomes("Returned")
+    assert (len(cluster.resets), cluster.broken) == (2, set())
 
 
 def test_the_late_events_of_a_deleted_policy_do_not_stop_its_namesake():
-    world = FleetWorld()
-    old = copied(world.policy)
-    world.recreate_policy()
-    world.schedule(world.cards[0])
+    cluster = FleetSimulation()
+    old = copied(cluster.policy)
+    cluster.recreate_policy()
+    cluster.schedule(cluster.cards[0])
     for kind in ("MODIFIED", "DELETED"):
-        world.run(2)
-        world.store.handle(POLICIES, kind, old)
-    world.xid(world.cards[0], 48)
-    world.settle("Returned")
+        cluster.run(2)
+        cluster.store.handle(POLICIES, kind, old)
+    cluster.report_xid(cluster.cards[0], 48)
+    cluster.run_until_outcomes("Returned")
 
 
 def test_the_late_events_of_a_deleted_maintenance_evict_nobody_and_spare_its_namesake():
-    world = FleetWorld()
-    world.admin_drain("fan", world.cards[0])
-    old = world.drains.pop("fan")
-    world.schedule(world.cards[0])
-    world.admin_drain("fan", world.cards[1])
+    cluster = FleetSimulation()
+    cluster.admin_drain("fan", cluster.cards[0])
+    old = cluster.drains.pop("fan")
+    cluster.schedule(cluster.cards[0])
+    cluster.admin_drain("fan", cluster.cards[1])
     for kind in ("MODIFIED", "DELETED"):
-        world.store.handle(MAINTENANCES, kind, old)
-        world.rules.clear()
-        world.run(8)
-        assert (world.held(), world.evictions) == ({"gpu-1"}, [])
+        cluster.store.handle(MAINTENANCES, kind, old)
+        cluster.rules.clear()
+        cluster.run(8)
+        assert (cluster.tainted_devices(), cluster.evictions) == ({"gpu-1"}, [])
 
 
 def test_an_idle_or_new_leader_with_500_cordons_reads_neither_slices_nor_maintenances():
-    world = FleetWorld(10, nodes=[f"n{number}" for number in range(50)], maxUnavailable=0)
-    for card in world.cards:
-        world.fail(card, value="48")
-    world.run(7)
-    assert [item["status"]["phase"] for item in world.drains.values()] == ["Done"] * 500
-    reads = world.slices = world.maintenances = world._read_drain = Mock()
-    world.restart()
-    world.skip(140)
+    cluster = FleetSimulation(10, nodes=[f"n{number}" for number in range(50)], maxUnavailable=0)
+    for card in cluster.cards:
+        cluster.fail(card, value="48")
+    cluster.run(7)
+    assert [item["status"]["phase"] for item in cluster.drains.values()] == ["Done"] * 500
+    reads = cluster.slices = cluster.maintenances = cluster._read_drain = Mock()
+    cluster.restart()
+    cluster.skip(140)
     assert not reads.called
-    assert 'repairs_waiting{policy="p"} 500.0' in world.metrics.text()
+    assert 'repairs_waiting{policy="p"} 500.0' in cluster.metrics.text()

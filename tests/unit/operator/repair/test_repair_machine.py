@@ -8,10 +8,10 @@ import pytest
 
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.repair.alert_simulation import MonitoredWorld
-from dra_testing.repair.fleet_simulation import CLIENTS, DAY, HOUR, FleetWorld
+from dra_testing.repair.alert_simulation import AlertSimulation
+from dra_testing.repair.fleet_simulation import CLIENTS, DAY, HOUR, FleetSimulation
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 
 def seeded(number):
@@ -25,79 +25,79 @@ def seeded(number):
 def test_a_fleet_with_a_past_keeps_the_rules(number):
     rng = seeded(number)
     limits = {"maxUnavailable": rng.choice([1, 2]), "maxFailed": rng.choice([1, 4])}
-    world = FleetWorld(2, nodes=("a", "b"), relapseWindow="0s", **limits)
+    cluster = FleetSimulation(2, nodes=("a", "b"), relapseWindow="0s", **limits)
     condemned = set()
     for _ in range(45):
-        happen(world, rng)
+        happen(cluster, rng)
         for _ in range(rng.choice([1, 3, 8])):
-            world.run(1)
-            condemned |= {record.uuid for record in world.history() if record.is_condemned}
-            assert all(world._is_held(card) for card in world.cards if card.uuid in condemned)
-        assert not world.violations
+            cluster.run(1)
+            condemned |= {record.uuid for record in cluster.history() if record.is_condemned}
+            assert all(cluster._is_held(card) for card in cluster.cards if card.uuid in condemned)
+        assert not cluster.violations
 
-    world.faults, world.budget_open = [], True
+    cluster.faults, cluster.budget_open = [], True
     quiet = 0  # seconds; after a pause the next repair does not begin at once
     for _ in range(600):
-        world.run(1)
-        quiet = 0 if world.status["inRepair"] else quiet + 1
+        cluster.run(1)
+        quiet = 0 if cluster.status["inRepair"] else quiet + 1
         if quiet == 20:
             break
     else:  # a card was lost while its driver started
-        world.wait(2 * HOUR)
-    assert (world.status["inRepair"], world.violations) == (0, [])
-    assert all(world.clients_on(node) == list(CLIENTS) for node in world.nodes)
-    assert not world.live("gate")
+        cluster.wait(2 * HOUR)
+    assert (cluster.status["inRepair"], cluster.violations) == (0, [])
+    assert all(cluster.clients_on(node) == list(CLIENTS) for node in cluster.nodes)
+    assert not cluster.live("gate")
 
-    failed = {item["uuid"] for item in world.status["repairs"] if item["phase"] == "Failed"}
+    failed = {item["uuid"] for item in cluster.status["repairs"] if item["phase"] == "Failed"}
     if len(failed) - limits["maxFailed"] < limits["maxUnavailable"]:
-        assert {card.uuid for card in world.cards if card in world.broken} <= failed
-    boots = Counter(repair for repair, _ in set(world.reboot_requests))
+        assert {card.uuid for card in cluster.cards if card in cluster.broken} <= failed
+    boots = Counter(repair for repair, _ in set(cluster.reboot_requests))
     assert set(boots.values()) <= {1}, "a fault has asked for two reboots"
-    assert {record.uuid for record in world.history() if record.state == "Open"} >= failed
+    assert {record.uuid for record in cluster.history() if record.state == "Open"} >= failed
 
 
-def happen(world, rng):  # noqa: C901 - one case for each thing that can happen
-    card = rng.choice(world.cards)
-    has_driver = world.clients_on(card.node) == list(CLIENTS) and not world.live("gate")
+def happen(cluster, rng):  # noqa: C901 - one case for each thing that can happen
+    card = rng.choice(cluster.cards)
+    has_driver = cluster.clients_on(card.node) == list(CLIENTS) and not cluster.live("gate")
     match rng.randrange(18):
         case 0 | 1 | 2 | 3 if has_driver:
-            rng.choice([world.dead, world.wedged, set(), set()]).add(card)
-            world.faults.clear()
-            world.xid(card, *rng.choice([(48,), (48, 45), (79,)]))
-            world.run(3)  # a cordon or a maintenance has the fault before the status can be lost
-        case 4 | 5 if has_driver and card not in world.broken:
-            world.schedule(card)
-        case 6 if card in world.dead and has_driver:
-            world.reboot(card.node)
-            world.replace(card)
+            rng.choice([cluster.dead, cluster.wedged, set(), set()]).add(card)
+            cluster.faults.clear()
+            cluster.report_xid(card, *rng.choice([(48,), (48, 45), (79,)]))
+            cluster.run(3)  # a cordon or a maintenance has the fault before the status can be lost
+        case 4 | 5 if has_driver and card not in cluster.broken:
+            cluster.schedule(card)
+        case 6 if card in cluster.dead and has_driver:
+            cluster.reboot(card.node)
+            cluster.replace(card)
         case 7 | 8:
-            world.reboot(next(iter(world.asking()), card.node))
+            cluster.reboot(next(iter(cluster.nodes_needing_reboot()), card.node))
         case 9:
-            world.recreate_policy()
+            cluster.recreate_policy()
         case 10 if rng.random() < 0.5:
-            world.faults.clear()
-            world.run(5)  # the backup knows of the last reboot
-            world.restore()
+            cluster.faults.clear()
+            cluster.run(5)  # the backup knows of the last reboot
+            cluster.restore()
         case 11:
-            world.restart()
+            cluster.restart()
         case 12:
-            world.faults = [""] * rng.randrange(12) + [rng.choice(["refused", "lost", "crash"])]
+            cluster.faults = [""] * rng.randrange(12) + [rng.choice(["refused", "lost", "crash"])]
         case 13:
-            world.budget_open = rng.random() < 0.7
-        case 14 if world.live("holder"):
-            world.is_operator_up = False
-            world.seconds += 800
-            world.run(5)
-            assert all(world.clients_on(node) == list(CLIENTS) for node in world.nodes)
-            world.is_operator_up = True
-            world.restart()
+            cluster.budget_open = rng.random() < 0.7
+        case 14 if cluster.live("holder"):
+            cluster.is_operator_up = False
+            cluster.seconds += 800
+            cluster.run(5)
+            assert all(cluster.clients_on(node) == list(CLIENTS) for node in cluster.nodes)
+            cluster.is_operator_up = True
+            cluster.restart()
         case 15 | 16:
             plural = rng.choice([PODS, CLAIMS, SLICES, RULES, MAINTENANCES, POLICIES])
-            world.lagging.add(plural)
-            world.run(rng.choice([2, 9]))
+            cluster.lagging.add(plural)
+            cluster.run(rng.choice([2, 9]))
             if rng.random() < 0.5:
-                world.expire_watch(plural)
-            world.lagging.clear()
+                cluster.expire_watch(plural)
+            cluster.lagging.clear()
 
 
 @pytest.mark.soak
@@ -106,30 +106,37 @@ def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(n
     """Each card has one fault. Node "dead" never comes back from its reboot."""
     rng = seeded(number)
     limits = {"maxUnavailable": rng.choice([1, 3]), "maxFailed": 6, "attempts": 1}
-    world = FleetWorld(2, nodes=("a", "b", "dead"), **limits)
-    world.reset_seconds = world.test_seconds = 4
-    sound = rng.sample(world.cards, len(world.cards))
+    cluster = FleetSimulation(2, nodes=("a", "b", "dead"), **limits)
+    cluster.reset_seconds = cluster.test_seconds = 4
+    sound = rng.sample(cluster.cards, len(cluster.cards))
     for _ in range(30):
-        if sound and rng.random() < 0.4 and world.is_monitored(sound[-1].node):
+        if sound and rng.random() < 0.4 and cluster.is_monitored(sound[-1].node):
             card = sound.pop()
-            world.schedule(card)
-            kinds = world.dead, world.wedged, world.hanging, world.lost_by_reset, set(), set()
+            cluster.schedule(card)
+            kinds = (
+                cluster.dead,
+                cluster.wedged,
+                cluster.hanging,
+                cluster.lost_by_reset,
+                set(),
+                set(),
+            )
             rng.choice(kinds).add(card)
-            world.xid(card, rng.choice([48, 48, 79]))
-            world.run(2)
-        world.run(rng.randrange(12))
-        trouble(world, rng)
-        assert not world.violations
+            cluster.report_xid(card, rng.choice([48, 48, 79]))
+            cluster.run(2)
+        cluster.run(rng.randrange(12))
+        trouble(cluster, rng)
+        assert not cluster.violations
 
-    end_trouble(world)
+    end_trouble(cluster)
     for seconds in (*[HOUR / 4] * 24, DAY, *[HOUR / 4] * 12):
-        remediate(world)
-        world.wait(int(seconds))
-        if not misjudged(world):
+        remediate(cluster)
+        cluster.wait(int(seconds))
+        if not misjudged(cluster):
             break
-    assert not misjudged(world), world.status
-    assert set(Counter(name for name, _ in set(world.reboot_requests)).values()) <= {1}
-    assert not world.violations
+    assert not misjudged(cluster), cluster.status
+    assert set(Counter(name for name, _ in set(cluster.reboot_requests)).values()) <= {1}
+    assert not cluster.violations
 
 
 @pytest.mark.soak
@@ -137,20 +144,20 @@ def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(n
 def test_no_sound_card_waits_for_the_vendor(number):
     """Only the first card of each node ever fails."""
     rng = seeded(number)
-    world = MonitoredWorld(nodes=("a", "b"), maxUnavailable=rng.choice([1, 3]), maxFailed=6)
-    faulty = world.cards[::3]
+    cluster = AlertSimulation(nodes=("a", "b"), maxUnavailable=rng.choice([1, 3]), maxFailed=6)
+    faulty = cluster.cards[::3]
     for _ in range(16):
-        world.cuda_seconds = rng.choice([0, 0, 90, HOUR])
+        cluster.cuda_seconds = rng.choice([0, 0, 90, HOUR])
         card = rng.choice(faulty)
-        if rng.random() < 0.5 and world.is_monitored(card.node):
-            world.xid(card, rng.choice([48, 79, 79, 79, 119, 120]))
-        world.wait(rng.choice([5, 30, 400]))
+        if rng.random() < 0.5 and cluster.is_monitored(card.node):
+            cluster.report_xid(card, rng.choice([48, 79, 79, 79, 119, 120]))
+        cluster.wait(rng.choice([5, 30, 400]))
         if rng.random() < 0.3:
-            world.boot(card.node)
-        remediate(world)
-        trouble(world, rng)
-        assert all(card in faulty for card, what in world.awaited().items() if what == "vendor")
-        assert not world.violations
+            cluster.boot(card.node)
+        remediate(cluster)
+        trouble(cluster, rng)
+        assert all(card in faulty for card, what in cluster.awaited().items() if what == "vendor")
+        assert not cluster.violations
 
 
 @pytest.mark.soak
@@ -160,62 +167,62 @@ def test_no_more_cards_are_out_than_the_shares_and_one_node(number):
     rng = seeded(number)
     running, failed = rng.choice([1, 2, 3]), rng.choice([0, 1, 4])
     shares = {"maxUnavailable": f"{5 * running}%", "maxFailed": f"{5 * failed}%"}
-    world = MonitoredWorld(4, nodes=tuple("abcde"), **shares)
+    cluster = AlertSimulation(4, nodes=tuple("abcde"), **shares)
     for _ in range(14):
-        card = rng.choice(world.cards)
-        world.xid(card, rng.choice([48, 79, 79]))
+        card = rng.choice(cluster.cards)
+        cluster.report_xid(card, rng.choice([48, 79, 79]))
         if rng.random() < 0.4:
-            world.flagged.discard(card.node)
+            cluster.flagged.discard(card.node)
         if rng.random() < 0.3:
-            world.flagged |= {lost.node for lost in world.lost}
+            cluster.flagged |= {lost.node for lost in cluster.lost}
         if rng.random() < 0.2:
-            remediate(world)
+            remediate(cluster)
         for _ in range(rng.choice([1, 8])):
-            world.run(1)
-            assert world.status["inRepair"] + world.status["failed"] < running + failed + 4
-        assert not world.violations
+            cluster.run(1)
+            assert cluster.status["inRepair"] + cluster.status["failed"] < running + failed + 4
+        assert not cluster.violations
 
 
-def misjudged(world):
-    living = (card for card in world.cards if card.node not in world.down)
-    return [card for card in living if world._is_held(card) != (card in world.dead)]
+def misjudged(cluster):
+    living = (card for card in cluster.cards if card.node not in cluster.down)
+    return [card for card in living if cluster._is_held(card) != (card in cluster.dead)]
 
 
-def remediate(world):
-    for node in world.asking():
+def remediate(cluster):
+    for node in cluster.nodes_needing_reboot():
         if node == "dead":
-            world.down.add(node)
+            cluster.down.add(node)
         else:
-            world.boot(node)
+            cluster.boot(node)
 
 
-def end_trouble(world):
-    world.has_registry = True
-    world.down &= {"dead"}
-    world.crashing.clear()
-    world.cordoned.clear()
+def end_trouble(cluster):
+    cluster.has_registry = True
+    cluster.down &= {"dead"}
+    cluster.crashing.clear()
+    cluster.cordoned.clear()
 
 
-def trouble(world, rng):
+def trouble(cluster, rng):
     node = rng.choice("ab")
     match rng.randrange(13):
         case 0:
-            world.has_registry = False
+            cluster.has_registry = False
         case 1:
-            world.down.add(node)
+            cluster.down.add(node)
         case 2:
-            world.crashing.add((node, rng.choice(CLIENTS)))
+            cluster.crashing.add((node, rng.choice(CLIENTS)))
         case 3:
-            world.cordoned.add(node)
-            world.delete_pods_on(node)
+            cluster.cordoned.add(node)
+            cluster.delete_pods_on(node)
         case 4:
-            world.is_operator_up = False
-            world.wait(rng.choice([20, HOUR]))
-            world.is_operator_up = True
-            world.restart()
+            cluster.is_operator_up = False
+            cluster.wait(rng.choice([20, HOUR]))
+            cluster.is_operator_up = True
+            cluster.restart()
         case 5 | 6:
-            world.wait(rng.choice([400, HOUR]))
+            cluster.wait(rng.choice([400, HOUR]))
         case 7:
-            remediate(world)
+            remediate(cluster)
         case 8 | 9 | 10:
-            end_trouble(world)
+            end_trouble(cluster)

@@ -13,7 +13,7 @@ from dra_testing.host.host_node import Node
 from dra_testing.host.host_tree import CAPTURES, HostTree
 from testcluster.repository import REPOSITORY
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 FIRST, SECOND = "/dev/dri/renderD128", "/dev/dri/renderD129"
 RENDER = {"sets": {"s": {"nodes": ["/dev/dri/renderD*"]}, "render": None}}

@@ -10,7 +10,7 @@ from dra_testing.host.host_driver import Host
 from dra_testing.host.host_kernel import Kernel
 from dra_testing.host.host_node import Node
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 ZIGBEE, CAMERA, DISK = {"vendor": "10c4"}, {"vendor": "046d"}, "2-3"
 

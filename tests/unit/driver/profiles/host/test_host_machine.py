@@ -343,7 +343,7 @@ class Node(RuleBasedStateMachine):
                 assert free <= max(0, self.shares[name] - len(allocated)), self.devices()
 
 
-TestNode = pytest.mark.variation(pytest.mark.soak(Node.TestCase))
+TestNode = pytest.mark.slow(pytest.mark.soak(Node.TestCase))
 TestNode.settings = settings(
     max_examples=cases(12, 60),
     stateful_step_count=30,

@@ -228,7 +228,7 @@ def survivors(host, before):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(cases(1, 2)))
-@pytest.mark.variation
+@pytest.mark.slow
 def test_no_other_device_changes_a_name_or_its_nodes(host, seed):
     draw, present, before, ports = random.Random(seed), {}, {}, {}
     host.configure(EVERY_KIND)

@@ -14,7 +14,7 @@ from dra_testing.host.host_node import Node
 from dra_testing.host.host_tree import CAPTURES
 from dra_testing.plugins.soak import FACTOR, cases
 
-pytestmark = pytest.mark.variation
+pytestmark = pytest.mark.slow
 
 METER, RELAY, TWIN1, TWIN2, CH340, DISK = "1-1.1", "1-1.2", "1-1.3", "1-1.4", "3-4", "2-3"
 CARD1, CARD2 = "0000:01:00.0", "0000:02:00.0"
@@ -320,7 +320,7 @@ def behind(kernel, number):
     return next((place for place in PLACES if f"/{place}/" in f"{link}/"), None)
 
 
-class World:
+class Simulation:
     """``hardware`` has the places that each claim got at first, ``numbers`` all that it got."""
 
     def __init__(self, folder, draw, sets):
@@ -387,10 +387,16 @@ class World:
 @pytest.mark.parametrize("seed", range(cases(3, 3)))
 def test_no_cdi_file_ever_leads_to_other_hardware(tmp_path, seed):
     draw = random.Random(f"{os.environ['DRAGOMAN_SEED']} {seed}")
-    world = World(tmp_path, draw, (EVERY_KIND, BY_PATH, FIXED)[seed % 3])
-    world.start_pods()
-    steps = [world.toggle, world.replug, world.reboot, world.restart, world.end_pod]
+    simulation = Simulation(tmp_path, draw, (EVERY_KIND, BY_PATH, FIXED)[seed % 3])
+    simulation.start_pods()
+    steps = [
+        simulation.toggle,
+        simulation.replug,
+        simulation.reboot,
+        simulation.restart,
+        simulation.end_pod,
+    ]
     for _ in range(15 if FACTOR == 1 else 40):
-        world.check()
-        draw.choice([*steps, world.start_pods])()
-    world.check()
+        simulation.check()
+        draw.choice([*steps, simulation.start_pods])()
+    simulation.check()
