@@ -9,8 +9,9 @@ import pytest
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, shell
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request, template
+from dra_testing.objects.pods import claim, device_class, pod, request, template
 from dra_testing.programs.command_line import resource_slice
 from testcluster import helm
 from testcluster.fixtures import running

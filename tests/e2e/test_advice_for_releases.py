@@ -9,8 +9,9 @@ from dra_testing.driver.node_folders import GPU
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, healthy_pod, shell
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
-from dra_testing.objects.pods import Namespace, claim, pod, request, template
+from dra_testing.objects.pods import claim, pod, request, template
 from dra_testing.programs.command_line import resource
 from testcluster import helm, installation
 from testcluster.driver_image import IMAGE, ensure_driver_image

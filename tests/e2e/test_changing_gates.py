@@ -5,7 +5,8 @@ import json
 import pytest
 
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, device_class, pod, request
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node

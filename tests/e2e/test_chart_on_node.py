@@ -11,7 +11,8 @@ import pytest
 
 import dra_core
 from dra_core.quantity import Quantity
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request
 from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers import library_driver
 from testcluster import helm, installation

@@ -6,7 +6,8 @@ import os
 import pytest
 
 from dra_testing.driver.slice_watcher import driver_kubeconfig
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, device_class, pod, request
 from dra_testing.programs import earlier_release
 from dra_testing.programs.program import Program
 from testcluster.fixtures import running

@@ -6,14 +6,8 @@ import pytest
 
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
-from dra_testing.objects.pods import (
-    CLAIM_NOT_READABLE_YET,
-    Namespace,
-    device_class,
-    pod,
-    request,
-    template,
-)
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, device_class, pod, request, template
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node

@@ -7,7 +7,8 @@ import pytest
 
 from dra_driver.linux.sysfs import parse_ranges
 from dra_testing.driver.slice_watcher import driver_kubeconfig
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, device_class, pod, request
 from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY

@@ -2,7 +2,8 @@
 
 import pytest
 
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request
 from dra_testing.programs import command_line
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image

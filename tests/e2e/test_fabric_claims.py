@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 
 from dra_testing.driver.slice_watcher import driver_kubeconfig
-from dra_testing.objects.pods import Namespace, device_class, pod, request, template
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import device_class, pod, request, template
 from dra_testing.operator import attaching_processes
 from dra_testing.operator.attaching_processes import FabricProcess
 from dra_testing.operator.operator_process import GROUP, Operator

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.loop_device import LOOP, formatted, mounted, plug
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.objects.pods import claim, pod, request
 from dra_testing.plugins.soak import FACTOR
 from testcluster import helm
 from testcluster.cluster import Cluster

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 import yaml
 
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
 from dra_testing.host.host_tree import HostTree
 from dra_testing.host.loop_device import LOOP, plug
-from dra_testing.objects.pods import Namespace, pod
+from dra_testing.objects.pods import pod
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running

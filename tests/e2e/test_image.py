@@ -17,7 +17,8 @@ import pytest
 import yaml
 
 import dra_core
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, device_class, pod, request
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.polling import slowdown, wait_for

@@ -15,7 +15,8 @@ from typing import Any
 import pytest
 
 from dra_testing.driver.slice_watcher import Watcher
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request
 from testcluster import installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import ensure_driver_image

@@ -22,7 +22,8 @@ from dra_docs import sessions
 from dra_testing.e2e import kind_machine
 from dra_testing.e2e.examples import Example
 from dra_testing.e2e.kind_machine import Kind, add_wheels
-from dra_testing.objects.pods import Namespace, claim, pod, request, template
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request, template
 from dra_testing.programs import installed_package
 from testcluster import fixtures
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR

@@ -6,7 +6,8 @@ import pytest
 
 from dra_docs import sessions
 from dra_testing.e2e import kind_machine
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request
 from dra_testing.operator.kopf_replica import HANDLER
 from testcluster import helm
 from testcluster.installation import NAMESPACE

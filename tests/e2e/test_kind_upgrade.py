@@ -6,7 +6,8 @@ import pytest
 
 import dra_core
 from dra_testing.e2e import kind_machine
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request
 from dra_testing.programs.earlier_release import RELEASES, unpack_or_skip
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
 from testcluster.polling import wait_for

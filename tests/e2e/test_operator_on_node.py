@@ -18,7 +18,8 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_testing.objects.pods import Namespace, pod, request, template
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import pod, request, template
 from testcluster import fixtures, installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image

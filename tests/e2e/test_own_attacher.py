@@ -6,7 +6,8 @@ import shlex
 import pytest
 
 from dra_image import archive
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, pod, request
 from testcluster import helm
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running

@@ -8,7 +8,8 @@ import pytest
 from dra_core.control.maintenance import KIND, PATH
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import claim, device_class, pod, request
 from dra_testing.operator import operator_process
 from dra_testing.plugins.suites import on_version
 from testcluster import fixtures

@@ -7,7 +7,8 @@ import sys
 import pytest
 
 from dra_core.repair.repair_policy import KIND
-from dra_testing.objects.pods import IMAGE, Namespace, pod, request, template
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import IMAGE, pod, request, template
 from dra_testing.programs.command_line import doctor
 from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import fixtures, installation

@@ -6,9 +6,10 @@ import re
 import pytest
 import yaml
 
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.objects import large_objects
 from dra_testing.objects.large_objects import WIDE, compact
-from dra_testing.objects.pods import Namespace, claim, pod, request
+from dra_testing.objects.pods import claim, pod, request
 from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.api import METADATA

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, Namespace, pod, request, template
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, pod, request, template
 from dra_testing.programs.earlier_release import unpack_or_skip
 from testcluster import helm, installation, paths
 from testcluster.driver_image import IMAGE, ensure_driver_image

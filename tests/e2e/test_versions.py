@@ -15,8 +15,9 @@ from pathlib import Path
 import pytest
 
 from dra_testing.e2e import pod_cgroups
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.loop_device import LOOP, plug
-from dra_testing.objects.pods import Namespace, claim, device_class, pod, request
+from dra_testing.objects.pods import claim, device_class, pod, request
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.program import Program
 from testcluster import fixtures, installation, start, versions

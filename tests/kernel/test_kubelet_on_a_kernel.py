@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from dra_docs import sessions
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.guest import kubernetes_node
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import Guest
@@ -53,7 +54,7 @@ class Node:
         shutil.copytree(CPUS_EXAMPLE / "cpus_driver", image.root / "opt/driver/cpus_driver")
         api_port = cluster.record.ports["kube-apiserver"]
         self.guest = Guest(folder, image, api_port, [kubelet_port])
-        self.namespace = pods.Namespace(cluster, "story")
+        self.namespace = Namespace(cluster, "story")
 
     def shell(self, script):
         return self.guest.call("shell", script)

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_testing.objects import pods
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.plugins import premerge, selection, suites
 from testcluster.repository import REPOSITORY
 
@@ -126,7 +126,7 @@ def test_a_number_in_the_name_of_a_test_does_not_choose_its_cluster(request):
 
 def test_a_failed_assertion_in_support_code_shows_its_values():
     answers = Mock(kubectl_json=lambda *_: {"status": {"containerStatuses": [{"state": {}}]}})
-    namespace = pods.Namespace(answers, "team")
+    namespace = Namespace(answers, "team")
     namespace._why = lambda _: "no events"
 
     with pytest.raises(AssertionError, match="assert False"):

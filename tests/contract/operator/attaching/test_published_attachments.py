@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
+from dra_testing.e2e.namespace import Namespace
 from dra_testing.objects import pods
 from dra_testing.operator import attaching_processes, operator_process
 from dra_testing.operator.attaching_processes import DRIVER, NODES, FabricProcess
@@ -75,7 +76,7 @@ def test_rolling_updates_finish_on_the_node_that_has_the_device(cluster, fabric)
         cluster.kubectl("rollout", "status", "-n=shared", "deployment/app", timeout)
 
     wait_for("the free device is published", lambda: published() == ["all nodes"], 60)
-    namespace = pods.Namespace(cluster, "shared")
+    namespace = Namespace(cluster, "shared")
     share = pods.template("share", pods.request("r", DRIVER))
     namespace.apply(pods.device_class(DRIVER, DRIVER), share, deployment())
     wait_rolled_out()

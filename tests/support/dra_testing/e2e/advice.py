@@ -8,7 +8,8 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-from dra_testing.objects.pods import Namespace, pod
+from dra_testing.e2e.namespace import Namespace
+from dra_testing.objects.pods import pod
 from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.polling import wait_for
