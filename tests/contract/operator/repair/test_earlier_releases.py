@@ -28,6 +28,9 @@ import dra_operator
 from dra_testing.fleet_world import FleetWorld
 sys.modules["dra_core.model.reduced"] = sys.modules["dra_core.model.usage"]  # renamed since
 sys.modules["dra_testing.repair.card_simulation"] = sys.modules["dra_testing.card_world"]
+FleetWorld.run_until_outcomes = FleetWorld.settle
+FleetWorld.tainted_devices = FleetWorld.held
+FleetWorld.nodes_needing_reboot = lambda self: self.asking()
 file = Path(sys.argv[1])
 assert Path(dra_operator.__file__).is_relative_to(file.parent)
 state, number = pickle.loads(file.read_bytes())
@@ -84,7 +87,7 @@ def test_a_repair_goes_on_with_nothing_done_twice(released, direction, moment):
         released(cluster, f"cluster.until(lambda: cluster.{moment})")
     else:
         cluster.until(lambda: getattr(cluster, moment))
-        released(cluster, "cluster.settle('Returned')")
+        released(cluster, "cluster.run_until_outcomes('Returned')")
     cluster.run_until_outcomes("Returned")
     assert (len(cluster.resets), len(cluster.tested), cluster.drains) == (1, 1, {})
     assert [name for name, _ in cluster.stopped] == list(CLIENTS)
@@ -135,7 +138,10 @@ def test_a_node_that_waits_for_its_reboot_gets_one_and_each_card_its_test(releas
     cluster = FleetSimulation(3, recipe="nvidia-alerts", maxFailed=3)
     for card in cluster.cards:
         cluster.alert(card, needs="reboot")
-    wait = "cluster.wait(120); assert len(cluster.held()) == 3 and cluster.asking()"
+    wait = (
+        "cluster.wait(120); assert len(cluster.tainted_devices()) == 3; "
+        "assert cluster.nodes_needing_reboot()"
+    )
     boot = "cluster.wait(60); cluster.alerts.clear(); cluster.boot('node'); cluster.wait(600)"
     if direction == "upgrade":
         released_030(cluster, wait)
